@@ -19,7 +19,6 @@ from bench import (
     balance,
     bank,
     bank_provable,
-    catch_up,
     cost,
     declared,
     disk,
@@ -27,11 +26,8 @@ from bench import (
     flights,
     gateway,
     instructions,
-    large_table,
     limits,
-    memory,
     move,
-    queries,
     report,
     security,
     sink,
@@ -44,8 +40,10 @@ from bench import (
     trace,
 )
 from bench.connection import BenchmarkError
+from bench.large_ledger import run as large_ledger
 from bench.peer import Peer
 from bench.stele import NODES, Stele
+from chaos.lab import builds
 from stele.client import SteleError
 
 RESULTS = Path(__file__).parent / "results"
@@ -166,60 +164,32 @@ def balance_command(
     _with_stele(lambda stele: balance.run(stele, documents, samples, _show), data)
 
 
-@app.command(name="large-table")
-def large_table_command(
+@app.command(name="large-ledger")
+def large_ledger_command(
     *,
-    documents: Documents = limits.LARGE_TABLE_DOCUMENTS,
+    events: Documents = limits.LARGE_LEDGER_EVENTS,
+    only: str = "usual",
     against: str | None = None,
+    expiry_s: Seconds = limits.LARGE_LEDGER_EXPIRY_S,
     data: Path | None = None,
 ) -> None:
-    """Measure `stele bulk` into a table with a provable index, a GROUP BY, and `stele verify`.
+    """Measure scans, erasure, expiry and a cluster on a large log of events, beside PostgreSQL if installed.
+
+    The steps are load; the queries sum, filter, like, largest, range, newest, history, as-of and dialect;
+    erase, index, preview, check, backup, restart, verify and expiry; and on three nodes, puts and replace.
 
     Parameters
     ----------
-    documents: number of rows to load
-    against: also measure the code of this commit
-    data: folder for the clusters' data; by default a temporary one under var/
+    events: number of events
+    only: steps, separated by commas; also queries, all, or usual: all but backup, restart and verify
+    against: also measure the code of this commit, on a store that it has loaded
+    expiry_s: for how many seconds events expire
+    data: folder that keeps the loaded stores for later runs; delete EVENTS/this in it to load again
     """
-    _with_stele(lambda stele: large_table.run(stele, documents, against, _show), data)
-
-
-@app.command(name="memory")
-def memory_command(*, documents: Documents = limits.MEMORY_DOCUMENTS, data: Path | None = None) -> None:
-    """Measure the memory of Stele's nodes while documents are loaded.
-
-    Parameters
-    ----------
-    documents: number of documents to load
-    data: folder for the cluster's data; by default a temporary one under var/
-    """
-
-    async def measured(stele: Stele) -> None:
-        highest = await memory.run(stele, documents, _show)
-        bound = limits.NODE_MEMORY_BYTES_MAX
-        print(f"\nHighest memory of a node: {highest / 1e6:.0f} MB; the bound is {bound / 1e6:.0f} MB")
-        if highest > bound:
-            raise BenchmarkError("a node took more memory than it may")
-
-    _with_stele(measured, data)
-
-
-@app.command(name="catchup")
-def catch_up_command(
-    *,
-    writes: Documents = limits.CATCH_UP_WRITES,
-    seconds: Seconds = limits.SECONDS_A_MEASUREMENT,
-    data: Path | None = None,
-) -> None:
-    """Measure single puts while a follower catches up with missed writes.
-
-    Parameters
-    ----------
-    writes: number of documents that the follower misses
-    seconds: duration of each other measurement
-    data: folder for the cluster's data; by default a temporary one under var/
-    """
-    _with_stele(lambda stele: catch_up.run(stele, writes, seconds, _show), data)
+    if events < limits.LARGE_LEDGER_EVENTS_MIN:
+        raise BenchmarkError(f"--events must be at least {limits.LARGE_LEDGER_EVENTS_MIN}")
+    plan = large_ledger.Plan(events, large_ledger.chosen(only), against, expiry_s)
+    _with_folder(lambda folder: large_ledger.run(plan, folder, _show), data)
 
 
 @app.command(name="standby")
@@ -240,27 +210,15 @@ def standby_command(
     _with_folder(lambda folder: uvloop.run(standby.run(folder.resolve(), seconds, rounds, _show)), data)
 
 
-@app.command(name="queries")
-def queries_command(
-    *,
-    documents: Documents = limits.QUERY_DOCUMENTS,
-    seconds: Seconds = limits.SECONDS_A_MEASUREMENT,
-    data: Path | None = None,
-) -> None:
-    """Measure queries by index and by key, and single puts during a query that reads all documents.
-
-    Parameters
-    ----------
-    documents: number of documents in the table
-    seconds: duration of each measurement
-    data: folder for the cluster's data; by default a temporary one under var/
-    """
-    _with_stele(lambda stele: queries.run(stele, documents, seconds, _show), data)
-
-
 @app.command(name="tpch")
 def tpch_command(
-    *, queries: Path, only: str = "", closed: bool = False, postgres: bool = False, data: Path | None = None
+    *,
+    queries: Path,
+    only: str = "",
+    closed: bool = False,
+    postgres: bool = False,
+    against: str | None = None,
+    data: Path | None = None,
 ) -> None:
     """Run the queries of TPC-H at scale 0.01 on one node, and compare the answers with DuckDB's.
 
@@ -270,24 +228,39 @@ def tpch_command(
     only: run only these queries, such as 3,7
     closed: declare the tables as closed
     postgres: run the queries through the gateway, on closed tables, and compare with PostgreSQL's answers
+    against: also run the queries on a node of this commit, and compare the times
     data: folder that keeps the tables as CSV files; tpchgen-cli, on the PATH, generates them if needed
     """
     statements = tpch.read_queries(queries, only)
 
-    async def measured(stele: Stele) -> None:
-        tables = data or stele.folder / "tables"
-        if postgres:
-            await tpch_postgres.run(stele, statements, tables, _show)
-        else:
-            await tpch.run(stele, statements, tables, _show, closed=closed)
+    async def times_of(stele: Stele, tables: Path) -> tpch.Times:
+        stele.folder.mkdir()
+        try:
+            await stele.start()
+            if postgres:
+                return await tpch_postgres.run(stele, statements, tables, _show)
+            return await tpch.run(stele, statements, tables, _show, closed=closed)
+        finally:
+            stele.stop()
 
-    _with_stele(measured, None, nodes=1)
+    def measured(folder: Path) -> None:
+        tables = data or folder / "tables"
+        build = builds.of_commit(against, folder / "build") if against else ()
+        own = uvloop.run(times_of(Stele(folder / "own", nodes=1), tables))
+        if against:
+            _show(f"\nWith {against}:\n")
+            other = Stele(folder / "other", nodes=1, python_path=builds.python_path(build))
+            _show("\n".join(["", *tpch.comparison(own, uvloop.run(times_of(other, tables)), against)]))
+        if failed := [str(number) for number, seconds in own.items() if seconds is None]:
+            raise BenchmarkError(f"these queries failed or gave other answers: {', '.join(failed)}")
+
+    _with_folder(measured, None)
 
 
 @app.command(name="backup")
 def backup_command(
     *,
-    documents: Documents = limits.QUERY_DOCUMENTS,
+    documents: Documents = limits.BACKUP_DOCUMENTS,
     file_mib: Annotated[int, Parameter(validator=validators.Number(gte=0, lte=1024))] = 256,
     data: Path | None = None,
 ) -> None:

@@ -12,15 +12,17 @@ from pathlib import Path
 
 import pyrage
 
-from bench import limits, queries, throughput
-from bench.connection import BenchmarkError, Measurement, measure
-from bench.stele import Stele
+from bench import limits, throughput
+from bench.connection import Address, BenchmarkError, Measurement, ask, measure, request
+from bench.documents import DOCUMENT_BYTES, key
+from bench.report import LATENCY_HEAD, latency_line
+from bench.stele import LEDGER, Stele
 
 
 async def run(peer: Stele, documents: int, file_mib: int, report: Callable[[str], None]) -> None:
     """One connection puts, alone and during backups in turns. All share the machine and its disk."""
     leader, puts = await peer.leader(), peer.puts()
-    await queries.load(leader, documents)
+    await _load(leader, documents)
     await throughput.rest([peer])
     alone, during, said = Measurement(), Measurement(), ""
     for number in range(limits.BACKUP_ROUNDS):
@@ -29,15 +31,34 @@ async def run(peer: Stele, documents: int, file_mib: int, report: Callable[[str]
         while not backup.done():
             during.add(await measure(leader, puts, connections=1, seconds=limits.BACKUP_SAMPLE_S))
         said = await backup
-    report(f"{documents:,} documents\n\n{queries.HEAD}")
-    report(queries.line("puts, alone", alone))
-    report(queries.line("puts during backups", during))
+    report(f"{documents:,} documents\n\n{LATENCY_HEAD}")
+    report(latency_line("puts, alone", alone))
+    report(latency_line("puts during backups", during))
     report(f"\nA backup took {during.elapsed_s / limits.BACKUP_ROUNDS:.1f} s. The last one:\n{said}")
     await measure(leader, puts, connections=1, seconds=limits.SECONDS_A_MEASUREMENT)
     said = await _back_up(peer, limits.BACKUP_ROUNDS - 1)
     report(f"The next one in the same place, after more puts:\n{said}")
     await _add_file(peer, file_mib)
     await _compare_encryption(peer, report)
+
+
+async def _load(leader: Address, documents: int) -> None:
+    """Create the table `numbered` with an index, and fill it."""
+    table = f"{LEDGER}/tables/numbered"
+    await _ask(leader, request("PUT", table, b"{}"))
+    await _ask(leader, request("POST", f"{table}/indexes", b'{"name":"by_n","fields":["n"]}'))
+    for first in range(0, documents, limits.QUERY_LOAD_DOCUMENTS):
+        lines = b"".join(
+            b'{"key":"%b","data":{"n":%d,%b}\n' % (key(number).encode(), number, DOCUMENT_BYTES[1:])
+            for number in range(first, min(documents, first + limits.QUERY_LOAD_DOCUMENTS))
+        )
+        await _ask(leader, request("POST", f"{LEDGER}/bulk?table=numbered", lines, "application/x-ndjson"))
+
+
+async def _ask(leader: Address, asked: bytes) -> None:
+    status, body = await ask(leader, asked)
+    if status not in (200, 201):
+        raise BenchmarkError(f"{asked[:100]!r}: {status} {body[:300]!r}")
 
 
 async def _add_file(peer: Stele, size_mib: int) -> None:

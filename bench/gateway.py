@@ -10,8 +10,7 @@ from time import monotonic, perf_counter
 
 from bench import limits, processes, throughput
 from bench.connection import Address, BenchmarkError, Measurement, ask, measure, request
-from bench.queries import HEAD, line
-from bench.report import AIMS_HEAD, aim_line
+from bench.report import AIMS_HEAD, LATENCY_HEAD, aim_line, latency_line
 from bench.stele import LEDGER, Stele
 
 _CREATE = "CREATE TABLE postings (id int PRIMARY KEY, account text, booked date, amount numeric(12, 2))"
@@ -73,14 +72,14 @@ async def _by_key(leader: Address, dsn: str, keys: int, seconds: float, report: 
     bodies = (json.dumps({"statement": f"{_ALL} WHERE id = ?", "parameters": [key]}) for key in range(keys))
     requests = [request("POST", f"{LEDGER}/query", body.encode()) for body in bodies]
     await ask(leader, requests[0])  # The first query starts a worker process.
-    report(HEAD)
+    report(LATENCY_HEAD)
     aims = []
     for connections in limits.GATEWAY_CONNECTIONS:
         case = f"SELECT by key, {connections} at once"
         http = await measure(leader, requests, connections=connections, seconds=seconds)
-        report(line(f"{case}, HTTP", http))
+        report(latency_line(f"{case}, HTTP", http))
         through = await _through_gateway(dsn, keys, connections, seconds)
-        report(line(f"{case}, gateway", through))
+        report(latency_line(f"{case}, gateway", through))
         ratio, lowest = through.answered_per_s / http.answered_per_s, limits.GATEWAY_RATIO_MIN
         aims.append(aim_line(case, "rate / HTTP", f"{ratio:.2f}", f"at least {lowest}", ratio >= lowest))
     return aims

@@ -27,6 +27,13 @@ def programs() -> Path | None:
     return None if found is None else Path(found).resolve().parent
 
 
+def _installed() -> Path:
+    found = programs()
+    if found is None:
+        raise FileNotFoundError("PostgreSQL is not installed")
+    return found
+
+
 @dataclass(frozen=True)
 class Folder:
     """The data folder of a server. Its methods raise CalledProcessError."""
@@ -38,13 +45,21 @@ class Folder:
     @classmethod
     def created(cls, root: Path) -> Folder:
         """A new database cluster within `root`. Raises FileNotFoundError without PostgreSQL."""
-        found = programs()
-        if found is None:
-            raise FileNotFoundError("PostgreSQL is not installed")
+        found = _installed()
         if os.geteuid() == 0:
             shutil.chown(root, _USER)
         folder = cls(found, root)
         folder.run("initdb", "--username=postgres", "--auth=trust", "--no-sync", "--locale=C", "-EUTF8")
+        return folder
+
+    @classmethod
+    def copied(cls, root: Path, source: Path) -> Folder:
+        """A copy of a stopped server's folder within `root`. Raises FileNotFoundError without PostgreSQL."""
+        folder = cls(_installed(), root)
+        shutil.copytree(source, folder.path)
+        if os.geteuid() == 0:
+            for path in (root, *root.rglob("*")):
+                shutil.chown(path, _USER)
         return folder
 
     @property
@@ -80,14 +95,17 @@ class Folder:
 
 
 @contextmanager
-def running(*settings: str, standbys: int = 0) -> Iterator[str]:
+def running(
+    *settings: str, standbys: int = 0, copy_of: Path | None = None, keep_as: Path | None = None
+) -> Iterator[str]:
     """Run a server with settings such as "fsync=off", and yield its URL.
 
     With `standbys`, a commit waits until a majority of all servers has flushed it.
+    After a run without an exception, the data folder moves to `keep_as`. `copy_of` starts from such a folder.
     Raises FileNotFoundError without PostgreSQL, and CalledProcessError.
     """
     with tempfile.TemporaryDirectory(prefix="postgres-") as root, ExitStack() as servers:
-        primary = Folder.created(Path(root))
+        primary = Folder.created(Path(root)) if copy_of is None else Folder.copied(Path(root), copy_of)
         quorum = [f"synchronous_standby_names='ANY {(standbys + 1) // 2} (*)'"] if standbys else []
         sockets = ("listen_addresses=''", f"unix_socket_directories='{root}'", f"port={_PORT}")
         primary.start(*sockets, *quorum, *settings)
@@ -99,3 +117,6 @@ def running(*settings: str, standbys: int = 0) -> Iterator[str]:
             standby.start(f"port={_PORT + number}")
             servers.callback(standby.stop, "immediate")
         yield url
+        if keep_as is not None:
+            primary.stop("fast")
+            shutil.move(primary.path, keep_as)

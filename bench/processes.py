@@ -7,16 +7,24 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from bench import limits
 from bench.connection import BenchmarkError
 
 
-def start(command: Sequence[str], log: Path, python_path: str | None = None) -> subprocess.Popen[bytes]:
+def start(
+    command: Sequence[str],
+    log: Path,
+    python_path: str | None = None,
+    *,
+    environment: Mapping[str, str] | None = None,
+) -> subprocess.Popen[bytes]:
     """Start a process; its output is appended to the file ``log``."""
-    environment = None if python_path is None else {**os.environ, "PYTHONPATH": python_path}
+    if python_path is not None:
+        environment = {**(environment or os.environ), "PYTHONPATH": python_path}
     with log.open("ab") as output:
         return subprocess.Popen(
             command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=environment
@@ -96,7 +104,16 @@ def network_sent_bytes(ports: Sequence[int]) -> int:
     return total
 
 
-def processor_s(pid: int) -> float:
+def children(pid: int) -> list[int]:
+    """The running children of a process (task/*/children in proc(5))."""
+    found: list[int] = []
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        with suppress(FileNotFoundError, ProcessLookupError):  # The thread has just ended.
+            found += map(int, (thread / "children").read_text().split())
+    return found
+
+
+def processor_s(pid: int, *, with_ended_children: bool = False) -> float:
     """Processor time that a process has used so far (utime and stime in proc(5))."""
     fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    return sum(map(int, fields[11 : 15 if with_ended_children else 13])) / os.sysconf("SC_CLK_TCK")

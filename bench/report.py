@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from bench import limits
+from bench.connection import BenchmarkError, Measurement
 from bench.peer import Peer
 from bench.throughput import Row
 
@@ -16,6 +17,7 @@ HEAD = (
     "| case | connections | peer | per second | p50 ms | p99 ms | refused | generator cores | peer cores |\n"
     "|---|--:|---|--:|--:|--:|--:|--:|--:|"
 )
+LATENCY_HEAD = "| what | a second | p50 ms | p99 ms |\n|:--|--:|--:|--:|"
 AIMS_HEAD = "| case | measure | measured | aim | met |\n|:--|:--|--:|--:|:--|"
 
 
@@ -57,6 +59,16 @@ def line(row: Row) -> str:
         f"| {row.case} | {row.connections} | {row.peer} | {row.per_s:,.0f} | {p50} | {p99} "
         f"| {row.refused} | {cores} |"
     )
+
+
+def latency_line(name: str, result: Measurement) -> str:
+    """A row of a table with the columns of LATENCY_HEAD. Raises BenchmarkError if a request was refused."""
+    if result.refused:
+        raise BenchmarkError(result.first_refusal)
+    columns = (
+        f"{result.answered_per_s:,.0f} | {result.percentile_ms(50):.2f} | {result.percentile_ms(99):.2f}"
+    )
+    return f"| {name} | {columns} |"
 
 
 def aim_line(case: str, measure: str, measured: str, aim: str, is_met: bool) -> str:

@@ -1,7 +1,7 @@
 """Runs the queries of TPC-H on declared tables with indexes on their keys, and checks the answers."""
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from time import perf_counter
 
@@ -15,6 +15,9 @@ HEAD = "| query | seconds | answer |\n|--:|--:|:--|"
 QUERIES = 22
 LEDGER = "tpch"
 
+Times = dict[int, float | None]
+"""The seconds of each query; None if it failed or its answer differs."""
+
 
 def read_queries(folder: Path, only: str = "") -> dict[int, str]:
     """The statements in the files 1.sql to 22.sql, or those with the numbers in `only`, such as "3,7"."""
@@ -27,10 +30,11 @@ def read_queries(folder: Path, only: str = "") -> dict[int, str]:
 
 async def run(
     stele: Stele, statements: Mapping[int, str], data: Path, report: Callable[[str], None], *, closed: bool
-) -> None:
-    """`data` has the CSV files, or gets them. Raises BenchmarkError unless all answers equal DuckDB's."""
+) -> Times:
+    """`data` has the CSV files, or gets them. The answers must equal DuckDB's."""
     tpch_tables.generate(data)
-    judge, failed = Judge(data), []
+    judge = Judge(data)
+    times_s: Times = {}
     async with Client((await stele.leader()).url) as client:
         ledger = await loaded_ledger(client, data, closed=closed)
         report(HEAD)
@@ -44,10 +48,25 @@ async def run(
             else:
                 elapsed_s, problem = perf_counter() - began_s, judge.difference(statement, rows)
             report(f"| {number} | {elapsed_s:.2f} | {problem or 'as in DuckDB'} |")
-            if problem:
-                failed.append(str(number))
-    if failed:
-        raise BenchmarkError(f"these queries failed or differ from DuckDB: {', '.join(failed)}")
+            times_s[number] = None if problem else elapsed_s
+    return times_s
+
+
+def comparison(own: Times, other: Times, commit: str) -> Iterator[str]:
+    """A table of the queries that both have answered correctly, and of their total."""
+    both = {
+        str(number): (own_s, other_s)
+        for number, own_s in own.items()
+        if own_s is not None and (other_s := other[number]) is not None
+    }
+    yield f"| query | seconds | {commit} | speed / {commit} |\n|--:|--:|--:|--:|"
+    if both:
+        both[f"these {len(both)}"] = (
+            sum(each[0] for each in both.values()),
+            sum(each[1] for each in both.values()),
+        )
+    for name, (own_s, other_s) in both.items():
+        yield f"| {name} | {own_s:.2f} | {other_s:.2f} | {other_s / own_s:.2f} |"
 
 
 async def loaded_ledger(client: Client, data: Path, *, closed: bool) -> Ledger:

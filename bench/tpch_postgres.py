@@ -17,15 +17,17 @@ from stele.client import Client
 _IN_POSTGRES = {"INT": "bigint", "STRING": "text"}
 
 
-async def run(stele: Stele, statements: Mapping[int, str], data: Path, report: Callable[[str], None]) -> None:
-    """Raises BenchmarkError unless all names, types and values equal PostgreSQL's."""
+async def run(
+    stele: Stele, statements: Mapping[int, str], data: Path, report: Callable[[str], None]
+) -> tpch.Times:
+    """All names, types and values must equal PostgreSQL's."""
     gateway = json.loads((stele.folder / "ready.json").read_text())["nodes"][0].get("postgres")
     if gateway is None or postgres.programs() is None:
         raise BenchmarkError("--postgres needs PostgreSQL and the extra `gateway`: install both")
     tpch_tables.generate(data)
     async with Client((await stele.leader()).url) as client:
         await tpch.loaded_ledger(client, data, closed=True)
-    failed = []
+    times_s: tpch.Times = {}
     async with AsyncExitStack() as stack:
         judge = await asyncpg.connect(stack.enter_context(postgres.running("fsync=off", "jit=off")))
         stack.push_async_callback(judge.close)
@@ -39,13 +41,12 @@ async def run(stele: Stele, statements: Mapping[int, str], data: Path, report: C
                 found = await _answer(connection, statement)
             except asyncpg.PostgresError as error:
                 found = [f"failed: {error}"]
+            elapsed_s = perf_counter() - began_s
             pairs = zip_longest(found, expected)
             problem = next((f"{ours} instead of {theirs}" for ours, theirs in pairs if ours != theirs), None)
-            report(f"| {number} | {perf_counter() - began_s:.2f} | {problem or 'as in PostgreSQL'} |")
-            if problem:
-                failed.append(str(number))
-    if failed:
-        raise BenchmarkError(f"these queries failed or differ from PostgreSQL: {', '.join(failed)}")
+            report(f"| {number} | {elapsed_s:.2f} | {problem or 'as in PostgreSQL'} |")
+            times_s[number] = None if problem else elapsed_s
+    return times_s
 
 
 async def _answer(connection: asyncpg.Connection, statement: str) -> list[str]:

@@ -1,0 +1,1 @@
+"""Measures a ledger with millions of events, beside another commit and PostgreSQL."""

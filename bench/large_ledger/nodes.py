@@ -1,0 +1,176 @@
+"""Runs single nodes and commands with the code of any commit, and reads what a node uses."""
+
+import asyncio
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from time import monotonic
+from typing import NamedTuple, Self
+
+from bench import limits, processes
+from bench.connection import Address, BenchmarkError, ask, request
+from stele.client import Client
+
+_HOST = "127.0.0.1"
+# Releases search for expired contents only every ten minutes, and have no setting for that.
+_SERVE_AND_EXPIRE = (
+    "import runpy, node.upkeep.retention_expiry as expiry; expiry.EXPIRY_INTERVAL_S = 0.5; "
+    "runpy.run_module('node.cli.main', run_name='__main__')"
+)
+
+
+class CommandFailed(BenchmarkError):
+    """A command of `stele` has ended with an error."""
+
+
+class Code(NamedTuple):
+    """The code of a commit. `name` is its column in the table."""
+
+    name: str
+    python_path: str
+
+
+class Node:
+    """A node on loopback, whose `folder` has or gets its data. Leaving the context kills it."""
+
+    def __init__(self, code: Code, folder: Path, log_key_file: Path, node_id: str = "n0") -> None:
+        self.code, self.folder, self.log_key_file, self.id = code, folder, log_key_file, node_id
+        self.data, self.log = folder / "data", folder / "node.log"
+        self._ports = [_reserved_port(), _reserved_port()]
+        self.http, self.raft = (Address(_HOST, each.getsockname()[1]) for each in self._ports)
+        self._process: subprocess.Popen[bytes] | None = None
+        self._memory_bytes = 0
+        folder.mkdir(exist_ok=True)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop(signal.SIGKILL)
+        for each in self._ports:
+            each.close()
+
+    @property
+    def peer(self) -> str:
+        return f"{self.id},zone-{self.id},{_HOST}:{self.raft.port},{self.http.url}"
+
+    @property
+    def pid(self) -> int:
+        if self._process is None or self._process.poll() is not None:
+            raise BenchmarkError(f"node {self.id} does not run: {self.log.read_text()[-1000:]}")
+        return self._process.pid
+
+    async def start(self, *, clock: Mapping[str, str] | None = None, **settings: object) -> None:
+        """Wait until the node serves. With the environment of a `clock`, it also expires contents at once."""
+        settings = {
+            "node_id": self.id,
+            "data_dir": str(self.data),
+            "log_key_file": str(self.log_key_file),
+            "http_port": self.http.port,
+            "raft_port": self.raft.port,
+            "peers": [self.peer],
+            "insecure": True,
+        } | settings
+        file = self.folder / "steled.toml"
+        file.write_text("".join(f"{name} = {json.dumps(value)}\n" for name, value in settings.items()))
+        program = ("-m", "node.cli.main") if clock is None else ("-c", _SERVE_AND_EXPIRE)
+        command = [sys.executable, "-P", *program, "serve", "--config", str(file)]
+        self._process = processes.start(
+            command, self.log, environment=self._environment() | {**(clock or {})}
+        )
+        deadline_s = monotonic() + limits.LARGE_LEDGER_WAIT_S
+        while not await self._has_started(joins="join" in settings):
+            if monotonic() > deadline_s:
+                raise BenchmarkError(f"node {self.id} did not start: {self.log.read_text()[-1000:]}")
+            await asyncio.sleep(0.05)
+
+    async def _has_started(self, *, joins: bool) -> bool:
+        """A node that joins is not ready until it is added. Raises BenchmarkError if the node has ended."""
+        self.memory_bytes()
+        try:
+            status, _ = await ask(self.http, request("GET", "/readyz"))
+        except ConnectionError:
+            return False
+        return joins or status == 200
+
+    def stop(self, by: signal.Signals = signal.SIGTERM) -> None:
+        if self._process is not None and self._process.poll() is None:
+            self.memory_bytes()
+            self._process.send_signal(by)
+            processes.stop([self._process])
+
+    def client(self) -> Client:
+        return Client(self.http.url, timeout_s=limits.LARGE_LEDGER_WAIT_S, only_these=True)
+
+    async def stele(self, *arguments: object) -> str:
+        """The output of a command. Raises CommandFailed, and TimeoutError."""
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-P", "-m", "stele.cli", *map(str, arguments)),
+            *("--endpoints", self.http.url, "--timeout-s", str(limits.LARGE_LEDGER_WAIT_S)),
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            env=self._environment(),
+        )
+        try:
+            async with asyncio.timeout(limits.LARGE_LEDGER_WAIT_S):
+                output, errors = await process.communicate()
+        finally:
+            if process.returncode is None:
+                process.kill()
+                await process.wait()
+        if process.returncode:
+            raise CommandFailed(f"{errors.decode()} (exit code {process.returncode})")
+        return output.decode()
+
+    def _environment(self) -> dict[str, str]:
+        """The caller's settings could name another cluster or data directory."""
+        kept = {name: value for name, value in os.environ.items() if not name.startswith("STELE")}
+        return kept | {"PYTHONPATH": self.code.python_path, "STELE_STATE_DIR": str(self.folder / "state")}
+
+    def processor_s(self) -> float:
+        """Of the node and its workers, including those that have ended."""
+        total_s = processes.processor_s(self.pid, with_ended_children=True)
+        for worker in processes.children(self.pid):
+            with suppress(OSError):  # It has just ended.
+                total_s += processes.processor_s(worker)
+        return total_s
+
+    def memory_bytes(self) -> int:
+        """The highest resident memory of the node without its workers, over all its starts."""
+        with suppress(KeyError):  # It is just ending.
+            self._memory_bytes = max(self._memory_bytes, processes.memory_bytes(self.pid)[1])
+        return self._memory_bytes
+
+    def worker_memory_bytes(self) -> int:
+        """The highest resident memory of any running worker."""
+        highest = 0
+        for worker in processes.children(self.pid):
+            with suppress(OSError, KeyError):  # It has just ended.
+                highest = max(highest, processes.memory_bytes(worker)[1])
+        return highest
+
+    async def settle(self) -> None:
+        """Wait until the node has finished its seals and compactions."""
+        deadline_s, rested_s = monotonic() + limits.LARGE_LEDGER_WAIT_S, 0.0
+        while rested_s < limits.REST_S:
+            if monotonic() > deadline_s:
+                raise BenchmarkError(f"node {self.id} was still busy after {limits.LARGE_LEDGER_WAIT_S:g} s")
+            before_s = self.processor_s()
+            await asyncio.sleep(limits.REST_PERIOD_S)
+            cores = (self.processor_s() - before_s) / limits.REST_PERIOD_S
+            rested_s = rested_s + limits.REST_PERIOD_S if cores <= limits.LARGE_LEDGER_REST_CORES_MAX else 0.0
+
+
+def _reserved_port() -> socket.socket:
+    """A socket that does not listen. The node can bind its port, but the kernel does not assign it again."""
+    reserved = socket.socket()
+    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reserved.bind((_HOST, 0))
+    return reserved
