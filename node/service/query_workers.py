@@ -339,3 +339,6 @@ async def _end(process: asyncio.subprocess.Process) -> None:
         process.stdin.close()
     # Read the remaining output, or the pipe would stay open.
     await process.communicate()
+    if process.stdin is not None:
+        with suppress(ConnectionError):  # Pages were still on their way. Unless awaited, asyncio logs that.
+            await process.stdin.wait_closed()

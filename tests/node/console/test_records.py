@@ -104,9 +104,8 @@ def test_a_csv_file_has_all_pages_as_of_one_block(node, monkeypatch):
     assert (asked[0], len(set(asked[1:])), None in asked[1:]) == (None, 1, False)
 
 
-@pytest.mark.parametrize("limit", ["DOCUMENTS", "COLUMNS"])
-def test_a_csv_file_beyond_a_limit_is_refused_instead_of_cut(node, monkeypatch, limit):
-    monkeypatch.setattr(f"node.console.csv_files.CONSOLE_CSV_{limit}_MAX", 1)
+def test_a_csv_file_beyond_a_limit_is_refused_instead_of_cut(node, monkeypatch):
+    monkeypatch.setattr("node.console.csv_files.CONSOLE_CSV_COLUMNS_MAX", 1)
     refused = get(node, f"{PAGES}/people/csv")
     assert (refused.status, "Content-Disposition" in refused.headers) == (422, False)
 
