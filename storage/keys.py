@@ -123,6 +123,11 @@ def revisions_of_table(number: int, table: int) -> bytes:
     return _ledger_u64(b"D", number, table)
 
 
+def current_of_stem(stem: bytes) -> bytes:
+    """The key of a document's current row, given the keys of its revisions without their suffix."""
+    return b"C" + stem[1:-1]
+
+
 def revision_suffix(seq: int, leaf_index: int) -> bytes:
     """What follows `key 00`: newest block first, and within a block the last leaf first."""
     return _revision_place.pack(_U64_MAX - seq, _U32_MAX - leaf_index)

@@ -222,7 +222,8 @@ def _too_large(key: str) -> Refused:
 
 def _start(state: LedgerState, transition: Transition, stem: bytes, wanted: frozenset[int] | None) -> bytes:
     """The first stored row to read: that of the newest wanted version."""
-    if not wanted:
+    newest = transition.newest_place(stem)
+    if not wanted or newest is None or newest[1] <= max(wanted):
         return stem
     cursor = transition.disk.cursor(keys.end_of(stem))
     row = newest_up_to(cursor, stem, max(wanted), state.size)
@@ -235,7 +236,9 @@ def find_table(state: LedgerState, transition: Transition, name: str) -> tuple[s
     if match is None:
         table = state.tables.get(name)
         return None if table is None or table.number == CATALOGUE_NUMBER else (table.id, table.number)
-    number = int(match[2])
+    number, table = int(match[2]), state.tables.get(match[1])
+    if table is not None and table.number == number != CATALOGUE_NUMBER:
+        return name, number
     # Each block of the catalogue has one revision, so the place of the one that created the table is known.
     created = keys.revisions_of_table(state.number, CATALOGUE_NUMBER) + match[1].encode() + b"\0"
     row = transition.revision(created + keys.revision_suffix(number, 0))

@@ -44,7 +44,9 @@ def erase_from_indexes(
     # Until the next seal, the nodes or the staged changes of a tree may have an erased revision.
     if any(each.tree and each.tree.is_published for each in table.kept_indexes):
         transition.indexes.seals_due.add(table.ledger.number)
-    written = sorted([row_key for row_key in transition.revision_rows if row_key.startswith(stem)])
+    if current is not None and current.seq < table.index_log.first_seq:
+        return  # The log has none of the document's revisions.
+    written = transition.written_revisions(stem)
     for row_key, _ in chosen:
         block, _ = keys.place_of(row_key[len(stem) :])
         behind = stem + keys.revision_suffix(block, _LEAF_MAX)

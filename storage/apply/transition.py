@@ -64,6 +64,10 @@ class Transition:
         # By ledger and stream, then by block. Loaded when `line_of` is first called for a stream.
         self._runs_of_blocks: dict[tuple[int, bytes], dict[int, list[rows.LineRun]]] = {}
         self._erased: dict[int, ErasedTally] = {}
+        self._request_keys: dict[tuple[int, int], tuple[bytes | None, int]] = {}
+        self._forgotten: set[bytes] = set()
+        self._last_read: tuple[bytes, bytes | None] = b"", None
+        """The stored revision that was read last. An erasure needs it several times."""
         self._dropped: set[int] = set()
         self.dropped_ids: dict[str, bytes] = {}
         """By name, the rows of deleted ledgers that this step has put."""
@@ -255,7 +259,19 @@ class Transition:
     def revision(self, key: bytes) -> bytes | None:
         """The row of one revision."""
         row = self.revision_rows.get(key)
-        return self.disk.get(key) if row is None else row
+        if row is not None:
+            return row
+        if self._last_read[0] != key:
+            self._last_read = key, self.disk.get(key)
+        return self._last_read[1]
+
+    def newest_place(self, stem: bytes) -> tuple[bytes, int] | None:
+        """The key and the version of a document's newest revision, without a seek. `stem` as below."""
+        row = self.current_rows.get(key := keys.current_of_stem(stem)) or self._stored_current.get(key)
+        if row is None:
+            return None
+        version, seq, leaf_index, _ = rows.current_fields(row)
+        return stem + keys.revision_suffix(seq, leaf_index), version
 
     def newest(self, table: TableState, key: str, current: rows.Current) -> bytes:
         """The row of a document's current revision."""
@@ -269,7 +285,7 @@ class Transition:
         if not chosen:
             return
         stem = chosen[0][0][: -keys.REVISION_SUFFIX_SIZE_BYTES]
-        written = sorted([key for key in self.revision_rows if key.startswith(stem)])
+        written = self.written_revisions(stem)
         by_version = {rows.version_of(row): key for key, row in chosen}
         for key, row in chosen:
             self.revision_rows[key] = rows.erased_revision(row, seq)
@@ -277,8 +293,18 @@ class Transition:
                 next_key = by_version.get(rows.version_of(row) + 1) or self.last_revision(written, stem, key)
                 self.erased(state).add_span(key, next_key)
 
+    def written_revisions(self, stem: bytes) -> list[bytes]:
+        """The keys of the revisions of a document that this step has put, sorted."""
+        newest = self.newest_place(stem)
+        if newest is not None and newest[1] == 0:
+            return [newest[0]] if newest[0] in self.revision_rows else []
+        return sorted([key for key in self.revision_rows if key.startswith(stem)])
+
     def last_revision(self, written: list[bytes], stem: bytes, end: bytes) -> bytes | None:
         """The last key of a document's revisions before `end`. `written` are those of this step, sorted."""
+        newest = self.newest_place(stem)
+        if newest is not None and end <= newest[0]:
+            return None
         at = bisect_left(written, end)
         found = self.disk.last(stem, end)
         return max([*written[max(at - 1, 0) : at], *([] if found is None else [found[0]])], default=None)
@@ -288,6 +314,15 @@ class Transition:
 
         `stem` is their key without the place. Of the stored ones, only the row `start` and older ones.
         """
+        newest = self.newest_place(stem)
+        if (
+            newest is not None
+            and newest[1] == 0
+            and start <= newest[0]
+            and (only := self.revision(newest[0]))
+        ):
+            yield newest[0], only  # A seek reads every level of the database, and a lookup only one.
+            return
         written = {key: row for key, row in self.revision_rows.items() if key.startswith(stem)}
         # Rows of this step are newer than all stored ones, or replace them.
         stored = self.disk.scan(start, keys.end_of(stem))
@@ -306,9 +341,13 @@ class Transition:
 
     def request_key(self, state: LedgerState, seq: int) -> tuple[bytes | None, int]:
         """The hash of the idempotency key under which block `seq` was written, and the size of its row."""
-        row = self._block_row(state, seq)
-        key = idempotency_key_of(rows.information_of(row))
-        return None if key is None else keys.request_hash(key), len(row)
+        found = self._request_keys.get((state.number, seq))
+        if found is None:
+            row = self._block_row(state, seq)
+            key = idempotency_key_of(rows.information_of(row))
+            found = None if key is None else keys.request_hash(key), len(row)
+            self._request_keys[state.number, seq] = found
+        return found
 
     def information(self, state: LedgerState, seq: int) -> bytes:
         """The information of block `seq`."""
@@ -326,6 +365,10 @@ class Transition:
 
     def forget_request(self, state: LedgerState, key_hash: bytes) -> None:
         """Deletes the digest of the request that came with an idempotency key."""
+        key = keys.idempotency(state.number, key_hash)
+        if key in self._forgotten and key not in self._written_answers:
+            return
+        self._forgotten.add(key)
         answer = self.first_answer(state, key_hash)
         # The digest of a bulk stream does not cover its lines (node/api/v1/bulk.py).
         if answer is not None and answer.seq is not None:

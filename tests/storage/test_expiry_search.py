@@ -23,8 +23,8 @@ from storage.commands import (
 )
 from storage.expiry_cursor import ExpiryCursor, load_cursors, save_cursors
 from storage.expiry_search import SearchStep
+from tests.storage.counted import CountedReads
 from tests.storage.driver import LEDGER, Driver, committed
-from tests.storage.test_read_costs import CountedReads
 
 
 class Searcher:
@@ -219,3 +219,18 @@ def test_a_step_is_bounded_also_in_a_long_history(driver, monkeypatch):
         assert not found.is_complete
         counted.reset()
     assert found.documents == [("a", 99)]
+
+
+def test_the_erasure_of_a_document_with_one_version_needs_no_seek(driver, monkeypatch):
+    retain(driver, 0, 1)
+    names = [f"k{number}" for number in range(40)]
+    put(driver, *names)
+    driver.now += DAY_US
+    batch = [
+        Erase(LEDGER, "cars@1", each, (0,), "old", *stamps(driver)[:3], expiry=Expiry(1, 0)) for each in names
+    ]
+    counted = CountedReads(driver.store.engine, monkeypatch)
+    for method in ("frozen", "cursor"):
+        monkeypatch.setattr(driver.store.engine, method, lambda *_: pytest.fail("an erasure seeks"))
+    assert [committed(each).versions for each in driver.apply(*batch)] == [(0,)] * 40
+    assert counted.rows < 4 * len(names)

@@ -79,7 +79,9 @@ def erasure_information_bytes(
 
     `signed` has the signatures of its `erasure_statement`.
     """
-    members: dict[str, Any] = {"by": by, "erasure": msgspec.to_builtins(erasure)}
+    # Only lists take the fast path of `canonicalize`.
+    named = msgspec.to_builtins(erasure) | {"versions": [*map(list, erasure.versions)]}
+    members: dict[str, Any] = {"by": by, "erasure": named}
     if idempotency_key is not None:
         members["idempotency_key"] = idempotency_key
     if signed is not None:
