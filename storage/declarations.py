@@ -34,7 +34,9 @@ class Declarations(NamedTuple):
         return revision_declaration(self.at(seq), self.at(today_seq))
 
     def of_revisions(self, seqs: Sequence[int], today_seq: int) -> tuple[list[Declaration | None], list[int]]:
-        """`of_revision` for many: the declarations that occur, and the place of each revision's."""
+        """`of_revision` for many: the declarations that occur and, if several do, each revision's place."""
+        if seqs and bisect_right(self.seqs, min(seqs)) == bisect_right(self.seqs, max(seqs)):
+            return [self.of_revision(seqs[0], today_seq)], []
         spans = [bisect_right(self.seqs, each) for each in seqs]
         examples = dict(zip(spans, seqs, strict=True))
         places = {span: place for place, span in enumerate(examples)}

@@ -59,6 +59,10 @@ class FrozenRows(Protocol):
 class Disk(Rows, Protocol):
     """Read and write access. Every method raises `StorageFailed` when the disk fails."""
 
+    def walk(self, start: bytes, end: bytes, /) -> Iterator[tuple[bytes, bytes]]:
+        """As `scan`, and faster. It may also show later writes."""
+        ...
+
     def cursor(self, end: bytes, /) -> Cursor:
         """A cursor over the rows below `end`."""
         ...

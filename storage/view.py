@@ -6,8 +6,8 @@ first row of a document at or below the view's seq is the revision that the view
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
+from itertools import islice
 from typing import Literal, NamedTuple, TypeVar
 
 from stele.format.index_keys import Range
@@ -27,6 +27,7 @@ from storage.index.reading import (
     IndexAsOf,
     IndexInfo,
     IndexRange,
+    Place,
     described,
     held,
     reaches,
@@ -42,34 +43,21 @@ from storage.ledger_state import (
     catalogue_table,
     declarations_of,
 )
-
-_LEAF_BITS = 32
-_LEAF_MAX = (1 << _LEAF_BITS) - 1
-_CONTROL = re.compile("[\x00-\x1f]")
+from storage.scans import (
+    LEAF_BITS,
+    LEAF_MAX,
+    Make,
+    content_of,
+    live_documents,
+    revision_of,
+    revisions_between,
+)
+from storage.scans import Content as Content
+from storage.scans import Revision as Revision
+from storage.scans import RevisionPage as RevisionPage
+from storage.scans import RevisionPlace as RevisionPlace
 
 _T = TypeVar("_T")
-
-Content = tuple[str, bytes]
-"""A document's key and its canonical JSON."""
-
-
-class Revision(NamedTuple):
-    """One revision of a document. `payload` is canonical JSON, empty for a delete; `at` is in
-    microseconds since the epoch. `erased_by` is the block that erased `payload` and `salt`, if one did.
-    `is_signed`: its leaf has signatures."""
-
-    key: str
-    version: int
-    seq: int
-    op: Literal["put", "delete"]
-    tx: bytes
-    at: int
-    payload: bytes
-    salt: bytes
-    prev_seq: int | None
-    leaf_index: int
-    erased_by: int | None = None
-    is_signed: bool = False
 
 
 class Page(NamedTuple):
@@ -92,23 +80,6 @@ class IndexPage(NamedTuple):
 
     revisions: list[Revision]
     after: bytes | None
-
-
-class RevisionPage(NamedTuple):
-    """Revisions by key, oldest first.
-
-    `after` is the revision after which the next page begins, None on the last page. A page may be short or
-    empty without being the last one.
-    """
-
-    revisions: list[Revision]
-    after: RevisionPlace | None
-
-
-class RevisionPlace(NamedTuple):
-    key: str
-    seq: int
-    leaf_index: int
 
 
 class TableInfo(NamedTuple):
@@ -192,7 +163,7 @@ class View:
             names, more = names[:limit], names[limit:]
             behind = names[-1] if more else None
         else:
-            page = Page(*self._page(catalogue, "", after, limit, limits.SCAN_SIZE_BYTES_MAX, _revision))
+            page = Page(*self._page(catalogue, "", after, limit, limits.SCAN_SIZE_BYTES_MAX, revision_of))
             names, behind = [each.key for each in page.revisions], page.after
         found = map(self.table, names)
         return [table for table in found if table is not None], behind
@@ -213,6 +184,15 @@ class View:
         """`last_seq` and `documents` of a table, as in `TableInfo`."""
         now = self._state.tables.get(name)
         return (created_seq, 0) if now is None or now.number != created_seq else (now.last_seq, now.documents)
+
+    def table_use(self, name: str) -> rows.TableUse:
+        """What the table with this name holds now."""
+        now = self._state.tables.get(name)
+        return (
+            rows.TableUse()
+            if now is None
+            else rows.TableUse(now.last_seq, now.documents, now.revisions, now.size_bytes)
+        )
 
     def is_as_now(self, name: str, created_seq: int) -> bool:
         """Whether no later block has written to a table, or given its name to another table."""
@@ -261,13 +241,13 @@ class View:
         stem = _stem(state, key)
         cursor = self._disk.cursor(keys.end_of(stem))
         if before_version is None:
-            row = cursor.seek(stem + keys.revision_suffix(self.seq, _LEAF_MAX))
+            row = cursor.seek(stem + keys.revision_suffix(self.seq, LEAF_MAX))
         else:
             row = newest_up_to(cursor, stem, before_version - 1, self.seq)
         found: list[Revision] = []
         size_bytes = 0
         while row is not None and len(found) < min(limit, limits.SCAN_LIMIT_MAX):
-            revision = _revision(key, row[0][len(stem) :], row[1])
+            revision = revision_of(key, row[0][len(stem) :], row[1])
             size_bytes += len(revision.payload)
             if found and size_bytes > size_bytes_max:
                 break
@@ -290,41 +270,17 @@ class View:
         also of a dropped table, or an id, which also finds a table whose name another one has now. May end
         early like `scan`. Raises `TableUnknown`.
         """
-        state = self._of_id(table)
-        base = state.revisions_prefix
-        begin = base if key is None else _stem(state, key)
-        cursor, stored = self._disk.cursor(keys.end_of(begin)), self._disk.frozen()
-        newest = cursor.seek(begin if after is None else _stem(state, after.key))
-        newest_place = keys.revision_suffix(self.seq, _LEAF_MAX)
-        found: list[Revision] = []
-        size_bytes = looked_at = 0
-        while newest is not None:
-            stem = newest[0][: -keys.REVISION_SUFFIX_SIZE_BYTES]
-            found_key = stem[len(base) : -1].decode()
-            row: tuple[bytes, bytes] | None = newest
-            if after is not None and after.key == found_key:
-                row = stored.last(stem, stem + keys.revision_suffix(after.seq, after.leaf_index))
-            elif rows.version_of(newest[1]) > 0:
-                row = cursor.seek(stem + keys.revision_suffix(since, _LEAF_MAX))
-                if row is None or not row[0].startswith(stem):
-                    row = stored.last(stem, keys.end_of(stem))
-            while row is not None and row[0] >= stem + newest_place:
-                size_bytes += len(row[1])
-                is_full = len(found) >= limit or (found and size_bytes > size_bytes_max)
-                if is_full or looked_at >= limits.SCAN_ROWS_MAX:
-                    return RevisionPage(found, after)
-                looked_at += 1
-                place = row[0][len(stem) :]
-                found.append(_revision(found_key, place, row[1]))
-                after = RevisionPlace(found_key, *keys.place_of(place))
-                row = stored.last(stem, row[0])
-            if after is None or after.key != found_key:  # The document was created after the view's block.
-                after = RevisionPlace(found_key, *keys.place_of(newest[0][len(stem) :]))
-                looked_at += 1
-                if looked_at >= limits.SCAN_ROWS_MAX:
-                    return RevisionPage(found, after)
-            newest = cursor.seek(stem[:-1] + b"\1")
-        return RevisionPage(found, None)
+        found = revisions_between(
+            self._disk,
+            self._of_id(table).revisions_prefix,
+            since,
+            self.seq,
+            key=key,
+            after=after,
+            limit=limit,
+            size_bytes_max=size_bytes_max,
+        )
+        return RevisionPage(*found)
 
     def erased(self, table: str, since: int | None = None) -> int:
         """The number of documents that `scan` omits because they are erased, also by a later block.
@@ -357,13 +313,13 @@ class View:
         `size_bytes_max` is exceeded, unless it has no document yet, and after `limits.SCAN_ROWS_MAX` rows
         were read.
         """
-        return Page(*self._page(self._active(table), prefix, after, limit, size_bytes_max, _revision))
+        return Page(*self._page(self._active(table), prefix, after, limit, size_bytes_max, revision_of))
 
     def contents(
         self, table: str, prefix: str, after: str, limit: int, size_bytes_max: int
     ) -> tuple[list[Content], str | None]:
         """Like `scan`, but only keys and payloads, in a third of the time."""
-        return self._page(self._active(table), prefix, after, limit, size_bytes_max, _content)
+        return self._page(self._active(table), prefix, after, limit, size_bytes_max, content_of)
 
     def indexes(self, table: str) -> list[IndexInfo]:
         """The indexes that a table has now, and whether this view can use them. Raises as `get`."""
@@ -449,13 +405,17 @@ class View:
         May end early like `scan`. Raises like `get`, and IndexUnknown if the index is neither held nor
         reported as ready by `indexes`.
         """
-        return IndexPage(*self._index_page(table, index, wanted, limit, size_bytes_max, _revision))
+        return IndexPage(*self._index_page(table, index, wanted, limit, size_bytes_max, revision_of))
 
     def index_contents(
         self, table: str, index: str, wanted: IndexRange, limit: int, size_bytes_max: int
     ) -> tuple[list[Content], bytes | None]:
         """Like `index_range`, but only keys and payloads."""
-        return self._index_page(table, index, wanted, limit, size_bytes_max, _content)
+        return self._index_page(table, index, wanted, limit, size_bytes_max, content_of)
+
+    def index_entries(self, table: str, index: str, wanted: IndexRange) -> list[Place]:
+        """The first `limits.SCAN_LIMIT_MAX` entries in a range. Raises as `index_range`."""
+        return [*islice(self._index(table, index).places(wanted), limits.SCAN_LIMIT_MAX)]
 
     def index_total(self, table: str, index: str, low: bytes, high: bytes) -> tuple[int, int] | None:
         """Count, and sum in units, of a range of a provable index. Raises as `get`.
@@ -480,12 +440,12 @@ class View:
         wanted: IndexRange,
         limit: int,
         size_bytes_max: int,
-        make: Callable[[str, bytes, bytes], _T],
+        make: Make[_T],
     ) -> tuple[list[_T], bytes | None]:
         as_of = self._index(table, index)
         found: list[_T] = []
         size_bytes = read_bytes = 0
-        base, newest_place = as_of.revisions_prefix, keys.revision_suffix(self.seq, _LEAF_MAX)
+        base, newest_place = as_of.revisions_prefix, keys.revision_suffix(self.seq, LEAF_MAX)
         cursor = self._disk.cursor(keys.end_of(base))
         after = wanted.after
         for looked_at, (place, key) in enumerate(as_of.places(wanted)):
@@ -573,19 +533,19 @@ class View:
 
     def _place(self, stem: bytes, seq: int) -> tuple[int, int] | None:
         """(seq, leaf index) of the newest revision at or below `seq`, under a `… key 00` stem."""
-        row = self._disk.cursor(keys.end_of(stem)).seek(stem + keys.revision_suffix(seq, _LEAF_MAX))
+        row = self._disk.cursor(keys.end_of(stem)).seek(stem + keys.revision_suffix(seq, LEAF_MAX))
         return None if row is None else keys.place_of(row[0][len(stem) :])
 
     def _newest(self, table: TableState, key: str, seq: int) -> Revision | None:
         stem = _stem(table, key)
-        row = self._disk.cursor(keys.end_of(stem)).seek(stem + keys.revision_suffix(seq, _LEAF_MAX))
-        return None if row is None else _revision(key, row[0][len(stem) :], row[1])
+        row = self._disk.cursor(keys.end_of(stem)).seek(stem + keys.revision_suffix(seq, LEAF_MAX))
+        return None if row is None else revision_of(key, row[0][len(stem) :], row[1])
 
     def _version(self, table: TableState, key: str, version: int, seq: int) -> Revision | None:
         """Revision `version` of a document, in block `seq` at the latest."""
         stem = _stem(table, key)
         row = newest_up_to(self._disk.cursor(keys.end_of(stem)), stem, version, seq)
-        found = None if row is None else _revision(key, row[0][len(stem) :], row[1])
+        found = None if row is None else revision_of(key, row[0][len(stem) :], row[1])
         return found if found is not None and found.version == version else None
 
     def _page(
@@ -595,65 +555,22 @@ class View:
         after: str,
         limit: int,
         size_bytes_max: int,
-        make: Callable[[str, bytes, bytes], _T],
+        make: Make[_T],
     ) -> tuple[list[_T], str | None]:
-        """Live documents in key order, each built by `make`, and the `after` of the next page.
-
-        Seeks past older revisions instead of reading them.
-        """
-        if _CONTROL.search(prefix):
-            return [], None  # Keys have no control characters, which separate the parts of a row's key.
-        base = table.revisions_prefix
-        newest_place = keys.revision_suffix(self.seq, _LEAF_MAX)
-        cursor = self._disk.cursor(keys.end_of(base + prefix.encode()))
-        row = cursor.seek(base + max(prefix.encode(), _behind(after)))
-        found: list[_T] = []
-        size_bytes = read_bytes = looked_at = 0
-        while row is not None:
-            if looked_at >= limits.SCAN_ROWS_MAX or read_bytes >= 2 * limits.SCAN_SIZE_BYTES_MAX:
-                return found, after
-            place, stored = row
-            stem = place[: -keys.REVISION_SUFFIX_SIZE_BYTES]
-            key = stem[len(base) : -1].decode()
-            looked_at += 1
-            read_bytes += len(stored)
-            if place[-keys.REVISION_SUFFIX_SIZE_BYTES :] < newest_place:
-                row = cursor.seek(stem + newest_place)
-                looked_at += 1
-                if row is None or not row[0].startswith(stem):
-                    after = key
-                    continue  # The document was created after the view's block.
-                place, stored = row
-                read_bytes += len(stored)
-            if rows.is_live(stored):
-                size_bytes += len(stored) - rows.REVISION_HEAD_SIZE_BYTES
-                if len(found) >= limit or (found and size_bytes > size_bytes_max):
-                    return found, after
-                found.append(make(key, place, stored))
-            after = key
-            row = cursor.next()
-            if row is not None and row[0].startswith(stem):
-                looked_at += 1
-                read_bytes += len(row[1])
-                row = cursor.seek(stem[:-1] + b"\1")
-        return found, None
-
-
-def _content(key: str, place: bytes, row: bytes) -> Content:
-    return key, row[rows.REVISION_HEAD_SIZE_BYTES :]
+        return live_documents(
+            self._disk,
+            table.revisions_prefix,
+            self.seq,
+            prefix=prefix,
+            after=after,
+            limit=limit,
+            size_bytes_max=size_bytes_max,
+            make=make,
+        )
 
 
 def _stem(table: TableState, key: str) -> bytes:
     return table.revisions_prefix + key.encode() + b"\0"
-
-
-def _behind(key: str) -> bytes:
-    """Where the rows of documents after `key` begin.
-
-    "key 01" sorts after every revision of `key` and before any later key, because keys have no control
-    characters. If `key` has one, no document has that key; it is cut off there.
-    """
-    return (_CONTROL.split(key, maxsplit=1)[0].encode() + b"\1") if key else b""
 
 
 def newest_up_to(cursor: Cursor, stem: bytes, version: int, seq: int) -> tuple[bytes, bytes] | None:
@@ -662,8 +579,8 @@ def newest_up_to(cursor: Cursor, stem: bytes, version: int, seq: int) -> tuple[b
     Versions rise with the places of revisions, so a binary search finds it: a seek for each bit of the number
     of blocks and, in a block with several revisions of the document, for each bit of their number.
     """
-    low, high = -1, seq << _LEAF_BITS | _LEAF_MAX
-    row = cursor.seek(stem + keys.revision_suffix(seq, _LEAF_MAX))
+    low, high = -1, seq << LEAF_BITS | LEAF_MAX
+    row = cursor.seek(stem + keys.revision_suffix(seq, LEAF_MAX))
     if row is None or version < 0:
         return None
     found_version = rows.version_of(row[1])
@@ -674,38 +591,17 @@ def newest_up_to(cursor: Cursor, stem: bytes, version: int, seq: int) -> tuple[b
             return row
         if found_version > version:
             found_seq, leaf_index = keys.place_of(row[0][len(stem) :])
-            high = (found_seq << _LEAF_BITS | leaf_index) - 1
+            high = (found_seq << LEAF_BITS | leaf_index) - 1
         if low >= high:
             raise InvariantBroken(f"version {version} of the document with rows {stem.hex()} is missing")
         # Search by block first: a block uses only a few of the possible leaf indexes.
-        middle = ((low >> _LEAF_BITS) + (high >> _LEAF_BITS)) // 2 << _LEAF_BITS | _LEAF_MAX
+        middle = ((low >> LEAF_BITS) + (high >> LEAF_BITS)) // 2 << LEAF_BITS | LEAF_MAX
         if not low < middle <= high:
             middle = (low + high + 1) // 2
-        at = cursor.seek(stem + keys.revision_suffix(middle >> _LEAF_BITS, middle & _LEAF_MAX))
+        at = cursor.seek(stem + keys.revision_suffix(middle >> LEAF_BITS, middle & LEAF_MAX))
         if at is None:
             low, found_version = middle, -1
             continue
         row, found_version = at, rows.version_of(at[1])
         if found_version < version:
             low = middle
-
-
-def _revision(key: str, place: bytes, row: bytes) -> Revision:
-    """`place` is the key of the row."""
-    seq, leaf_index = keys.place_of(place[-keys.REVISION_SUFFIX_SIZE_BYTES :])
-    stored = rows.decode_revision(row)
-    op: Literal["put", "delete"] = "put" if stored.op == 0 else "delete"
-    return Revision(
-        key,
-        stored.version,
-        seq,
-        op,
-        stored.tx,
-        stored.at,
-        stored.payload,
-        stored.salt,
-        stored.prev_seq,
-        leaf_index,
-        stored.erased_by,
-        stored.is_signed,
-    )

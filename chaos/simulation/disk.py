@@ -179,6 +179,8 @@ class SimulatedDisk:
     def scan(self, start: bytes, end: bytes, /) -> Iterator[Row]:
         return self.families[STATE].scan(start, end)
 
+    walk = scan
+
     def cursor(self, end: bytes, /) -> SimulatedCursor:
         return SimulatedCursor(self.families[STATE], end)
 

@@ -16,7 +16,7 @@ from stele.qldb.ids import id_text
 from stele.qldb.ion import IonValue
 from stele.query.plan.past import USER_TABLES, Moment
 from storage.index.reading import IndexInfo
-from storage.view import Revision, View
+from storage.view import Content, Revision, View
 
 QLDB_REVISIONS_AT_ONCE_MAX = 16
 """Revisions that a query reads in one step, with the information of their blocks, which may have some
@@ -98,7 +98,10 @@ class DriverReads(StatementReads):
         }
         return {**shown, "message": index.detail} if index.state == "failed" else shown
 
-    def _with_metadata(self, view: View, table_id: str, revision: Revision) -> bytes:
+    def _committed(self, view: View, table: str, revisions: list[Revision], wanted: Wanted) -> list[Content]:
+        return [(each.key, self._with_metadata(each)) for each in revisions]
+
+    def _with_metadata(self, revision: Revision) -> bytes:
         """A revision that the statement's process converts to QLDB's format."""
         strand, seq = self._strand, revision.seq
         number = None if strand is None else strand.number(seq)

@@ -9,15 +9,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Literal, Protocol
 
-import msgspec
-from msgspec import UNSET, UnsetType
-
+from node.query.pages import Page
+from node.query.revisions import read_revisions
 from node.stamps import next_id
 from stele.query.values.answers import document_of, json_of
 from stele.query.values.documents import read
 from stele.query.values.model import Literals, Value
 from stele.query.values.parameters import values_of
-from stele.query.values.timestamps import Timestamp
+from stele.query.values.projection import Projection
 from stele.rules.declaration import Declaration
 from stele.rules.value_types import Types
 
@@ -62,22 +61,6 @@ class Codec(Protocol):
         ...
 
 
-class _Revision(msgspec.Struct):
-    """A revision as the node sends it.
-
-    `erased` is the block that erased it. A revision that deletes has neither `data` nor `erased`.
-    """
-
-    blockAddress: dict[str, Any]
-    hash: str
-    metadata: dict[str, Any]
-    data: msgspec.Raw | UnsetType = UNSET
-    erased: int | UnsetType = UNSET
-
-
-_decode_revision = msgspec.json.Decoder(_Revision).decode
-
-
 class JsonCodec:
     literals = None
 
@@ -87,14 +70,8 @@ class JsonCodec:
     def revision(
         self, payload: bytes, outlines: Mapping[int, str], declaration: Declaration | None = None
     ) -> Value:
-        found = _decode_revision(payload)
-        metadata = {**found.metadata, "txTime": Timestamp.parse(found.metadata["txTime"])}
-        value = {"blockAddress": found.blockAddress, "hash": found.hash, "metadata": metadata}
-        if found.erased is not UNSET:
-            return value | {"erased": found.erased}
-        return (
-            value if found.data is UNSET else value | {"data": self.document(bytes(found.data), declaration)}
-        )
+        page = Page([("", payload)])
+        return read_revisions(page, declaration, Projection())[0]
 
     def parameters(self, given: list[Any], types: Types = None) -> list[Value]:
         return values_of(given, types)

@@ -18,6 +18,7 @@ from node import limits
 from node.query.canonical_rows import canonical_result, canonical_texts, check_repeatable
 from node.query.codec import Codec, CodecName, codec
 from node.query.messages import Answer, Ask, Lacks, Postgres, Read, Refusal, Rows, Write
+from node.query.pages import ReadAhead
 from node.query.postgres import Described, check_repeatable_postgres, prepare_postgres, with_sqlstate
 from node.query.reading import IndexMissing, Page, ReadPages, Tables, Wanted, declaration_of
 from stele.format.errors import CanonicalError, InvalidName
@@ -167,7 +168,13 @@ def prepare(
 
 
 def execute(
-    ask: Ask, prepared: Prepared, tables: Sequence[Table], values: Codec, read_pages: ReadPages, send: Send
+    ask: Ask,
+    prepared: Prepared,
+    tables: Sequence[Table],
+    values: Codec,
+    read_pages: ReadPages,
+    send: Send,
+    read_ahead: ReadAhead = lambda wanted: None,
 ) -> Answer | Refusal:
     """Run a plan. `tables` are those of `ask`, or at least those that the statement names.
 
@@ -198,7 +205,8 @@ def execute(
         send(Lacks([*lacking.values()]))
     context = _context(ask)
     is_limited = ask.refuses_scans or planned.changes is not None or ask.codec == "ion"
-    readers = Tables(tables, read_on, values, lacking, ask.scanned_max, None if is_limited else context.warn)
+    warn = None if is_limited else context.warn
+    readers = Tables(tables, read_on, values, lacking, ask.scanned_max, warn, read_ahead)
     if ask.rows_max is None:  # The client may end a stream early, and with it a worker.
         used = [each for each in _observed(planned.readings, readers) if each.index is not None]
         send(Read([replace(each, statements=0) for each in used]))

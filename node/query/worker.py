@@ -7,6 +7,7 @@ query waits.
 
 from __future__ import annotations
 
+import gc
 import resource
 import signal
 import sys
@@ -29,7 +30,6 @@ from node.query.execution import (
     REFUSED,
     Former,
     Prepared,
-    Send,
     codec_named,
     execute,
     former_declarations,
@@ -39,7 +39,7 @@ from node.query.execution import (
     sources_of,
 )
 from node.query.messages import HEAD, Answer, Ask, Given, Postgres, Refusal, Wants, framed
-from node.query.reading import Page, ReadPages, Wanted
+from node.query.reading import Page, Wanted
 from stele.format.deprecation import moved
 from stele.query.syntax.schema import Table
 from stele.query.syntax.tokens import may_read_past
@@ -50,6 +50,12 @@ NICENESS = 5
 STATEMENTS_KEPT = 512
 STATEMENT_KEPT_LENGTH_MAX = 4_096
 """Cached plans, and the longest statement whose plan is cached."""
+
+PAGES_AHEAD_MAX = 4
+"""Pages that were read ahead for scans which have paused or ended."""
+
+GARBAGE_THRESHOLD_OBJECTS = 50_000
+"""More objects than a page has, so that the collector rarely sees those of a scan."""
 
 _decode_request = msgspec.msgpack.Decoder(Ask | Given).decode
 
@@ -62,23 +68,57 @@ def _read(source: BinaryIO) -> Any:
     return _decode_request(source.read(HEAD.unpack(head)[0]))
 
 
-def serve(requests: BinaryIO, answers: BinaryIO) -> None:
-    """Answer requests until the pipe is closed."""
+class _Node:
+    """The pipes to the node. Its methods raise EOFError and BrokenPipeError when they are closed."""
 
-    def send(message: msgspec.Struct) -> None:
-        answers.write(framed(message))
-        answers.flush()
+    def __init__(self, requests: BinaryIO, answers: BinaryIO) -> None:
+        self._requests = requests
+        self._answers = answers
+        self._awaited: Wanted | None = None
+        """The request that was sent ahead, until its page is received."""
+        self._received: dict[Wanted, Sequence[Page]] = {}
+        """Its page, if another request came first."""
 
-    def read_pages(wanted: Sequence[Wanted]) -> Sequence[Page]:
-        send(Wants([*wanted]))
-        given = _read(requests)
+    def send(self, message: msgspec.Struct) -> None:
+        self._answers.write(framed(message))
+        self._answers.flush()
+
+    def read_ahead(self, wanted: Wanted) -> None:
+        self._receive_awaited()
+        self.send(Wants([wanted]))
+        self._awaited = wanted
+
+    def read_pages(self, wanted: Sequence[Wanted]) -> Sequence[Page]:
+        self._receive_awaited()
+        if self._received and wanted[0] in self._received:
+            return self._received.pop(wanted[0])
+        self.send(Wants([*wanted]))
+        return self._given()
+
+    def finish(self, result: Answer | Refusal) -> None:
+        self._receive_awaited()
+        self._received.clear()
+        self.send(result)
+
+    def _receive_awaited(self) -> None:
+        if (wanted := self._awaited) is not None:
+            if len(self._received) >= PAGES_AHEAD_MAX:
+                del self._received[next(iter(self._received))]
+            self._awaited, self._received[wanted] = None, self._given()
+
+    def _given(self) -> Sequence[Page]:
+        given = _read(self._requests)
         if not isinstance(given, Given):
             raise EOFError
         return given.pages
 
+
+def serve(requests: BinaryIO, answers: BinaryIO) -> None:
+    """Answer requests until the pipe is closed."""
+    node = _Node(requests, answers)
     while True:
         try:
-            send(_answered(_read(requests), read_pages, send))
+            node.finish(_answered(_read(requests), node))
         except (EOFError, BrokenPipeError):
             return
 
@@ -96,9 +136,9 @@ def _converted(conversion: bytes) -> Answer | Refusal:
         return Refusal("query-too-large", "the conversion exceeds its memory limit")
 
 
-def _answered(ask: Ask, read_pages: ReadPages, send: Send) -> Answer | Refusal:
+def _answered(ask: Ask, node: _Node) -> Answer | Refusal:
     try:
-        return _converted(ask.conversion) if ask.conversion else _run(ask, read_pages, send)
+        return _converted(ask.conversion) if ask.conversion else _run(ask, node)
     except (EOFError, BrokenPipeError):
         raise
     except Exception:
@@ -107,7 +147,7 @@ def _answered(ask: Ask, read_pages: ReadPages, send: Send) -> Answer | Refusal:
         return Refusal("internal-error", "the query failed unexpectedly: the node's log has the cause")
 
 
-def _run(ask: Ask, read_pages: ReadPages, send: Send) -> Answer | Refusal:
+def _run(ask: Ask, node: _Node) -> Answer | Refusal:
     is_kept = len(ask.statement) <= STATEMENT_KEPT_LENGTH_MAX
     planned, sources = (_planned, _sources) if is_kept else (_planned.__wrapped__, sources_of)
     schemas = schemas_of(ask.tables)
@@ -116,10 +156,11 @@ def _run(ask: Ask, read_pages: ReadPages, send: Send) -> Answer | Refusal:
         if may_read_past(ask.statement):
             ask = ask if ask.now is not None else replace(ask, now=time_ns() // 1_000)
             former = former_declarations(
-                ask, sources(ask.statement, schemas, ask.codec, ask.postgres), read_pages
+                ask, sources(ask.statement, schemas, ask.codec, ask.postgres), node.read_pages
             )
         prepared, names = planned(ask.statement, schemas, ask.codec, ask.strict, ask.postgres, former)
-        found = execute(ask, prepared, ask.tables, codec_named(ask.codec), read_pages, send)
+        values = codec_named(ask.codec)
+        found = execute(ask, prepared, ask.tables, values, node.read_pages, node.send, node.read_ahead)
     except REFUSED as error:
         return refusal_of(error, ask)
     return replace(found, cheap_names=names) if isinstance(found, Answer) else found
@@ -153,6 +194,8 @@ if __name__ == "__main__":
         Path("/proc/self/oom_score_adj").write_text("1000")
     memory_size_bytes_max = int(sys.argv[1])
     resource.setrlimit(resource.RLIMIT_AS, (memory_size_bytes_max, memory_size_bytes_max))
+    gc.freeze()
+    gc.set_threshold(GARBAGE_THRESHOLD_OBJECTS)
     try:
         serve(sys.stdin.buffer, sys.stdout.buffer)
     finally:

@@ -16,19 +16,18 @@ from node.ledger.past import NotPast, TimeAhead
 from node.ledger.transaction import Transaction
 from node.problems import Problem
 from node.query.messages import Ask
-from node.query.reading import Page, Wanted, history_after
-from node.service.authors import Authors
+from node.query.pages import Page, Wanted, history_after
+from node.query.revisions import MEMBERS
 from node.service.query_workers import ReadPage
+from node.service.revision_texts import RevisionTexts
+from node.service.scan_choice import prefers_scan
 from node.service.sender import Sender
 from node.service.statement_columns import columns_page
 from node.service.statement_tables import hold_tables
 from node.service.statement_tables import tables_of as tables_of
 from node.service.views import Views
-from stele.format.block import commitment, leaf_bytes
 from stele.format.index_keys import Range
-from stele.format.merkle import leaf_hash
 from stele.format.names import is_table_id, make_table_id, table_name
-from stele.format.times import format_time
 from stele.query.plan.past import INFORMATION_SCHEMA, USER_TABLES, History, Moment, Past, Snapshot
 from stele.query.syntax.declarations import definitions_of
 from stele.query.syntax.schema import Table
@@ -37,7 +36,7 @@ from storage.errors import BlockUnknown, TableUnknown
 from storage.index.reading import IndexInfo, IndexRange
 from storage.index.subtotals import Addend, Subtotals
 from storage.ledger_state import CATALOGUE_TABLE, CatalogueEntry
-from storage.view import Revision, RevisionPlace, TableInfo, View
+from storage.view import Content, Revision, RevisionPage, RevisionPlace, TableInfo, View
 
 FORMER_INDEX_COST_AT_ONCE = 1_000
 """Work of one turn on an index for the past, in documents of a scan: a few milliseconds."""
@@ -66,7 +65,7 @@ class StatementReads:
     """The tables that the statement has read."""
     _former: dict[Moment, View] = field(default_factory=dict, init=False)
     """The views of the past, which hold their indexes."""
-    _authors: dict[int, Authors] = field(default_factory=dict, init=False)
+    _texts: dict[int, RevisionTexts] = field(default_factory=dict, init=False)
     _subtotals: dict[tuple[str, str], Subtotals | None] = field(default_factory=dict, init=False)
     _addends: Iterator[list[Addend] | None] | None = field(default=None, init=False)
     """The rest of the subtotals that are being read."""
@@ -162,6 +161,8 @@ class StatementReads:
             raise Problem("query-invalid", f"there is no table {wanted.table!r}")
         if wanted.is_hold and wanted.index is not None:
             return await self._hold(view, wanted.table, wanted.index)
+        if wanted.weighed and wanted.index is not None:
+            return await self._weighed(view, wanted, wanted.index)
         page = await self._revisions(view, wanted, past)
         if self.transaction is not None and moment is None:
             self._remember(self.transaction, wanted, page)
@@ -178,11 +179,20 @@ class StatementReads:
                     documents, place = view.index_contents(wanted.table, wanted.index, *_range(wanted))
                     return Page(documents, place=place)
                 found = view.index_range(wanted.table, wanted.index, *_range(wanted))
-            return Page(self._committed(view, wanted.table, found.revisions), place=found.after)
+            return Page(self._committed(view, wanted.table, found.revisions, wanted), place=found.after)
+        if wanted.key is None and not past.committed:
+            return await self._scanned(view, wanted)
         revisions, after = await self._current(view, wanted)
         if past.committed:
-            return Page(self._committed(view, wanted.table, revisions), after)
+            return Page(self._committed(view, wanted.table, revisions, wanted), after)
         return Page([(each.key, each.payload) for each in revisions], after)
+
+    async def _scanned(self, view: View, wanted: Wanted) -> Page:
+        async with self.views.reads.turn():
+            documents, after = view.contents(
+                wanted.table, wanted.prefix, wanted.after, wanted.rows, limits.QUERY_PAGE_SIZE_BYTES
+            )
+        return Page(documents, after)
 
     async def _documents(self, wanted: Wanted) -> Page:
         if wanted.index is not None:
@@ -200,11 +210,7 @@ class StatementReads:
             found = self.transaction.get(wanted.table, wanted.key)
             return Page([] if found is None else [(found.key, found.payload)])
         if self.transaction is None:
-            async with self.views.reads.turn():
-                documents, after = self.view.contents(
-                    wanted.table, wanted.prefix, wanted.after, wanted.rows, limits.QUERY_PAGE_SIZE_BYTES
-                )
-            return Page(documents, after)
+            return await self._scanned(self.view, wanted)
         async with self.views.reads.turn():
             page = self.transaction.scan(
                 wanted.table,
@@ -219,6 +225,8 @@ class StatementReads:
     async def _by_index(self, wanted: Wanted, index: str) -> Page:
         if wanted.is_survey:
             return await self._survey(wanted, index)
+        if wanted.weighed:
+            return await self._weighed(self.view, wanted, index)
         if wanted.group_fields:
             return await self._next_subtotals(wanted, index)
         if wanted.totalled:
@@ -235,6 +243,11 @@ class StatementReads:
         if len(page.documents) == 1:
             self.transaction.remember_found(wanted.table, page.documents[0].key)
         return Page([(each.key, each.payload) for each in page.documents], place=page.after)
+
+    async def _weighed(self, view: View, wanted: Wanted, index: str) -> Page:
+        """A transaction keeps its index: after a scan, it would conflict with each write to the table."""
+        may_scan = self.transaction is None or view is not self.view
+        return Page([], prefers_scan=may_scan and await prefers_scan(self.views.reads, view, wanted, index))
 
     async def _total(self, table: str, index: str, ranges: Sequence[tuple[bytes, bytes]]) -> Page:
         """The count and sum of disjoint ranges in ascending order, unless the documents must be read."""
@@ -285,7 +298,11 @@ class StatementReads:
             return [found] if found is not None and exists else [], None
         async with self.views.reads.turn():
             page = view.scan(
-                wanted.table, wanted.prefix, wanted.after, wanted.rows, limits.QUERY_PAGE_SIZE_BYTES
+                wanted.table,
+                wanted.prefix,
+                wanted.after,
+                _revisions_at_once(wanted),
+                limits.QUERY_PAGE_SIZE_BYTES,
             )
         return page.revisions, page.after
 
@@ -383,15 +400,18 @@ class StatementReads:
             return Page([], None)  # It was created after `end`.
         since = await self._since(past)
         async with self.views.reads.turn():
-            page = view.revisions(
-                table,
-                since,
-                _place(wanted.after),
-                wanted.rows,
-                limits.QUERY_PAGE_SIZE_BYTES,
-                key=wanted.key,
-            )
-        documents, after = self._committed(view, table, page.revisions), page.after
+            if wanted.key is not None and wanted.version is not None:
+                page = RevisionPage(view.history(table, wanted.key, wanted.version + 1, 1), None)
+            else:
+                page = view.revisions(
+                    table,
+                    since,
+                    _place(wanted.after),
+                    _revisions_at_once(wanted),
+                    limits.QUERY_PAGE_SIZE_BYTES,
+                    key=wanted.key,
+                )
+            documents, after = self._committed(view, table, page.revisions, wanted), page.after
         seqs = [each.seq for each in page.revisions]
         declarations, places = view.declarations(table).of_revisions(seqs, self.view.seq)
         behind = None if after is None else history_after(*after)
@@ -426,56 +446,14 @@ class StatementReads:
         self.views.store.check_identity(ledger, self.view.ledger_id)
         return self.views.store.seq_at(ledger, moment.time_us)
 
-    def _committed(self, view: View, table: str, revisions: list[Revision]) -> list[tuple[str, bytes]]:
+    def _committed(self, view: View, table: str, revisions: list[Revision], wanted: Wanted) -> list[Content]:
         """Revisions with their metadata, by key."""
         found = None if is_table_id(table) else view.table(table)
-        table_id = table if found is None else found.id
-        return [(each.key, self._with_metadata(view, table_id, each)) for each in revisions]
-
-    def _with_metadata(self, view: View, table_id: str, revision: Revision) -> bytes:
-        """A revision in the format of Amazon QLDB, with its author and the block that erased it.
-
-        A revision that deletes the document has no `data`.
-        """
-        content = b'"data":%b,' % revision.payload if revision.op == "put" else b""
-        if revision.erased_by is not None:
-            content = b'"erased":%d,' % revision.erased_by
-        return b'{"blockAddress":{"strandId":"%b","sequenceNo":%d},"hash":"%b",%b"metadata":%b%b}}' % (
-            view.ledger_id.hex().encode(),
-            revision.seq,
-            self._hash(view, table_id, revision).hex().encode(),
-            content,
-            encode(
-                {
-                    "id": revision.key,
-                    "version": revision.version,
-                    "txTime": format_time(revision.at),
-                    "txId": revision.tx.hex(),
-                }
-            )[:-1],
-            self._authors_in(view).members(revision),
-        )
-
-    def _authors_in(self, view: View) -> Authors:
-        if view.seq not in self._authors:
-            self._authors[view.seq] = Authors(self.views.store.journal(view.ledger), view)
-        return self._authors[view.seq]
-
-    def _hash(self, view: View, table_id: str, revision: Revision) -> bytes:
-        """The hash of the revision's leaf in its block."""
-        if revision.erased_by is not None or revision.is_signed:
-            block = self.views.store.journal(view.ledger).block(revision.seq)
-            return leaf_hash(block.leaves[revision.leaf_index])
-        return leaf_hash(
-            leaf_bytes(
-                table_id,
-                revision.key,
-                revision.version,
-                revision.op,
-                revision.prev_seq,
-                commitment(revision.salt, revision.payload).hex(),
-            )
-        )
+        if view.seq not in self._texts:
+            self._texts[view.seq] = RevisionTexts(self.views.store.journal(view.ledger), view)
+        members = MEMBERS if wanted.members is None else wanted.members
+        texts = self._texts[view.seq].of(table if found is None else found.id, revisions, members)
+        return [*zip([each.key for each in revisions], texts, strict=True)]
 
     def _may_read(self, table: str) -> bool:
         return self.sender.principal.may("read", self.view.ledger, table)
@@ -508,6 +486,12 @@ def _range(wanted: Wanted) -> tuple[IndexRange, int, int]:
     """The index range to read, and the limits of a page."""
     span = IndexRange(wanted.low, wanted.high, wanted.place, wanted.descending)
     return span, wanted.rows, limits.QUERY_PAGE_SIZE_BYTES
+
+
+def _revisions_at_once(wanted: Wanted) -> int:
+    """A hash or an author takes several times as long as reading the revision."""
+    is_slow = wanted.members is None or not wanted.members.isdisjoint(("hash", "author"))
+    return min(wanted.rows, limits.QUERY_PAGE_ROWS) if is_slow else wanted.rows
 
 
 def _is_before(end: Moment, start: Moment | None) -> bool:

@@ -63,6 +63,7 @@ class _NaiveSources(SourcePlanner):
         may_stop: bool,
         is_fixed: bool = False,
         needs=None,
+        first=None,
     ) -> tuple[Found, Scope]:
         return Found(self._rows(node, scope), frozenset()), bound(node, scope)
 

@@ -112,7 +112,7 @@ def change(replica, dice):
 
 @pytest.mark.parametrize("seed", range(4))
 def test_indexes_show_the_past_as_a_scan_does(seed, monkeypatch):
-    monkeypatch.setattr("node.query.reading.QUERY_FIRST_PAGE_ROWS", 2)
+    monkeypatch.setattr("node.query.table_reader.QUERY_FIRST_PAGE_ROWS", 2)
     if seed % 4 == 3:
         monkeypatch.setattr(removed_entries, "DEPARTURES_SIZE_BYTES_MAX", 4_000)
         monkeypatch.setattr(statement_reads, "FORMER_INDEX_COST_AT_ONCE", 10)

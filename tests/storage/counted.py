@@ -20,6 +20,7 @@ class CountedReads:
         self._engine_last = engine.last
         for name in ("get", "cursor", "scan", "last"):
             monkeypatch.setattr(engine, name, getattr(self, f"_{name}"))
+        monkeypatch.setattr(engine, "walk", self._scan)
 
     def reset(self) -> None:
         self.rows = self.size_bytes = 0

@@ -64,7 +64,7 @@ from stele.query.syntax.tree import (
     WorkingTable,
     chain,
 )
-from stele.query.values import operators, types
+from stele.query.values import like, operators, types
 from stele.query.values.functions import EXTREMES, aggregate
 from stele.query.values.model import (
     MISSING,
@@ -539,7 +539,11 @@ class Compiler:
     def like(self, node: Like, scope: Scope) -> Evaluate:
         checks.check_comparison(self.binder, node, scope)
         parts = [node.operand, node.pattern, *([node.escape] if node.escape else [])]
-        return _applied(overloads.matching(self.binder, node), [self.operand(each, scope) for each in parts])
+        operands = [self.operand(each, scope) for each in parts]
+        overload = overloads.matching(self.binder, node)
+        if not all(isinstance(each, Literal_ | Parameter) for each in parts[1:]):
+            return _applied(overload, operands)
+        return _with_fixed_pattern(overload, operands)
 
     def is_in(self, node: In, scope: Scope) -> Evaluate:
         checks.check_comparison(self.binder, node, scope)
@@ -706,6 +710,24 @@ class Compiler:
 def _members(items: list[Value]) -> Value:
     """The members of `IN (?)`: those of the parameter if it is a list."""
     return plain(items[0]) if isinstance(plain(items[0]), list) else items
+
+
+def _with_fixed_pattern(overload: overloads.Overload, given: Sequence[Evaluate]) -> Evaluate:
+    """LIKE with one pattern for all rows. It is checked with the first text, and the others reuse it."""
+    operand, convert = given[0], overload.conversions[0]
+    pattern = [*map(converted, given[1:], overload.conversions[1:])]
+
+    def compute(row: Row) -> Value:
+        value, matches = operand(row), row[0].built.get(compute)
+        if matches is not None and type(value) is str:
+            return matches(value)
+        rest = [each(row) for each in pattern]
+        found = overload.compute(value if convert is None else convert(value), *rest)
+        if type(found) is bool:
+            row[0].built[compute] = like.matcher(*rest)
+        return found
+
+    return compute
 
 
 def _applied(overload: overloads.Overload, given: Sequence[Evaluate]) -> Evaluate:

@@ -221,11 +221,12 @@ def _other_meaning(meaning: Variable | WholeTable) -> tuple[Evaluate, str]:
 def resolved_field(variable: Variable, name: Name) -> Evaluate:
     """Read a field of a variable, without the checks that a name needs if its meaning is open."""
     slot, may_be_unmatched, find = variable.slot, variable.may_be_unmatched, finder(name)
+    text = name.text
 
     def of_one(row: Row) -> Value:
         value = row[slot]
         if type(value) is dict:
-            return find(value)
+            return value[text] if text in value else find(value)
         if type(value) is Exact and type(value.plain) is dict:
             return find(value.plain)
         if value is UNBOUND:

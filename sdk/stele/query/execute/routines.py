@@ -5,8 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from stele.query.execute.run import Evaluate, Row
+from stele.query.syntax.tree import Call
 from stele.query.values.model import MISSING, Value
 from stele.query.values.routines import Routine
+
+
+def shortcut_of(node: Call) -> Call | None:
+    routine = node.function
+    return routine.shortcut(node) if isinstance(routine, Routine) and routine.shortcut else None
 
 
 def called(routine: Routine, arguments: Sequence[Evaluate]) -> Evaluate:
@@ -27,4 +33,8 @@ def called(routine: Routine, arguments: Sequence[Evaluate]) -> Evaluate:
                 return None
         return compute(*given)
 
-    return of_known
+    def of_one(row: Row) -> Value:
+        value = arguments[0](row)
+        return None if value is None or value is MISSING else compute(value)
+
+    return of_one if len(arguments) == 1 else of_known

@@ -10,6 +10,7 @@ from typing import Any, Final
 from stele.format import index_keys
 from stele.query.syntax.tree import Name
 from stele.query.values.model import Bag, Value
+from stele.query.values.projection import Projection
 from stele.query.values.ranges import Range
 from stele.query.values.timestamps import Timestamp
 
@@ -35,6 +36,8 @@ Subtotals = Callable[[str, Sequence[index_keys.Range], int], Iterable[tuple[byte
 
 
 WARNINGS_MAX = 10
+
+_LARGE_READS_UNKEPT = 3
 
 
 class Unbound(Exception):
@@ -75,6 +78,10 @@ class Table:
         """Whether a reference may name a key. In a node, it may also name an erased document."""
         self.has_field: Callable[[Name, Callable[[Value], bool]], bool] = self._has_field
         """Whether any document has a field, given its name and the test of one document."""
+        self.projected: Callable[[Projection], Table] | None = None
+        """The same table, whose documents may lack the parts that a statement does not use."""
+        self.is_large = False
+        self._reads = 0
         self._kept: list[tuple[str, Value]] | None = None
 
     def document(self, key: Value) -> Documents:
@@ -93,6 +100,11 @@ class Table:
         if index is None and all(each.equal for each in ranges):
             return chain.from_iterable(self.document(each.equal[0]) for each in ranges)
         return self.documents(keep=False)
+
+    def is_worth_keeping(self) -> bool:
+        """Count a read that may be repeated. A large table is kept in memory only once it has been."""
+        self._reads += 1
+        return not self.is_large or self._reads > _LARGE_READS_UNKEPT
 
     def documents(self, *, keep: bool) -> Documents:
         if self._kept is not None:

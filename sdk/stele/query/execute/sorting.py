@@ -5,15 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import chain, islice, pairwise
+from operator import gt, lt
 from typing import Any
 
+from stele.format.limits import INTEGER_MAX
 from stele.query.execute.run import Evaluate, Row, Rows
 from stele.query.execute.type_warnings import Doubt
 from stele.query.syntax.tree import Sort
-from stele.query.values.decimals import is_numeric
+from stele.query.values.decimals import DeclaredDecimal, digits_of, is_numeric
 from stele.query.values.model import Value
 from stele.query.values.number_texts import MISORDERED, are_misordered, are_mixed
-from stele.query.values.order import TEXT, Key, order_key, sort_key
+from stele.query.values.order import NUMBER, TEXT, Key, order_key, sort_key
 
 Keyed = tuple[list[Any], Any]
 """The sort keys, and the value."""
@@ -85,14 +87,44 @@ def ordered(
 ) -> list[Any]:
     """The values of the rows, sorted in memory by `keys`, up to `end`. Keeps little more than these."""
     sorts = [each if isinstance(each, SortKey) else SortKey(each) for each in keys]
+    first, later = sorts[0].value, [by.value for by in sorts[1:]]
+    is_behind = lt if order[0].descending else gt
     found: list[Keyed] = []
+    limits: dict[type, Any] = {}
+    room = 0 if end is None else 2 * end + _SORTED_AT_ONCE
     for each in rows:
-        found.append(([by.key(by.value(each)) for by in sorts], value(each)))
-        if end is not None and len(found) >= 2 * end + _SORTED_AT_ONCE:
+        own = first(each)
+        limit = limits.get(type(own))
+        if limit is None or not is_behind(own, limit):
+            keyed = [sorts[0].key(own)]
+            keyed += [by.key(by.value(each)) for by in sorts[1:]] if later else ()
+            found.append((keyed, value(each)))
+        else:
+            # The row is dropped, but its errors and warnings count.
+            for evaluate in later:
+                evaluate(each)
+            value(each)
+        room -= 1
+        if not room and end is not None:
             sort(found, order)
             check_order(found, sorts, each)
             del found[end:]
+            room = end + _SORTED_AT_ONCE
+            limits = _limits(found, sorts)
     if len(found) > 1:
         sort(found, order)
         check_order(found, sorts, each)
     return [each for _, each in found[:end]]
+
+
+def _limits(found: Sequence[Keyed], keys: Sequence[SortKey]) -> dict[type, Any]:
+    """The first key of the last row, for the types of numbers that compare with it as their keys do.
+
+    Empty if a dropped row could cause a warning about the order of a later key.
+    """
+    if not found or any(each.doubt for each in keys[1:]):
+        return {}
+    last = found[-1][0][0]
+    if last[0] != NUMBER or abs(last[1]) > INTEGER_MAX:
+        return {}
+    return {int: last[1], float: last[1], DeclaredDecimal: digits_of(last[1])}

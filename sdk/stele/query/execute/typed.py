@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from stele.query.bind.scope import Scope
 from stele.query.execute.compiler import Compiler
+from stele.query.execute.routines import shortcut_of
 from stele.query.execute.run import UNBOUND, Evaluate, Row, Unbound
 from stele.query.postgres.sqlstates import Failed
 from stele.query.syntax.tree import Call, Field, Path, Select, SetOperation
@@ -50,4 +51,5 @@ class TypedCompiler(Compiler):
             found = self.candidates(node.arguments[0], scope)
             self.feeds_order = before
             return found
-        return super().call(node, scope)
+        cheaper = None if next(scope.groups(), None) else shortcut_of(node)
+        return super().call(cheaper or node, scope)

@@ -14,9 +14,10 @@ from stele.query.bind.scope import Scope, Variable, normal
 from stele.query.errors import QueryInvalid
 from stele.query.execute.columns import excluding, output
 from stele.query.execute.compiler import Compiler, Uses
+from stele.query.execute.grouping import Aggregation, Grouping, accumulator_of
 from stele.query.execute.recursion import levels
 from stele.query.execute.run import Evaluate, Row, Rows, Table, Values, once_a_run
-from stele.query.execute.sets import Grouping, alike_rows, combine, row_key
+from stele.query.execute.sets import alike_rows, combine, row_key
 from stele.query.execute.sorting import ROWS_MAX, ordered, with_order_check
 from stele.query.execute.type_warnings import clearing_suspects
 from stele.query.execute.typed import TypedCompiler
@@ -33,6 +34,7 @@ from stele.query.plan.key_order import (
     place_of,
 )
 from stele.query.plan.sources import Needs, SourcePlanner, table_of
+from stele.query.plan.used_fields import only_copies, used_fields
 from stele.query.syntax.schema import Index
 from stele.query.syntax.tree import (
     Aggregate,
@@ -60,6 +62,7 @@ from stele.query.syntax.tree import (
 )
 from stele.query.values.model import Bag, Value, as_whole, is_known, shown
 from stele.query.values.order import Key, order_key, unique
+from stele.query.values.projection import complete
 from stele.query.values.static_types import ANY, coercion
 from stele.query.values.wrong_types import check_one_type
 
@@ -107,6 +110,12 @@ class QueryPlanner:
         )
         self._subqueries: dict[tuple[int, int], tuple[Evaluate, Uses, Node, Scope]] = {}
 
+    def statement(self, node: Select | SetOperation, scope: Scope) -> Query:
+        """Plan a query that is a whole statement, so that it reads only the fields that it uses."""
+        if not self.dialect.is_ion:
+            self.sources.used_fields = used_fields(node, scope)
+        return self.query(node, scope)
+
     def subquery(self, node: Select | SetOperation, scope: Scope) -> Evaluate:
         """Compile a subquery only once, because conditions are also examined for terms."""
         place = id(node), id(scope)
@@ -149,6 +158,7 @@ class QueryPlanner:
         planner = QueryPlanner(
             self.binder, self.steps, self._indexes, self._past_tables, reads_former_indexes=True
         )
+        planner.sources.used_fields = self.sources.used_fields
         searching = planner.query(node, scope)
         needed = [(table, index) for table, index in planner.sources.used_indexes if table in former]
 
@@ -187,6 +197,9 @@ class QueryPlanner:
         is_ordered = False
         extreme: tuple[Sort, ...] = ()
         totals = place = None
+        is_single = isinstance(node.source, Source) and bool(self.sources.used_fields)
+        sorts_first = is_single and not (is_grouped or windows) and self._sorts_first(node, order)
+        filters_first = is_single and not sorts_first and node.where is not None
         if node.source is not None:
             # Before LET, its names would mean fields.
             terms = tuple([each for each in terms_of(node.where) if not uses_let(each, node.let)])
@@ -204,6 +217,7 @@ class QueryPlanner:
                 extreme if is_grouped else () if uses_let(order, node.let) else order,
                 may_stop=may_stop,
                 needs=None if windows else self._needs(node, scope, found),
+                first=(node.let, node.where, order * sorts_first) if sorts_first or filters_first else None,
             )
             rows, is_ordered, totals = ranged.rows, ranged.is_ordered, ranged.totals
             place = self._place(node.source, inner) if self.compiler.feeds_order else None
@@ -212,6 +226,8 @@ class QueryPlanner:
             rows, inner = self._with_bindings(node.let, rows, inner)
         if node.where is not None:
             rows = _filtered(rows, self.compiler.condition(node.where, inner))
+        if filters_first:
+            rows = _completed(rows, scope.width)
         rows = clearing_suspects(self.binder, rows, inner)
         if place is not None and (self.compiler.feeds_order or depends_on_order(windows)):
             rows, is_ordered, place = in_key_order(rows, place), False, None
@@ -243,9 +259,12 @@ class QueryPlanner:
         bounds = self._bounds(node, scope)
         sorts = [self.compiler.sort_key(each.expression, inner) for each in order]
         if sorts and not is_ordered:
-            bounds_of_sort = None if node.distinct else bounds
-            values = _ordered(rows, value, sorts, order, bounds_of_sort)
             self.steps.sort(node.order, keeps_all=node.limit is None or node.distinct)
+        if sorts_first:
+            rows = rows if is_ordered else _ordered(rows, lambda row: row, sorts, order, bounds)
+            values = _valued(_completed(rows, scope.width), value)
+        elif sorts and not is_ordered:
+            values = _ordered(rows, value, sorts, order, None if node.distinct else bounds)
         elif self.dialect.refuses_wrong_types:
             values = _valued(with_order_check(rows, sorts, order), value)
         else:
@@ -253,6 +272,13 @@ class QueryPlanner:
         if node.distinct:
             values = _distinct(values, self._row_key(node))
         return Query(_between(values, bounds), bool(sorts))
+
+    def _sorts_first(self, node: Select, order: Sequence[Sort]) -> bool:
+        """Whether the columns are needed only of the rows that ORDER BY and LIMIT leave."""
+        if not order or node.limit is None or node.distinct or node.having is not None:
+            return False
+        checks_rows = self.dialect.refuses_wrong_types or self.binder.mistakes.suspects
+        return not checks_rows and only_copies(node.columns)
 
     def _place(self, source: Source | Join, scope: Scope) -> Place | None:
         """The place of a row in a scan; None if the rows have that order anyway."""
@@ -398,9 +424,9 @@ class QueryPlanner:
         )
         computing = [self.compiler.aggregating(each, scope) for each in found_once]
         aggregates = [
-            aggregated_in_key_order(compute, argument, place)
+            Aggregation(*aggregated_in_key_order(compute, argument, place))
             if place and argument and depends_on_order([each])
-            else (compute, argument)
+            else Aggregation(compute, argument, accumulator_of(self.binder, each, scope, compute))
             for each, compute, argument in zip(found_once, computing, arguments, strict=True)
         ]
         grouping = Grouping(
@@ -556,6 +582,15 @@ def _width_before(scope: Scope) -> int:
 
 def _filtered(rows: Rows, condition: Callable[[Row], bool]) -> Rows:
     return lambda row: filter(condition, rows(row))
+
+
+def _completed(rows: Rows, slot: int) -> Rows:
+    def completed(row: Row) -> Iterator[Row]:
+        for each in rows(row):
+            complete(each[slot])
+            yield each
+
+    return completed
 
 
 def _extreme(node: Select, found: Sequence[Aggregate]) -> tuple[Sort, ...]:

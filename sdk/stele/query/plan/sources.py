@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial, reduce
+from itertools import repeat
+from operator import add, itemgetter
 from typing import NamedTuple
 
 from stele.query.bind.scope import Scope, Variable, bound
@@ -15,7 +17,7 @@ from stele.query.errors import EvaluationFailed
 from stele.query.execute import joins
 from stele.query.execute.compiler import Compiler, of_parts
 from stele.query.execute.resolution import Ranged
-from stele.query.execute.run import Evaluate, Row, Rows, Table, Values
+from stele.query.execute.run import Documents, Evaluate, Row, Rows, Table, Values
 from stele.query.plan.access_path import Access, Order, choose, order_of, wanted_index
 from stele.query.plan.exact_ranges import IndexMatch
 from stele.query.plan.explain import Reading, Steps
@@ -33,6 +35,7 @@ from stele.query.plan.primary_key import with_key_term
 from stele.query.plan.provable_table import FirstRows, ProvableTable
 from stele.query.plan.terms import Condition, Term, Terms
 from stele.query.plan.totals import Totals, summed_field, totals_of
+from stele.query.plan.used_fields import used_by
 from stele.query.syntax.schema import Index, path_of
 from stele.query.syntax.tree import (
     Aggregate,
@@ -50,6 +53,7 @@ from stele.query.syntax.tree import (
 )
 from stele.query.values.model import MISSING, Bag, Value
 from stele.query.values.order import MIRRORED
+from stele.query.values.projection import Paths, Projection
 from stele.rules.declaration import Declaration, field_at
 
 Element = tuple[Value, Value, Value]
@@ -76,7 +80,8 @@ class Wishes(NamedTuple):
 
     These are conditions that they must finally meet, and their order. `may_stop`: if rows arrive in this
     order, only the first ones are needed. `is_kept`: the rows must not depend on other sources. `is_for_all`:
-    they are read again for each row of a full scan.
+    they are read again for each row of a full scan. `first` are the only expressions that the query evaluates
+    before it completes the documents of its one source (stele.query.values.projection).
     """
 
     where: tuple[Condition, ...] = ()
@@ -85,6 +90,7 @@ class Wishes(NamedTuple):
     is_kept: bool = False
     is_for_all: bool = False
     needs: Needs = Needs()
+    first: object = None
 
 
 class Found(NamedTuple):
@@ -119,6 +125,8 @@ class SourcePlanner:
         self._indexes = indexes
         self._readings: dict[str, int] = {}
         """By table: 1 if a run reads it only once, so that it need not be cached."""
+        self.used_fields: Mapping[str, Paths] = {}
+        """By table, what the statement uses of its documents; all for a table that is not here."""
         self.used_tables: set[str] = set()
         self.used_indexes: dict[tuple[str, str], None] = {}
         """The indexes that a run may read, by their tables' names and their own."""
@@ -133,6 +141,7 @@ class SourcePlanner:
         may_stop: bool,
         is_fixed: bool = False,
         needs: Needs | None = None,
+        first: object = None,
     ) -> tuple[Found, Scope]:
         """The rows for a row of the enclosing query, and the scope after FROM.
 
@@ -153,7 +162,11 @@ class SourcePlanner:
         inner = chain.scope(places, scope)
         on = chain.conditions_within(inner, scope)
         wishes = Wishes(
-            (*[Condition(each, inner) for each in where], *on), order, may_stop, needs=needs or Needs()
+            (*[Condition(each, inner) for each in where], *on),
+            order,
+            may_stop,
+            needs=needs or Needs(),
+            first=first,
         )
         joined = chain.joined(places)
         found = self._counted(self._found(joined, scope, inner, wishes), joined)
@@ -323,11 +336,20 @@ class SourcePlanner:
                     self.steps.read(Reading(table, arm, arm.text, ()), own[0].name)
         else:
             self.steps.read(Reading(table, access, conditions, wanted, summed=summed), own[0].name)
-        first = _first_rows(matches, access, wishes)
-        documents = self._documents(
-            node, table, access, first, is_repeated=len(scope.levels) > 1 or any(scope.levels)
+        projection = None
+        if (used := self.used_fields.get(table)) is not None:
+            # The order of an index is checked with its documents.
+            is_late = wishes.first is not None and not access.order
+            projection = Projection(used, used_by(wishes.first, node, scope) if is_late else used)
+        rows = self._documents(
+            node,
+            table,
+            access,
+            _first_rows(matches, access, wishes),
+            projection,
+            is_repeated=len(scope.levels) > 1 or any(scope.levels),
         )
-        return Found(_binding(node, documents), access.slots, access.is_ordered, not found, totals)
+        return Found(rows, access.slots, access.is_ordered, not found, totals)
 
     def _with_key(self, table: str, terms: Sequence[Term]) -> list[Term]:
         """Add the term on the primary key. Revisions in a history may be older than that key."""
@@ -367,9 +389,10 @@ class SourcePlanner:
         table: str,
         access: Access,
         first: Callable[[Row], FirstRows | None],
+        projection: Projection | None,
         *,
         is_repeated: bool,
-    ) -> Callable[[Row], Iterable[Element]]:
+    ) -> Rows:
         reads_all = access.index is None and access.ranges is None and not access.arms
         if reads_all:
             self._readings[table] = self._readings.get(table, 0) + 1 + is_repeated
@@ -380,17 +403,22 @@ class SourcePlanner:
         warns = not (self.dialect.is_ion or self.dialect.refuses_wrong_types)
         watched = {each for each in indexed if warns and field_at(declaration, path_of(each)) is None}
 
-        def documents(row: Row) -> Iterable[Element]:
+        of_value = _binding(node, lambda row: _ranged(row[0].tables[table]))
+
+        def documents(row: Row) -> Iterable[Row]:
             found = self._checked_source(row[0].tables[table], node)
             if not isinstance(found, Table):
-                return _ranged(found)
+                return of_value(row)
+            keeps = reads_all and readings[table] > 1 and found.is_worth_keeping()
+            if projection is not None and found.projected is not None:
+                found = found.projected(projection._replace(first=projection.used) if keeps else projection)
             if reads_all:
-                pairs = found.documents(keep=readings[table] > 1)
+                pairs = found.documents(keep=keeps)
             elif isinstance(found, ProvableTable):
                 pairs = found.accessed(access, row, first(row), watched)
             else:
-                pairs = documents_of(found, access, row, watched)
-            return ((each, MISSING, key) for key, each in pairs)
+                pairs = documents_of(found, access, row, watched, may_scan=not access.is_ordered)
+            return _with_documents(node, row, pairs)
 
         return documents
 
@@ -575,6 +603,15 @@ def _binding(node: Source, elements: Callable[[Row], Iterable[Element]]) -> Rows
     if len(parts) == 1:
         return lambda row: ((*row, each[0]) for each in elements(row))
     return lambda row: ((*row, *[each[part] for part in parts]) for each in elements(row))
+
+
+def _with_documents(node: Source, row: Row, pairs: Documents) -> Iterable[Row]:
+    """As `_binding`, for the documents of a table. They have no position."""
+    if node.place is not None:
+        return _binding(node, lambda row: ((each, MISSING, key) for key, each in pairs))(row)
+    if node.key is not None:
+        return (row + (each, key) for key, each in pairs)  # noqa: RUF005
+    return map(add, repeat(row), zip(map(itemgetter(1), pairs), strict=True))
 
 
 def _only(rows: Rows, conditions: Sequence[Evaluate]) -> Rows:

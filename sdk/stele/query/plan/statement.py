@@ -262,7 +262,7 @@ def _plan(
     is_object = isinstance(tree, Select) and isinstance(tree.columns, Pivot)
     if is_object or not isinstance(tree, (Select, SetOperation)):
         return Plan(parameters, planner.compiler.collection(tree, scope))
-    query = planner.query(tree, scope)
+    query = planner.statement(tree, scope)
     return Plan(parameters, collected(query), query)
 
 

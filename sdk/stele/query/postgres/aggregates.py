@@ -110,6 +110,14 @@ class _Call:
 
         return self.of_rows(name, computed, [value], result)
 
+    def of_sum(self, add_up: Callable[[list[Any]], Value], value: Typed) -> Typed:
+        """A sum from left to right, in which the sum of the first values can take their place."""
+        if self.distinct or self.order or self.over is not None:
+            return self.of_known("sum", add_up, value, value.type)
+        routine = Routine(f"sum({value.type})", lambda values: add_up(values) if values else None)
+        routine.fold = lambda values: [add_up(values)]
+        return self.of_engine(routine, value.node, value.type, distinct=False)
+
 
 def _rank(place: int, is_null_greatest: bool, row: Sequence[Value]) -> tuple[Any, ...]:
     return (1 if is_null_greatest else -1,) if row[place] is None else (0, order_key(row[place]))
@@ -170,7 +178,7 @@ def aggregate(
 
 def _sum(value: Typed, call: _Call) -> Typed:
     if value.type in _ADDITIONS:
-        return call.of_known("sum", partial(reduce, _ADDITIONS[value.type]), value, value.type)
+        return call.of_sum(partial(reduce, _ADDITIONS[value.type]), value)
     if value.type == INT8:
         return coerce(call.native("SUM", value, INT8), NUMERIC)
     return call.native("SUM", value, NUMERIC if value.type == NUMERIC else INT8)

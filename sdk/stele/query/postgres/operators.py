@@ -25,9 +25,21 @@ from stele.query.postgres.casts import (
 from stele.query.postgres.signatures import Signature, chosen, resolved, signature, undefined
 from stele.query.postgres.sqlstates import LIMIT_EXCEEDED, WRONG_TYPE, Failed, Invalid, unsupported
 from stele.query.postgres.types import BOOL, BYTEA, FLOATS, INT4, INTEGERS, JSONB, TEXT, UNKNOWN, Type, Typed
-from stele.query.syntax.tree import Collection, In, Like, Literal_, Operation, names_in
+from stele.query.syntax.tree import (
+    Call,
+    Collection,
+    Field,
+    In,
+    Like,
+    Literal_,
+    Name,
+    Operation,
+    Path,
+    names_in,
+)
 from stele.query.values.model import Binary, Value
 from stele.query.values.order import order_key
+from stele.query.values.routines import Routine
 
 ARRAY_LENGTH_MAX = 1_000_000
 
@@ -134,6 +146,10 @@ def _of_texts_and_jsonb() -> Iterator[tuple[str, str, Callable[..., Value] | Non
     yield "<@", "jsonb jsonb -> bool", _swapped(jsonb.contains)
 
 
+_STORED_AS_TEXT = Routine(
+    "->>(stored) text", lambda value: value if type(value) is str else jsonb.as_text(jsonb.of_document(value))
+)
+
 OPERATORS: dict[str, list[Signature]] = defaultdict(list)
 """Besides comparisons, LIKE, and the operators of arrays."""
 
@@ -165,7 +181,22 @@ def operator(name: str, operands: Sequence[Typed], at: int = 0) -> Typed:
             raise Invalid("42725", f"operator unknown {name} unknown is not unique: add a cast", at)
     if name.startswith(("->", "#>")) and operands[0].type == UNKNOWN:
         raise Invalid("42725", f"operator {name} is not unique: cast its left side to jsonb", at)
-    return resolved(name, OPERATORS.get(name, ()), operands, at)
+    found = resolved(name, OPERATORS.get(name, ()), operands, at)
+    if name == "->>" and isinstance(found.node, Call) and isinstance(found.node.function, Routine):
+        found.node.function.shortcut = _text_of_stored_member
+    return found
+
+
+def _text_of_stored_member(node: Call) -> Call | None:
+    """`column ->> 'name'` as a path, so that a scan neither decodes nor converts the other members."""
+    match node.arguments:
+        case Call(function=Routine(compute=jsonb.of_document), arguments=(stored,)), Literal_(
+            value=str() as name
+        ):
+            root, steps = (stored.root, stored.steps) if isinstance(stored, Path) else (stored, ())
+            member = Path(root, (*steps, Field(Name(name, is_quoted=True, text=name))), at=node.at)
+            return Call(_STORED_AS_TEXT, (member,), at=node.at) if isinstance(root, Name) else None
+    return None
 
 
 def padded(value: Typed) -> Typed:

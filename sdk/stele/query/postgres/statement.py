@@ -131,7 +131,7 @@ def plan(
         return _described(made, columns, analyzer, planner)
     node, columns = analyzer.query(query, Scope())
     planner = _planner(analyzer, indexes)
-    found = planner.query(
+    found = planner.statement(
         cast("tree.Select | tree.SetOperation", node), EngineScope((*tables, *analyzer.past_tables))
     )
     return _described(PostgresPlan(0, collected(found), found, tree=node), columns, analyzer, planner)

@@ -27,6 +27,7 @@ from stele.query.values.decimals import (
     digits_of,
     float_of,
     is_bounded,
+    is_numeric,
     is_rounded,
     narrowed,
 )
@@ -283,6 +284,61 @@ def sum_of(values: Sequence[Any]) -> Value:
         raise EvaluationFailed(_TOO_LONG) from error
     except ArithmeticError as error:
         raise EvaluationFailed("a sum is too large") from error
+
+
+class RunningSum:
+    """A few `terms` that `sum_of` treats as it would all the values that were added."""
+
+    __slots__ = ("_exact", "_floats", "_has_failed", "_is_rounded", "_types", "_wrong")
+
+    def __init__(self) -> None:
+        self._types: frozenset[type] = frozenset()
+        self._exact: list[Any] = []
+        self._floats: list[Any] = []
+        """The exact sum of the values as binary numbers, which counts if one of them is a Double."""
+        self._is_rounded = self._has_failed = False
+        self._wrong: Sequence[Value] = ()
+        """The first value that is not a number, and the first text that spells one."""
+
+    def add(self, values: Sequence[Any]) -> None:
+        types = frozenset(map(type, values))
+        if not NUMBER_TYPES.issuperset(types):
+            wrong = [*self._wrong, *[each for each in values if not is_number(each)]]
+            self._wrong = [wrong[0], *[each for each in wrong if type(each) is str and is_numeric(each)][:1]]
+        if self._wrong:
+            return
+        self._types = self._types | types if types - self._types else self._types
+        is_binary = _result_type(self._types) in (Double, Approximate, Wide)
+        if is_binary and not self._is_rounded and not types <= {int}:
+            self._is_rounded = any(map(is_rounded, values))
+        self._exact += map(digits_of, values) if float in types else values
+        self._floats += values if is_binary else ()
+        if self._has_failed:
+            return
+        try:
+            self._exact = [sum(self._exact) if self._types <= {int} else reduce(EXACT.add, self._exact)]
+            self._floats = _binary_sum(self._floats) if is_binary else []
+        except ArithmeticError:
+            self._has_failed = True  # Later values may decide which sum counts, so `sum_of` gets them all.
+
+    def terms(self) -> list[Value]:
+        if self._wrong or self._types <= {int}:
+            return [*self._wrong] or self._exact
+        kind = _result_type(self._types)
+        if kind is Double:
+            return [*map(Double, self._floats)]
+        kind = Approximate if kind is Wide and self._is_rounded else kind
+        return [kind(self._exact[0]), *self._exact[1:]]
+
+
+def _binary_sum(values: list[Any]) -> list[float]:
+    """A few floats with exactly the sum that these values have as floats. Raises OverflowError."""
+    found = [math.fsum(values)]
+    while found[-1]:
+        if not math.isfinite(found[-1]):
+            raise OverflowError
+        found.append(math.fsum([*values, *[-each for each in found]]))
+    return found
 
 
 def average(values: Sequence[Any]) -> Value:

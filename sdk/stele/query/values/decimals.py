@@ -90,7 +90,10 @@ def is_rounded(value: Any) -> bool:
     """Whether a number is approximate, or a float with more digits than one is sure to give back."""
     if type(value) is not float:
         return type(value) is Approximate
-    return len(repr(abs(value)).partition("e")[0].replace(".", "").strip("0")) > _FLOAT_DIGITS
+    text = repr(abs(value))
+    return (
+        len(text) > _FLOAT_DIGITS and len(text.partition("e")[0].replace(".", "").strip("0")) > _FLOAT_DIGITS
+    )
 
 
 def json_number(value: Decimal) -> int | float | None:

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import lru_cache
+from collections.abc import Callable, Sequence
+from functools import lru_cache, partial
+from itertools import repeat
+from operator import contains
+from typing import Any, TypedDict
 
 import msgspec
 
 from stele.query.values.decimals import DeclaredDecimal
 from stele.query.values.ion_types import ION, with_numbers
 from stele.query.values.model import Value
+from stele.query.values.names import fold
+from stele.query.values.projection import COMPLETION, Paths, Projection, below, names_of
 from stele.query.values.timestamps import Timestamp
 from stele.rules.declaration import Declaration, Field
 from stele.rules.documents import DECLARATIONS_CACHED
@@ -18,7 +23,17 @@ from stele.rules.values import Unfit, is_stored, stored_value
 _Read = Callable[[Value], Value]
 """It changes objects and arrays in place."""
 
+_Members = Sequence[tuple[str, _Read]]
+
+_NAMES_MAX = 64
+"""With more names, looking for them costs more than decoding all fields."""
+
+_DECODERS_CACHED = 256
+_DATES_CACHED = 4_096
+_DATE_LENGTH = len("2026-12-30")
+
 _decode = msgspec.json.Decoder().decode
+_decode_lines = msgspec.json.Decoder().decode_lines
 _READERS: dict[str, _Read] = {
     "DECIMAL": DeclaredDecimal,
     "DATE": Timestamp.declared,
@@ -35,6 +50,90 @@ def read(payload: bytes, declaration: Declaration | None = None) -> Value:
     return document if typed is None else typed(document)
 
 
+def read_page(
+    payloads: Sequence[bytes], declaration: Declaration | None, projection: Projection
+) -> list[Value]:
+    """As `read` for each, with the parts that a statement uses."""
+    documents = decoded(payloads, projection.used, declaration)
+    late = with_types(documents, declaration, projection)
+    for each in documents if late else ():
+        if type(each) is dict:
+            each[COMPLETION] = late
+    return documents
+
+
+def decoded(
+    payloads: Sequence[bytes], used: Paths, declaration: Declaration | None, member: str = ""
+) -> list[Value]:
+    """The JSON of documents, possibly without unused fields. With `member`, each is in that member."""
+    text, names = b"\n".join(payloads), names_of(used)
+    if names is None or len(names) > _NAMES_MAX:
+        return _decode_lines(text)
+    spellings, decode = _decoder(names, declaration, member)
+    try:
+        found = decode(text)
+    except msgspec.ValidationError:  # A document is not an object.
+        return _decode_lines(text)
+    documents = [each[member] for each in found if member in each] if member else found
+    absent = [name for name in names if not all(map(contains, documents, repeat(name)))]
+    return _decode_lines(text) if absent and _has_other_case(text, absent, spellings) else found
+
+
+@lru_cache(_DECODERS_CACHED)
+def _decoder(
+    names: frozenset[str], declaration: Declaration | None, member: str
+) -> tuple[frozenset[str], Callable[[bytes], list[Any]]]:
+    """The spellings of the names that a decoder keeps, and the decoder."""
+    folded = {*map(fold, names)}
+    declared = [each.name for each in (declaration or Declaration()).fields if fold(each.name) in folded]
+    spellings = frozenset((*names, *declared, ION))
+    typed_dict: Any = TypedDict
+    shape = typed_dict("Document", dict.fromkeys(spellings, Any), total=False)
+    if member:
+        others = dict.fromkeys(("blockAddress", "hash", "metadata", "erased"), Any)
+        shape = typed_dict("Revision", others | {member: shape}, total=False)
+    return spellings, msgspec.json.Decoder(shape).decode_lines
+
+
+def _has_other_case(text: bytes, names: Sequence[str], spellings: frozenset[str]) -> bool:
+    """Whether canonical JSON may have one of the names in another spelling."""
+    lowered = text.lower()
+    for name in {*map(fold, names)}:
+        count = lowered.count(_as_member(name))
+        if count and count > sum(text.count(_as_member(each)) for each in spellings if fold(each) == name):
+            return True
+    return False
+
+
+def _as_member(name: str) -> bytes:
+    return msgspec.json.encode(name) + b":"
+
+
+def with_types(
+    documents: Sequence[Value], declaration: Declaration | None, projection: Projection
+) -> _Read | None:
+    """Give the first parts of decoded documents their types. Return what does that for the rest of one."""
+    objects = [each for each in documents if type(each) is dict]
+    for each in objects:
+        if ION in each:
+            with_numbers(each, () if declaration is None else declaration.fields)
+    first, late = _typed_members(declaration, projection)
+    for name, typed in first:
+        for each in objects:
+            if name in each:
+                each[name] = typed(each[name])
+    return partial(_with_members, late) if late else None
+
+
+@lru_cache(_DECODERS_CACHED)
+def _typed_members(declaration: Declaration | None, projection: Projection) -> tuple[_Members, _Members]:
+    """The used fields whose types JSON lacks: the first ones, and the rest."""
+    members = _members(() if declaration is None else declaration.fields)
+    used = [each for each in members if below(projection.used, each[0])]
+    first = [each for each in used if below(projection.first, each[0])]
+    return first, [each for each in used if each not in first]
+
+
 @lru_cache(DECLARATIONS_CACHED)
 def _reader(declaration: Declaration) -> _Read | None:
     return _of_field(Field("OBJECT", fields=declaration.fields))
@@ -46,15 +145,19 @@ def _of_field(field: Field) -> _Read | None:
         return _of_scalar(field)
     if field.items is not None and (element := _of_field(field.items)) is not None:
         return lambda value: [*map(element, value)] if type(value) is list else value
-    members = [(each.name, typed) for each in field.fields if (typed := _of_field(each)) is not None]
+    members = _members(field.fields)
+    return partial(_with_members, members) if members else None
 
-    def of_object(value: Value) -> Value:
-        for name, typed in members if type(value) is dict else ():
-            if name in value:
-                value[name] = typed(value[name])
-        return value
 
-    return of_object if members else None
+def _members(fields: Sequence[Field]) -> _Members:
+    return [(each.name, typed) for each in fields if (typed := _of_field(each)) is not None]
+
+
+def _with_members(members: _Members, value: Value) -> Value:
+    for name, typed in members if type(value) is dict else ():
+        if name in value:
+            value[name] = typed(value[name])
+    return value
 
 
 def _of_scalar(field: Field) -> _Read:
@@ -66,4 +169,9 @@ def _of_scalar(field: Field) -> _Read:
         except Unfit:
             return value
 
-    return of_scalar
+    if field.type != "DATE":
+        return of_scalar
+    of_text = lru_cache(_DATES_CACHED)(of_scalar)  # A table has few days.
+    return lambda value: (
+        of_text(value) if type(value) is str and len(value) == _DATE_LENGTH else of_scalar(value)
+    )

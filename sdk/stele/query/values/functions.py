@@ -14,6 +14,7 @@ from typing import Any, Literal
 from stele.query.errors import EvaluationFailed
 from stele.query.values import time_formats
 from stele.query.values.arithmetic import SIGNS, average, number, rounded, sum_of, to_whole
+from stele.query.values.decimals import DeclaredDecimal
 from stele.query.values.model import MISSING, Bag, Value, is_known, is_number, plain
 from stele.query.values.operators import OF_JSON, TEXT_SIZE_MAX, text
 from stele.query.values.order import Key, equals, order_key, sort_key, unique
@@ -294,6 +295,12 @@ _AGGREGATES: dict[str, Callable[[Sequence[Any]], Value]] = {
 EXTREMES: dict[str, Callable[..., Value]] = {"MIN": min, "MAX": max}
 
 
+def _extreme(function: str, values: Sequence[Any], key: Key) -> Value:
+    """Numbers of one type have the order of their keys."""
+    is_plain = set(map(type, values)) in ({int}, {float}, {DeclaredDecimal})
+    return EXTREMES[function](values, key=None if is_plain else key, default=None)
+
+
 def aggregate(function: str, values: Sequence[Any], *, distinct: bool, key: Key = order_key) -> Value:
     """`values` must be known. Without any, COUNT is 0 and all others are NULL."""
     if distinct:
@@ -301,7 +308,7 @@ def aggregate(function: str, values: Sequence[Any], *, distinct: bool, key: Key 
     if function == "COUNT":
         return len(values)
     if function in EXTREMES:
-        return EXTREMES[function](values, key=key, default=None)
+        return _extreme(function, values, key)
     return _AGGREGATES[function](values) if values else None
 
 

@@ -19,6 +19,9 @@ def matcher(pattern: str, escape: str | None = None) -> Callable[[str], bool]:
     first, *rest = [re.compile(part, re.DOTALL) for part in parts]
     if not rest:
         return lambda text: first.fullmatch(text) is not None
+    if len(parts) == 3 and not parts[0] and not parts[2]:
+        search = rest[0].search
+        return lambda text: search(text) is not None
     *between, last = rest
     last_length = _length(parts[-1])
 

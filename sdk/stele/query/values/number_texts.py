@@ -6,6 +6,7 @@ The messages quote no value, so that each arises once in a statement.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import islice
 from typing import Any
 
 from stele.query.values.decimals import NUMBER_TYPES, DeclaredDecimal, as_number, decimal_in, is_numeric
@@ -63,8 +64,27 @@ def is_wrong_extreme(function: str, found: Value, values: Sequence[Value]) -> bo
     own = decimal_in(found) if type(found) is str else None
     if own is None:
         return False
-    numbers: list[Any] = [decimal_in(each) if type(each) is str else each for each in values]
-    return bool(EXTREMES[function](each for each in numbers if type(each) in NUMBER_TYPES) != own)
+    return bool(EXTREMES[function](_as_number(each) for each in _numbers(values)) != own)
+
+
+def witnesses_of_order(function: str, values: Sequence[Value]) -> list[Value]:
+    """The values that decide `is_wrong_extreme`, also beside further values."""
+    numbers = _numbers(values)
+    extreme = [EXTREMES[function](numbers, key=_as_number)] if numbers else []
+    return [*extreme, *islice(filter(is_number_text, values), 1)] if str in map(type, values) else extreme
+
+
+def _numbers(values: Sequence[Value]) -> list[Value]:
+    """The numbers, and the texts that spell one."""
+    return [
+        each
+        for each in values
+        if type(each) in NUMBER_TYPES or (type(each) is str and decimal_in(each) is not None)
+    ]
+
+
+def _as_number(value: Value) -> Any:
+    return decimal_in(value) if type(value) is str else value
 
 
 def samples(elements: Sequence[Value]) -> list[Value]:

@@ -15,7 +15,7 @@ from typing import Any
 from stele.format.limits import INTEGER_MAX
 from stele.query.values.decimals import NUMBER_TYPES, DeclaredDecimal, as_number, digits_of, float_of
 from stele.query.values.model import MISSING, Bag, Binary, Exact, Value, as_time, plain, time_in, unknown
-from stele.query.values.timestamps import Timestamp
+from stele.query.values.timestamps import Timestamp, shortest_utc
 
 Key = Callable[[Value], tuple[Any, ...]]
 
@@ -108,7 +108,7 @@ def sort_text(text: str) -> str:
     if text[4:5] not in ("-", "T") or len(text) == len("2026-12-22"):
         return text
     if _in_utc(text) and not text.startswith("0000"):
-        return (text[:19] + text[19:-1].rstrip("0").rstrip(".")).removesuffix("T00:00:00")
+        return shortest_utc(text)
     found = time_in(text)
     return text if isinstance(found, str) else found.in_utc
 
@@ -126,8 +126,11 @@ def equals(left: Value, right: Value) -> Value:
 
 def _ordering(compare: Callable[[Value, Value], bool]) -> Binary:
     def decide(left: Value, right: Value) -> Value:
-        if type(left) is type(right) and type(left) in (int, str, float):
-            return compare(left, right)
+        if type(left) is type(right):
+            if type(left) in (int, str, float, DeclaredDecimal):
+                return compare(left, right)
+            if type(left) is Timestamp:
+                return compare(left.instant_ns, right.instant_ns)
         if left is None or right is None or left is MISSING or right is MISSING:
             return unknown(left, right)
         kind = _SCALAR_KINDS.get(type(left))
@@ -145,6 +148,8 @@ def _json_ordering(compare: Callable[[Value, Value], bool]) -> Binary:
 
     def decide(left: Value, right: Value) -> Value:
         kind = type(left)
+        if kind is Timestamp:
+            return of_values(left, as_time(right))
         if kind is not type(right):
             return (
                 of_values(*alike(left, right))

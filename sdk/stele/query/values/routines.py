@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Literal
+from typing import Any, Literal
 
 from stele.query.values.model import Value
 
@@ -14,11 +14,15 @@ class Routine(str):
     """The name of a function or aggregate, with its computation. Equal names mean equal computations.
 
     `passing` is "known" if any null argument makes the result null, "all" if `compute` also gets nulls, and
-    "lazy" if it gets one iterator that evaluates the arguments. An aggregate gets a list of known values.
+    "lazy" if it gets one iterator that evaluates the arguments. An aggregate gets a list of known values;
+    its `fold` gives a shorter list that can take the place of the first ones.
     """
 
     compute: Callable[..., Value]
     passing: Passing
+    fold: Callable[[list[Value]], list[Value]] | None = None
+    shortcut: Callable[[Any], Any] | None = None
+    """Gives a cheaper expression for a call, or None. It is valid where no GROUP BY hides the documents."""
 
     def __new__(cls, name: str, compute: Callable[..., Value], passing: Passing = "known") -> Routine:
         made = super().__new__(cls, name)

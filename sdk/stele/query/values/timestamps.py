@@ -148,12 +148,29 @@ class Timestamp:
     def declared(cls, text: str) -> Timestamp:
         """The time of a DATE or TIMESTAMP in its stored form."""
         at = datetime.fromisoformat(text)
-        if at.tzinfo is None:
-            found = cls(at.year, at.month, at.day, precision="day", is_date=True)
-        else:
-            found = cls(at.year, at.month, at.day, at.hour, at.minute, at.second, at.microsecond * 1000, 0)
-            found.fraction_digits = 6
-        found._text, found.is_declared = text, True
+        is_date, hour, minute, second = at.tzinfo is None, at.hour, at.minute, at.second
+        seconds, nanosecond = (
+            at.toordinal() * _DAY_S + hour * 3600 + minute * 60 + second,
+            at.microsecond * 1000,
+        )
+        # Without the checks of __init__, because a scan does this for each document.
+        found = cls.__new__(cls)
+        found.__dict__ = {
+            "year": at.year,
+            "month": at.month,
+            "day": at.day,
+            "hour": hour,
+            "minute": minute,
+            "second": second,
+            "nanosecond": nanosecond,
+            "offset_min": None if is_date else 0,
+            "precision": "day" if is_date else "second",
+            "is_date": is_date,
+            "fraction_digits": None if is_date else 6,
+            "is_declared": True,
+            "_text": text,
+            "instant_ns": seconds * _NS_PER_S + nanosecond,
+        }
         return found
 
     @property
@@ -183,6 +200,8 @@ class Timestamp:
     @property
     def in_utc(self) -> str:
         """The shortest text in UTC, without a zone. The order of such texts is that of their instants."""
+        if self.is_declared and self._text is not None:  # The stored form, in UTC.
+            return self._text if self.is_date else shortest_utc(self._text)
         day, of_day_ns = divmod(self.instant_ns, DAY_NS)
         if day > _DAY_LAST:  # By its offset. The hours then go beyond 23.
             day, of_day_ns = _DAY_LAST, of_day_ns + DAY_NS
@@ -284,6 +303,11 @@ class Timestamp:
         found = date.fromordinal(day + cycles * _CYCLE_DAYS)
         months = (found.year - cycles * _CYCLE_YEARS) * 12 + found.month - 1
         return months, (found.day - 1) * DAY_NS + of_day_ns
+
+
+def shortest_utc(text: str) -> str:
+    """`in_utc` of a valid time with seconds that ends in Z."""
+    return (text[:19] + text[19:-1].rstrip("0").rstrip(".")).removesuffix("T00:00:00")
 
 
 def parse_offset(text: str | None) -> int | None:

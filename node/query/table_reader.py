@@ -1,0 +1,243 @@
+"""Reads one table for a statement: requests its pages, and decodes them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain, repeat
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from node import limits
+from node.query.codec import Codec
+from node.query.pages import Page, ReadAhead, ReadPages, Wanted, history_after
+from node.query.revisions import members_in, read_revisions
+from stele.format.errors import InvalidName
+from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX
+from stele.format.names import check_document_key
+from stele.query.plan.index_entries import entries_in
+from stele.query.plan.past import History
+from stele.query.syntax.tree import Name
+from stele.query.values import ranges
+from stele.query.values.documents import read_page
+from stele.query.values.indexed import Declared
+from stele.query.values.model import Value
+from stele.query.values.order import TEXT
+from stele.query.values.projection import Projection
+from stele.query.values.ranges import Bound, Range
+from stele.rules.declaration import Declaration
+from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
+
+QUERY_FIRST_PAGE_ROWS = 16
+"""Rows of the first page that a query reads; often enough for a LIMIT. Each further page is larger."""
+
+QUERY_PAGES_AT_ONCE = 64
+"""First pages that a query requests together, for the values of `x IN (…)`."""
+
+LONG_READ_DOCUMENTS = 2_000
+"""After so many documents, a read takes larger pages, reads ahead, and may leave its index for a scan."""
+
+LONG_READ_PAGE_ROWS = 1_000
+
+COMPLETION_REVISIONS = 16
+"""Requesting the members of one revision costs about as much as sending those of so many unasked."""
+
+_Pair = tuple[str, Value]
+
+
+class Link(NamedTuple):
+    """How a statement gets pages from the node, and decodes them."""
+
+    read_pages: ReadPages
+    read_ahead: ReadAhead
+    values: Codec
+
+
+class TableReader:
+    """Reads the table that `wanted` names. A `projection` is only for documents as JSON."""
+
+    def __init__(
+        self,
+        wanted: Wanted,
+        link: Link,
+        declaration: Declaration | None,
+        declared_in: Callable[[str], Sequence[Declared]],
+        projection: Projection | None = None,
+    ) -> None:
+        past = wanted.past
+        self._of_revisions = isinstance(past, History) or (past is not None and past.committed)
+        if projection is not None and self._of_revisions:
+            wanted = replace(wanted, members=members_in(projection.used))
+        self._wanted = wanted
+        self._read_pages, self._read_ahead, self._values = link
+        self._declaration = declaration
+        self._declared_in = declared_in
+        self._projection = projection
+        self._incomplete = self._completed = 0
+
+    def all(self) -> Iterator[_Pair]:
+        wanted = self._wanted
+        if self._projection is not None and isinstance(wanted.past, History):
+            wanted = replace(wanted, members=members_in(self._projection.first))
+        return self._documents([wanted])
+
+    def has_field(self, name: Name, is_in: Callable[[Value], bool]) -> bool:
+        return any(is_in(each) for _, each in self._documents([replace(self._wanted, field=name.text)]))
+
+    def one(self, key: str) -> Iterator[_Pair]:
+        return self._documents(self._with_key(key))
+
+    def within(self, index: str | None, wanted: Sequence[Range], descending: bool) -> Iterator[_Pair]:
+        if index is not None:
+            return self._documents(self._of_index(index, wanted, descending))
+        if all(each.equal for each in wanted):
+            return self._documents([part for each in wanted for part in self._with_key(each.equal[0])])
+        return chain.from_iterable(map(self._within_keys, wanted))
+
+    def in_any_order(self, index: str, wanted: Sequence[Range]) -> Iterator[_Pair]:
+        """The documents in ranges of an index, or all documents if a scan costs less."""
+        return chain.from_iterable(self._by_index_or_scan(self._of_index(index, wanted, descending=False)))
+
+    def _by_index_or_scan(self, parts: Sequence[Wanted]) -> Iterator[Iterable[_Pair]]:
+        seen: set[str] = set()
+        pages = self._pages(parts)
+        for wanted, page in pages:
+            yield self._decoded(wanted, page)
+            seen.update([key for key, _ in page.documents])
+            if len(seen) >= LONG_READ_DOCUMENTS:
+                if self._prefers_scan(parts, wanted, page):
+                    yield (each for each in self._documents([self._wanted]) if each[0] not in seen)
+                else:
+                    yield from (self._decoded(*each) for each in pages)
+                return
+
+    def _prefers_scan(self, parts: Sequence[Wanted], last: Wanted, page: Page) -> bool:
+        """Whether a scan costs less than the rest of `parts`, after the page of `last`."""
+        spans = [(each.low, each.high) for each in parts]
+        rest = spans[spans.index((last.low, last.high)) + (page.place is None) :]
+        question = replace(self._wanted, index=last.index, weighed=tuple(rest), place=page.place or b"")
+        return bool(rest) and self._read_pages([question])[0].prefers_scan
+
+    def _of_index(self, index: str, wanted: Sequence[Range], descending: bool) -> list[Wanted]:
+        entries = entries_in(wanted, self._declared_in(index), INDEX_VALUES_SIZE_BYTES_MAX)
+        part = replace(self._wanted, index=index, descending=descending)
+        return [replace(part, low=low, high=high) for low, high in (entries[::-1] if descending else entries)]
+
+    def _with_key(self, key: Value) -> list[Wanted]:
+        """The request for a document with this key; none for an invalid key."""
+        if type(key) is not str:
+            return []
+        try:
+            check_document_key(key)
+        except InvalidName:
+            return []
+        return [replace(self._wanted, key=key)]
+
+    def _within_keys(self, wanted: Range) -> Iterator[_Pair]:
+        keys = keys_of(wanted)
+        if keys is None:
+            return
+        after = ""
+        is_history = isinstance(self._wanted.past, History)  # Its pages ignore the prefix.
+        if keys.low != ("" if is_history else keys.prefix):
+            after = history_after(keys.low) if is_history else keys.low
+            yield from self.one(keys.low)
+        for key, document in self._documents([replace(self._wanted, after=after, prefix=keys.prefix)]):
+            if keys.high is not None and key > keys.high:
+                return
+            yield key, document
+
+    def _documents(self, wanted: Sequence[Wanted]) -> Iterator[_Pair]:
+        return chain.from_iterable(self._decoded(*each) for each in self._pages(wanted))
+
+    def _pages(self, wanted: Sequence[Wanted]) -> Iterator[tuple[Wanted, Page]]:
+        """Read the requested pages in order, each with its request.
+
+        The first pages of several requests are fetched together.
+        """
+        begin, at_once = 0, 1
+        while begin < len(wanted):
+            parts = [replace(each, rows=QUERY_FIRST_PAGE_ROWS) for each in wanted[begin : begin + at_once]]
+            pages = self._read_pages(parts)
+            for part, page in zip(parts, pages, strict=False):
+                yield part, page
+                if page.after is not None or page.place is not None:
+                    yield from self._rest(part, page)
+            begin += len(pages)
+            at_once = min(4 * at_once, QUERY_PAGES_AT_ONCE)
+
+    def _rest(self, first: Wanted, page: Page) -> Iterator[tuple[Wanted, Page]]:
+        rows_requested = first.rows
+        following = self._following(first, page, rows_requested)
+        while (wanted := following) is not None:
+            (page,) = self._read_pages([wanted])
+            rows_requested += wanted.rows
+            following = self._following(wanted, page, rows_requested)
+            if following is not None and rows_requested > LONG_READ_DOCUMENTS:
+                self._read_ahead(following)
+            yield wanted, page
+
+    def _following(self, wanted: Wanted, page: Page, rows_requested: int) -> Wanted | None:
+        """The request for the next page, if there is one."""
+        if page.after is None and page.place is None:
+            return None
+        # Each document of an index needs a seek, so that its pages take longer.
+        is_long = rows_requested > LONG_READ_DOCUMENTS and wanted.index is None
+        rows = min(4 * wanted.rows, LONG_READ_PAGE_ROWS if is_long else limits.QUERY_PAGE_ROWS)
+        if self._completed * COMPLETION_REVISIONS > self._incomplete + limits.QUERY_PAGE_ROWS:
+            wanted = replace(wanted, members=self._wanted.members)
+        return replace(wanted, after=page.after or "", place=page.place or b"", rows=rows)
+
+    def _decoded(self, wanted: Wanted, page: Page) -> Iterable[_Pair]:
+        declaration = page.declarations[0] if page.declarations else self._declaration
+        if self._projection is None:
+            return self._whole(page, declaration)
+        if not self._of_revisions:
+            found = read_page([each for _, each in page.documents], declaration, self._projection)
+        elif wanted.members == self._wanted.members:
+            found = read_revisions(page, declaration, self._projection)
+        else:
+            self._incomplete += page.count
+            found = read_revisions(page, declaration, self._projection, self._complete)
+        return zip([key for key, _ in page.documents], found, strict=True)
+
+    def _whole(self, page: Page, declaration: Declaration | None) -> Iterator[_Pair]:
+        if self._of_revisions:
+            several = [page.declarations[place] for place in page.declared_by]
+            return (
+                (key, self._values.revision(each, page.outlines, declared))
+                for (key, each), declared in zip(page.documents, several or repeat(declaration), strict=False)
+            )
+        return ((key, self._values.document(each, declaration)) for key, each in page.documents)
+
+    def _complete(self, revision: Value) -> None:
+        self._completed += 1
+        metadata = revision["metadata"]
+        (page,) = self._read_pages([replace(self._wanted, key=metadata["id"], version=metadata["version"])])
+        ((_, whole),) = self._whole(page, page.declarations[0] if page.declarations else self._declaration)
+        revision.clear()
+        revision.update(whole)
+
+
+class Keys(NamedTuple):
+    """Keys with `prefix` from `low` to `high`, both inclusive; None means no bound."""
+
+    prefix: str
+    low: str
+    high: str | None
+
+
+def keys_of(wanted: Range) -> Keys | None:
+    """Document keys that cover a range, possibly more; None if there are none."""
+    low, high = wanted.span
+    if low >= (TEXT + 1,) or high <= (TEXT,):
+        return None
+    first = (_text(low) or "")[:DOCUMENT_KEY_SIZE_BYTES_MAX]  # No key is longer.
+    # The whole prefix enters the transaction's read set, so the longest one causes the fewest conflicts.
+    sizes = range(len(first), 0, -1)
+    size = next((size for size in sizes if ranges.beginning_with(first[:size]).high >= high), 0)
+    return Keys(first[:size], first, _text(high))
+
+
+def _text(bound: Bound) -> str | None:
+    return bound[1] if len(bound) > 1 and bound[0] == TEXT else None

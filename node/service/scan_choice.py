@@ -1,0 +1,43 @@
+"""Decides whether a scan of a table costs less than reading ranges of an index.
+
+Costs are in documents of a scan.
+"""
+
+from __future__ import annotations
+
+from itertools import pairwise
+
+from node.ledger.reads import Reads
+from node.query.pages import Wanted
+from storage import limits
+from storage.index.reading import IndexRange
+from storage.view import View
+
+LOOKUP_COST = 3
+"""Seeking a document whose block of rows is cached."""
+
+JUMP_COST = 16
+"""The further cost of a block that is not cached."""
+
+
+async def prefers_scan(reads: Reads, view: View, wanted: Wanted, index: str) -> bool:
+    """Count the entries of `wanted.weighed`, until reading their documents would cost more than a scan."""
+    use = view.table_use(wanted.table)
+    cost_left = (use.documents + use.revisions) // 2  # A scan only skips a row that is not live.
+    jump_cost = JUMP_COST if use.size_bytes > limits.BLOCK_CACHE_SIZE_BYTES // 2 else 0
+    after = wanted.place
+    for low, high in wanted.weighed:
+        while True:
+            async with reads.turn():
+                entries = view.index_entries(wanted.table, index, IndexRange(low, high, after))
+            # Keys that follow the index, as those of a log follow its times, are in the same blocks.
+            descents = sum([key < before for (_, before), (_, key) in pairwise(entries)])
+            jumps = 2 * min(descents, len(entries) - descents)
+            cost_left -= LOOKUP_COST * len(entries) + jump_cost * jumps
+            if cost_left < 0:
+                return True
+            if len(entries) < limits.SCAN_LIMIT_MAX:
+                break
+            after = entries[-1][0]
+        after = b""
+    return False

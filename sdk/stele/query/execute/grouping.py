@@ -1,0 +1,220 @@
+"""GROUP BY and aggregates.
+
+A group collects its values, and from time to time hands them to accumulators. An accumulator keeps a few
+values that have the same aggregate as all of them, so results, warnings and errors do not depend on it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
+from typing import Any, NamedTuple, Protocol
+
+from stele.query.bind import overloads
+from stele.query.bind.binder import Binder
+from stele.query.bind.scope import Scope
+from stele.query.execute.run import Evaluate, Row
+from stele.query.execute.type_warnings import doubt_of_order
+from stele.query.syntax.tree import Aggregate
+from stele.query.values.arithmetic import RunningSum, mean
+from stele.query.values.functions import EXTREMES
+from stele.query.values.model import MISSING, Bag, Value, object_of
+from stele.query.values.number_texts import witnesses_of_order
+from stele.query.values.order import order_key
+from stele.query.values.routines import Routine
+
+COLLECTED_ROWS = 262_144
+"""The rows whose values all groups together may collect."""
+
+COLLECTED_ROWS_OF_GROUP_MIN = 4
+COLLECTED_ROWS_OF_GROUP_MAX = 512
+
+Compute = Callable[[list[Value], Row], Value]
+"""The aggregate of known values, given the outer row."""
+
+
+class Accumulator(Protocol):
+    def add(self, values: list[Value]) -> None:
+        """Take further known values, at least one. The caller reuses the list."""
+        ...
+
+    def result(self, row: Row) -> Value: ...
+
+
+class Aggregation(NamedTuple):
+    """`argument` is None for COUNT(*). Without an `accumulator`, a group keeps all its values."""
+
+    compute: Compute
+    argument: Evaluate | None
+    accumulator: Callable[[], Accumulator] | None = None
+
+
+class _Group:
+    __slots__ = ("accumulators", "inputs", "keys", "members", "rows")
+
+    def __init__(self, keys: Sequence[Value], aggregates: Sequence[Aggregation]) -> None:
+        self.keys = keys
+        self.rows = 0
+        self.inputs: list[tuple[Evaluate, list[Value]]] = [
+            (each.argument, []) for each in aggregates if each.argument is not None
+        ]
+        self.accumulators: Sequence[Accumulator | None] = ()
+        self.members: Bag | None = None
+
+
+class Grouping:
+    """Groups rows and computes aggregates. `members` are the names and slots of GROUP AS."""
+
+    def __init__(
+        self,
+        keys: Sequence[Evaluate],
+        aggregates: Sequence[Aggregation],
+        members: Sequence[tuple[str, int]] | None,
+    ) -> None:
+        self._keys = keys
+        self._aggregates = aggregates
+        self._of_values = [each for each in aggregates if each.argument is not None]
+        self._members = members
+
+    def rows(self, row: Row, rows: Iterable[Row]) -> Iterator[Row]:
+        for group in self._groups(rows):
+            members = [] if self._members is None else [group.members or Bag()]
+            keys = [None if each is MISSING else each for each in group.keys]
+            yield (*row, *keys, *self._results(group, row), *members)
+
+    def _groups(self, rows: Iterable[Row]) -> Iterable[_Group]:
+        keys, members = self._keys, self._members
+        is_single = len(keys) == 1
+        keys_of: Evaluate = keys[0] if is_single else lambda row: [key(row) for key in keys] if keys else ""
+        identity_of: Callable[[Any], object] = order_key if is_single else _identity
+        # Without GROUP BY there is always one group, possibly empty.
+        groups: dict[object, _Group] = {} if keys else {"": _Group((), self._aggregates)}
+        collected_max = COLLECTED_ROWS_OF_GROUP_MAX
+        for each in rows:
+            own = keys_of(each)
+            identity = own if type(own) is str else identity_of(own)
+            group = groups.get(identity)
+            if group is None:
+                group = groups[identity] = _Group([own] if is_single else own, self._aggregates)
+                share = max(COLLECTED_ROWS // len(groups), COLLECTED_ROWS_OF_GROUP_MIN)
+                collected_max = min(share, COLLECTED_ROWS_OF_GROUP_MAX)
+            for argument, values in group.inputs:
+                value = argument(each)
+                if value is not None and value is not MISSING:
+                    values.append(value)
+            if members is not None:
+                group.members = group.members or Bag()
+                group.members.append(object_of((name, each[slot]) for name, slot in members))
+            group.rows += 1
+            if not group.rows % collected_max:
+                self._accumulate(group)
+        return groups.values()
+
+    def _accumulate(self, group: _Group) -> None:
+        if not group.accumulators:
+            group.accumulators = [each.accumulator and each.accumulator() for each in self._of_values]
+        for accumulator, (_, values) in zip(group.accumulators, group.inputs, strict=True):
+            if accumulator is not None and values:
+                accumulator.add(values)
+                values.clear()
+
+    def _results(self, group: _Group, row: Row) -> Iterator[Value]:
+        if group.accumulators:
+            self._accumulate(group)
+        inputs, accumulators = iter(group.inputs), iter(group.accumulators)
+        for compute, argument, _ in self._aggregates:
+            if argument is None:
+                yield group.rows
+            else:
+                (_, values), accumulator = next(inputs), next(accumulators, None)
+                yield compute(values, row) if accumulator is None else accumulator.result(row)
+
+
+def _identity(values: Sequence[Value]) -> object:
+    return tuple([each if type(each) is str else order_key(each) for each in values])
+
+
+def accumulator_of(
+    binder: Binder, node: Aggregate, scope: Scope, compute: Compute
+) -> Callable[[], Accumulator] | None:
+    """None for an aggregate that needs all its values, and in statements that write or are over Ion."""
+    function = node.function
+    if binder.dialect.is_ion or binder.dialect.refuses_mixed_types or function == "STRING_AGG":
+        return None
+    if isinstance(function, Routine):
+        return None if function.fold is None else partial(_Folded, function.fold, compute)
+    if node.distinct:
+        return None if function in EXTREMES else partial(_Distinct, compute)
+    if function == "COUNT":
+        return _Count
+    is_sum = function in ("SUM", "AVG")
+    of_values = overloads.aggregating(binder, "SUM" if is_sum else function, node, distinct=False)
+    if is_sum:
+        return partial(_Sum, of_values, is_mean=function == "AVG")
+    if function in EXTREMES and node.argument and doubt_of_order(binder, node, node.argument, scope):
+        return partial(
+            _Folded, lambda values: [of_values(values), *witnesses_of_order(function, values)], compute
+        )
+    return partial(_Folded, lambda values: [of_values(values)], compute)
+
+
+class _Count:
+    __slots__ = ("_count",)
+
+    def __init__(self) -> None:
+        self._count = 0
+
+    def add(self, values: list[Value]) -> None:
+        self._count += len(values)
+
+    def result(self, row: Row) -> Value:
+        return self._count
+
+
+class _Sum:
+    __slots__ = ("_compute", "_count", "_is_mean", "_sum")
+
+    def __init__(self, compute: Callable[[list[Value]], Value], *, is_mean: bool) -> None:
+        self._compute = compute
+        self._is_mean = is_mean
+        self._count = 0
+        self._sum = RunningSum()
+
+    def add(self, values: list[Value]) -> None:
+        self._count += len(values)
+        self._sum.add(values)
+
+    def result(self, row: Row) -> Value:
+        total = self._compute(self._sum.terms())
+        return mean(total, self._count) if self._is_mean and self._count and total is not MISSING else total
+
+
+class _Folded:
+    """`fold` gives a shorter list that can take the place of the first values."""
+
+    __slots__ = ("_compute", "_fold", "_values")
+
+    def __init__(self, fold: Callable[[list[Value]], list[Value]], compute: Compute) -> None:
+        self._fold = fold
+        self._compute = compute
+        self._values: list[Value] = []
+
+    def add(self, values: list[Value]) -> None:
+        self._values = self._fold(self._values + values)
+
+    def result(self, row: Row) -> Value:
+        return self._compute(self._values, row)
+
+
+class _Distinct:
+    __slots__ = ("_compute", "_values")
+
+    def __init__(self, compute: Compute) -> None:
+        self._compute = compute
+        self._values: dict[object, Value] = {}
+
+    def add(self, values: list[Value]) -> None:
+        self._values.update({each if type(each) is str else order_key(each): each for each in values})
+
+    def result(self, row: Row) -> Value:
+        return self._compute([*self._values.values()], row)

@@ -1,0 +1,134 @@
+"""Find the fields of each table that a query can read.
+
+Names are resolved only with each document, so this errs towards more: a name counts as a field of all tables,
+and as each variable that is spelt like it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from stele.query.bind.scope import Scope
+from stele.query.execute.routines import shortcut_of
+from stele.query.syntax.tree import (
+    Binding,
+    Call,
+    Column,
+    Field,
+    GroupKey,
+    Join,
+    Name,
+    Node,
+    OnlyValue,
+    Path,
+    Select,
+    Source,
+    Star,
+    name_of,
+    outermost,
+    sources_in,
+)
+from stele.query.values.names import fold
+from stele.query.values.projection import Paths
+
+_DEPTH = 2
+"""Enough for the fields of a revision's `data`."""
+
+_Use = tuple[Name | Source, tuple[str, ...]]
+"""A name or the variable of a source, and the fields that are read from it."""
+
+
+def used_fields(query: Node, scope: Scope) -> Mapping[str, Paths]:
+    """The paths that a query uses, for each table in its FROM clauses."""
+    sources: dict[str, list[Source]] = {}
+    for each in sources_in(query):
+        if isinstance(each.expression, Name) and (
+            table := scope.table(replace(each.expression, scoped=False))
+        ):
+            sources.setdefault(table, []).append(each)
+    uses = [*_uses(query, scope)]
+    return {table: _paths(uses, own) for table, own in sources.items()}
+
+
+def used_by(expressions: object, source: Source, scope: Scope) -> Paths:
+    """The paths that some expressions of a query use in the documents of one source."""
+    return _paths([*_uses(expressions, scope)], [source])
+
+
+def _paths(uses: Sequence[_Use], sources: Sequence[Source]) -> Paths:
+    origins = {each.at for each in sources}
+    variables = {fold(each.name.text if each.name else name_of(each.expression) or "") for each in sources}
+    found: set[tuple[str, ...]] = set()
+    for root, fields in uses:
+        if isinstance(root, Source):
+            found.update([()] if any(root is each for each in sources) else ())
+            continue
+        if root.origin in origins or fold(root.text) in variables:
+            found.add(fields[:_DEPTH])
+        if root.origin is None:
+            found.add((root.text, *fields)[:_DEPTH])
+    return frozenset(found)
+
+
+def _uses(tree: object, scope: Scope) -> Iterator[_Use]:
+    rest = [tree]
+    while rest:
+        for node in outermost(rest.pop(), (Name, Path, Source, Select, Call, Column, GroupKey, Binding)):
+            match node:
+                case Name():
+                    yield node, ()
+                case Path(root=Name() as root):
+                    yield root, _leading_fields(node)
+                    rest.append(node.steps)
+                case Path():
+                    rest += node.root, node.steps
+                case Source() if not node.unpivot and scope.table(node.expression) is not None:
+                    pass
+                case Call(function="EXISTS", arguments=(Select(columns=Star(), source=Source()) as query,)):
+                    # Only the number of rows matters, unless DISTINCT with OFFSET changes it.
+                    rest.append(query if query.distinct else replace(query, columns=()))
+                case Call():
+                    rest.append((shortcut_of(node) or node).arguments)
+                case Select():
+                    if isinstance(node.columns, Star) or node.group_name is not None:
+                        yield from ((each, ()) for each in _own_sources(node.source))
+                    rest += node.columns, node.source, node.let, node.where, node.group, node.having
+                    rest += node.order, node.limit, node.offset
+                case _:
+                    rest.append(node.expression)
+
+
+def _leading_fields(path: Path) -> tuple[str, ...]:
+    names: list[str] = []
+    for step in path.steps:
+        if not isinstance(step, Field):
+            break
+        names.append(step.name.text)
+    return tuple(names)
+
+
+def _own_sources(node: Source | Join | None) -> Iterator[Source]:
+    if isinstance(node, Join):
+        yield from (*_own_sources(node.left), *_own_sources(node.right))
+    elif node is not None:
+        yield node
+
+
+def only_copies(columns: object) -> bool:
+    """Whether the columns of a query with one declared source are the same without errors and warnings."""
+    if isinstance(columns, Star):
+        return True
+    if isinstance(columns, OnlyValue):
+        return _is_copy(columns.expression)
+    if not isinstance(columns, tuple):
+        return False
+    return all(_is_copy(each.expression) and (len(columns) == 1 or not each.spread) for each in columns)
+
+
+def _is_copy(node: Node) -> bool:
+    return isinstance(node, Name) or (
+        isinstance(node, Path)
+        and isinstance(node.root, Name)
+        and len(_leading_fields(node)) == len(node.steps)
+    )

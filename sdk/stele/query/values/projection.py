@@ -1,0 +1,46 @@
+"""The parts of a table's documents that a statement uses.
+
+A reader may leave out all other parts. It may also leave a document incomplete, with only the parts by which
+the statement selects its rows, so that the rest costs nothing for the documents that it drops.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from stele.query.values.model import Value
+from stele.query.values.names import fold
+
+Paths = frozenset[tuple[str, ...]]
+"""Names of fields and of their members, which match in any case. All below a path is used."""
+
+WHOLE: Final[Paths] = frozenset({()})
+
+COMPLETION: Final = "\ud800"
+"""The field of an incomplete document that holds the function which completes it, in place.
+
+No document or statement can have this name, because it is not valid Unicode.
+"""
+
+
+class Projection(NamedTuple):
+    """`first` are the parts that the statement reads before it calls `complete` on a document."""
+
+    used: Paths = WHOLE
+    first: Paths = WHOLE
+
+
+def complete(document: Value) -> None:
+    if type(document) is dict and (completion := document.pop(COMPLETION, None)) is not None:
+        completion(document)
+
+
+def below(paths: Paths, name: str) -> Paths:
+    """The paths from a field on."""
+    folded = fold(name)
+    return frozenset([each[1:] for each in paths if not each or fold(each[0]) == folded])
+
+
+def names_of(paths: Paths) -> frozenset[str] | None:
+    """The fields with which the paths begin; None for all."""
+    return None if () in paths else frozenset([each[0] for each in paths])

@@ -1,0 +1,225 @@
+"""Pages of a table's documents and revisions, as of a block.
+
+A document's rows are adjacent, the newest first. A scan steps over a few older rows, and seeks past many.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from itertools import islice
+from typing import Literal, NamedTuple, TypeVar
+
+from storage import keys, limits, rows
+from storage.disk import Disk
+
+LEAF_BITS = 32
+LEAF_MAX = (1 << LEAF_BITS) - 1
+
+_STEPS_MAX = 8
+_STEPPED_SIZE_BYTES_MAX = 16 << 10
+"""The older rows of a document, and their likely size, that cost less to read than a seek."""
+
+_SUFFIX = keys.REVISION_SUFFIX_SIZE_BYTES
+_HEAD = rows.REVISION_HEAD_SIZE_BYTES
+_FIRST_VERSION = bytes(8)
+_CONTROL = re.compile("[\x00-\x1f]")
+
+_T = TypeVar("_T")
+_Row = tuple[bytes, bytes]
+
+Content = tuple[str, bytes]
+"""A document's key and its canonical JSON."""
+
+Make = Callable[[str, bytes, bytes], _T]
+"""Builds a result from a document's key, and the key and value of a revision's row."""
+
+
+class Revision(NamedTuple):
+    """One revision of a document. `payload` is canonical JSON, empty for a delete; `at` is in
+    microseconds since the epoch. `erased_by` is the block that erased `payload` and `salt`, if one did.
+    `is_signed`: its leaf has signatures."""
+
+    key: str
+    version: int
+    seq: int
+    op: Literal["put", "delete"]
+    tx: bytes
+    at: int
+    payload: bytes
+    salt: bytes
+    prev_seq: int | None
+    leaf_index: int
+    erased_by: int | None = None
+    is_signed: bool = False
+
+
+class RevisionPage(NamedTuple):
+    """Revisions by key, oldest first.
+
+    `after` is the revision after which the next page begins, None on the last page. A page may be short or
+    empty without being the last one.
+    """
+
+    revisions: list[Revision]
+    after: RevisionPlace | None
+
+
+class RevisionPlace(NamedTuple):
+    key: str
+    seq: int
+    leaf_index: int
+
+
+def content_of(key: str, place: bytes, row: bytes) -> Content:
+    return key, row[_HEAD:]
+
+
+def revision_of(key: str, place: bytes, row: bytes) -> Revision:
+    seq, leaf_index = keys.place_of(place[-_SUFFIX:])
+    version, _, op, at, prev_seq, tx, salt, payload, erased_by, is_signed = rows.decode_revision(row)
+    name: Literal["put", "delete"] = "delete" if op else "put"
+    return Revision(
+        key, version, seq, name, tx, at, payload, salt, prev_seq, leaf_index, erased_by, is_signed
+    )
+
+
+def live_documents(
+    disk: Disk,
+    base: bytes,
+    seq: int,
+    *,
+    prefix: str,
+    after: str,
+    limit: int,
+    size_bytes_max: int,
+    make: Make[_T],
+) -> tuple[list[_T], str | None]:
+    """As View.scan, for the table whose rows begin with `base`."""
+    if _CONTROL.search(prefix):
+        return [], None  # Keys have no control characters, which separate the parts of a row's key.
+    end = keys.end_of(base + prefix.encode())
+    newest_place, key_at = keys.revision_suffix(seq, LEAF_MAX), len(base)
+    found: list[_T] = []
+    size_bytes = 0
+    rows_left, read_bytes_left = limits.SCAN_ROWS_MAX, 2 * limits.SCAN_SIZE_BYTES_MAX
+    start: bytes | None = base + max(prefix.encode(), _behind(after))
+    while start is not None:
+        walk, start = disk.walk(start, end), None
+        for place, stored in walk:
+            if rows_left <= 0 or read_bytes_left <= 0:
+                return found, after
+            rows_left -= 1
+            read_bytes_left -= len(stored)
+            key = place[key_at : -_SUFFIX - 1].decode()
+            if not stored.startswith(_FIRST_VERSION):
+                older = _few_older(walk, place, stored)
+                if older is None:
+                    stem = place[:-_SUFFIX]
+                    start = keys.end_of(stem)
+                    is_later = place[-_SUFFIX:] < newest_place
+                    older = [*islice(disk.walk(stem + newest_place, start), 1)] if is_later else []
+                rows_left -= len(older)
+                for each in older:
+                    read_bytes_left -= len(each[1])
+                    if place[-_SUFFIX:] < newest_place:
+                        place, stored = each
+            if place[-_SUFFIX:] >= newest_place and rows.is_live(stored):
+                size_bytes += len(stored) - _HEAD
+                if len(found) >= limit or (size_bytes > size_bytes_max and found):
+                    return found, after
+                found.append(make(key, place, stored))
+            after = key
+            if start is not None:
+                break
+    return found, None
+
+
+def revisions_between(
+    disk: Disk,
+    base: bytes,
+    since: int,
+    seq: int,
+    *,
+    key: str | None,
+    after: RevisionPlace | None,
+    limit: int,
+    size_bytes_max: int,
+) -> tuple[list[Revision], RevisionPlace | None]:
+    """As View.revisions, for the table whose rows begin with `base`."""
+    newest_place, key_at = keys.revision_suffix(seq, LEAF_MAX), len(base)
+    end = keys.end_of(base if key is None else base + key.encode() + b"\0")
+    start = base if key is None else base + key.encode() + b"\0"
+    last = None
+    if after is not None:
+        last = base + after.key.encode() + b"\0" + keys.revision_suffix(after.seq, after.leaf_index)
+    found: list[Revision] = []
+    size_bytes, rows_left = 0, limits.SCAN_ROWS_MAX
+    for place, stored in _oldest_first(disk, start, end, last, since, newest_place):
+        is_shown = place[-_SUFFIX:] >= newest_place
+        size_bytes += len(stored) if is_shown else 0
+        is_full = is_shown and (len(found) >= limit or (size_bytes > size_bytes_max and found))
+        if last is not None and (is_full or rows_left <= 0):
+            return found, RevisionPlace(last[key_at : -_SUFFIX - 1].decode(), *keys.place_of(last[-_SUFFIX:]))
+        if is_shown:
+            found.append(revision_of(place[key_at : -_SUFFIX - 1].decode(), place, stored))
+        rows_left -= 1
+        last = place
+    return found, None
+
+
+def _oldest_first(
+    disk: Disk, first: bytes, end: bytes, behind: bytes | None, since: int, newest_place: bytes
+) -> Iterator[_Row]:
+    """The rows of each document from the one that was current in block `since`, after the row `behind`.
+
+    A document's rows end with the first one that is later than `newest_place`.
+    """
+    since_place = keys.revision_suffix(since, LEAF_MAX)
+    start: bytes | None = first
+    if behind is not None:
+        yield from _newer(disk, behind, newest_place)
+        start = keys.end_of(behind[:-_SUFFIX])
+    while start is not None:
+        walk, start = disk.walk(start, end), None
+        for row in walk:
+            if row[1].startswith(_FIRST_VERSION):
+                yield row
+                continue
+            stem, older = row[0][:-_SUFFIX], _few_older(walk, *row)
+            if older is not None:
+                own = [row, *older]
+                oldest = next((n for n, each in enumerate(own) if each[0] >= stem + since_place), len(older))
+                yield from own[oldest::-1]
+                continue
+            start = keys.end_of(stem)
+            current = next(disk.walk(stem + since_place, start), None) or disk.last(stem, start) or row
+            yield current
+            yield from _newer(disk, current[0], newest_place)
+            break
+
+
+def _newer(disk: Disk, place: bytes, newest_place: bytes) -> Iterator[_Row]:
+    """The rows of a document after the row `place`, up to the first one that is later than `newest_place`."""
+    stem, stored = place[:-_SUFFIX], disk.frozen()
+    while place >= stem + newest_place and (row := stored.last(stem, place)) is not None:
+        yield row
+        place = row[0]
+
+
+def _few_older(walk: Iterator[_Row], place: bytes, newest: bytes) -> list[_Row] | None:
+    """Take the older rows of a document from `walk`. After None, the caller must seek past them."""
+    count = rows.version_of(newest)
+    if count > _STEPS_MAX or count * len(newest) > _STEPPED_SIZE_BYTES_MAX:
+        return None
+    older = [*islice(walk, count)]
+    return older if older and older[-1][0].startswith(place[:-_SUFFIX]) else None
+
+
+def _behind(key: str) -> bytes:
+    """Where the rows of documents after `key` begin.
+
+    "key 01" sorts after every revision of `key` and before any later key, because keys have no control
+    characters. If `key` has one, no document has that key; it is cut off there.
+    """
+    return (_CONTROL.split(key, maxsplit=1)[0].encode() + b"\1") if key else b""
