@@ -144,8 +144,9 @@ some hundred MB were rewritten for every 64 MiB of new data. Each waiting file c
 LEVEL_ZERO_FILES_SLOW = 24
 LEVEL_ZERO_FILES_MAX = 40
 """Level-0 files at which writes are slowed down, and stopped, until some are compacted."""
-BASE_LEVEL_SIZE_BYTES = 32 << 20
-"""The level below level 0. Each erasure rewrites it whole, because a flushed file spans all kinds of rows."""
+BASE_LEVEL_SIZE_BYTES = 96 << 20
+"""The level below level 0. Each erasure rewrites it whole, because a flushed file spans all kinds of rows.
+A smaller one makes loads write more."""
 FILE_SIZE_BYTES = 4 << 20
 """Files below level 0. An erasure rewrites whole files."""
 FILES_WANTED_MAX = 2_048

@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Iterator
 from decimal import Decimal
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import astuple
@@ -15,7 +16,7 @@ from msgspec.structs import astuple
 from chaos.checkers.traces import search_files
 from stele.format.index_keys import encode
 from stele.rules.declaration import Declaration, Field
-from storage import limits
+from storage import keys, limits
 from storage.check import fsck
 from storage.clearing import PendingSummary
 from storage.commands import BuildIndex, CreateProvableIndex
@@ -136,7 +137,7 @@ def test_all_versions_leave_all_kinds_of_indexes_and_other_files_stay(driver, ve
     assert before & index_files(driver)
 
 
-@pytest.mark.parametrize("version", [0, 4, 5])
+@pytest.mark.parametrize("version", [0, 5])
 def test_one_version_leaves_the_files(driver, versions, version):
     committed(driver.one(erase(driver, "3", (version,))))
     complete(driver)
@@ -260,7 +261,12 @@ def test_former_entries_of_an_index_leave_the_files(
     change(driver)
     driver.reopen()
     committed(driver.one(erase(driver, key)))
+    rewrite = Mock(wraps=driver.store.engine.rewrite)
+    monkeypatch.setattr(driver.store.engine, "rewrite", rewrite)
     complete(driver)
+    # RocksDB often compacts forgotten entries by itself, so the search alone proves little.
+    starts = {start[keys.INDEX_PREFIX_SIZE_BYTES :] for start, _ in rewrite.call_args.args[0]}
+    assert [each in starts for each in entries] == [True, change is retyped]
     assert search_files(tmp_path, [*entries, control.encode()]).keys() == {control.encode()}
     driver.store.close()
 

@@ -1,0 +1,41 @@
+"""When a node begins a pass that clears erasures."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+from node.upkeep import erasing
+from storage import rows
+from tests.storage.driver import LEDGER, Driver
+
+
+async def test_expired_contents_wait_for_a_later_pass_and_a_request_does_not(tmp_path, monkeypatch):
+    monkeypatch.setattr(erasing, "ERASURE_POLL_S", 0)
+    monkeypatch.setattr(erasing, "REWRITING_SHARE_MAX", 1.0)
+    monkeypatch.setattr(erasing, "EXPIRED_SHARE_MAX", 1e-9)
+    driver = Driver(tmp_path)
+    driver.create("cars")
+    pending = driver.store.machine.ledgers[LEDGER].erasures
+    log = Mock(is_leader=False, status=lambda: SimpleNamespace(first_index=10))
+    task = erasing.Erasing(driver.store, log, Mock(), Mock(now_us=lambda: 1))
+    running = asyncio.create_task(task.run())
+
+    async def cleared() -> None:
+        async with asyncio.timeout(30):
+            while pending:  # noqa: ASYNC110
+                await asyncio.sleep(0.001)
+
+    pending.add(5, rows.ErasureRow(1, 1, "a"), is_expiry=True)
+    await cleared()
+    pending.add(6, rows.ErasureRow(2, 1, "b"), is_expiry=True)
+    for _ in range(100):
+        await asyncio.sleep(0)
+    assert log.compact_to.call_count == 1
+    pending.add(7, rows.ErasureRow(3, 1, "c"))
+    await cleared()
+    assert log.compact_to.call_count == 2
+    running.cancel()
+    await task.close()
+    driver.store.close()
