@@ -1,7 +1,7 @@
 """Attempts to erase documents under retention and holds, and erasures of others.
 
 Expected: in the end, kept documents are on every node, and erased ones in none of the nodes' files. A context
-shares the fate of its document.
+shares the fate of its document. The erased documents have two versions, and entries in two indexes.
 """
 
 from __future__ import annotations
@@ -26,6 +26,10 @@ _BY_HOLD, _BY_RETENTION = "files", "books"
 _HELD, _FREE = "held-", "free-"
 """Key prefixes of documents that the hold covers, and of documents that are erased."""
 _RETENTION = {"keep_days": 1, "erase_after_days": 1}
+_INDEXES = (
+    {"name": "plain", "fields": ["n", "secret"]},
+    {"name": "unique", "fields": ["secret"], "unique": True},
+)
 _WORKERS = 2
 _PAUSE_S = 0.3
 _ERASED_WITHIN_S = 120.0
@@ -62,6 +66,8 @@ class Keeping:
 
     async def _prepare(self, nodes: Nodes) -> None:
         await nodes.create(_LEDGER, _BY_HOLD, _BY_RETENTION)
+        for index in _INDEXES:
+            await nodes.insist("POST", f"{_LEDGER}/tables/{_BY_HOLD}/indexes", index)
         await nodes.insist("PUT", _document(_BY_HOLD, "control"), {"text": CONTROL})
         await nodes.insist("PUT", f"{_LEDGER}/tables/{_BY_RETENTION}/retention", _RETENTION)
         await nodes.insist(
@@ -91,7 +97,8 @@ class Keeping:
         """A document with the secret; its key."""
         key = f"{_FREE}{next(self._numbers)}"
         self._left.add(key)
-        await _put(nodes, _BY_HOLD, key, {"secret": self._secret})
+        for version in range(2):
+            await _put(nodes, _BY_HOLD, key, {"secret": f"{version} {self._secret} {key}"})
         return key
 
     async def _erase(self, nodes: Nodes, key: str | None = None) -> None:
