@@ -83,11 +83,14 @@ class SearchStep:
         for stretch in self._cursor.stretches:  # Also those that this step adds.
             if self._is_held(stretch):
                 continue
+            before, rows_left = (stretch.start, len(documents)), self._rows_left
             for document, due_us in self._expired(stretch, () if stretch.wait == REFUSED else refused):
                 dues_us.append(due_us)
                 if stretch.wait == REFUSED or len(documents) >= count_max:
                     break
                 documents[document] = None
+            if (stretch.start, len(documents)) == before:
+                self._rows_left = rows_left  # Or a costly document that waits would end every step.
         self._cursor.stretches = [each for each in self._cursor.stretches if each.start.seq <= each.last_seq]
         return Found([*documents], min(dues_us, default=None), self._rows_left > 0)
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from typing import Any
 
 from chaos.lifecycle.nodes import wait_until
-from chaos.lifecycle.world import KEEP_DAYS, Copy, Impossible, World
+from chaos.lifecycle.world import KEEP_DAYS, LEDGER, Copy, Impossible, World
 from chaos.model.ledgers import Table
 from chaos.model.rules import Rules
 
@@ -72,8 +73,10 @@ def follow(world: World, copy: Copy) -> None:
         due = _erased(copy, due)
         for table, key in due:
             _report_early_expiry(world, copy, table, key)
+        wait_until(lambda: due or _overdue_s(copy) != 0, "the gauge counts the documents that wait")
     else:
         wait_until(lambda: _erased(copy, due) == due, "expired contents are erased")
+        wait_until(lambda: not _overdue_s(copy), "nothing is overdue, not even a held document")
     for table, key in due:
         world.say(f"  expired in {copy.node.cluster}: {table.id} {key}")
         copy.state.erase([each for each in table.documents[key] if not each.erased])
@@ -104,6 +107,13 @@ def _erased(copy: Copy, documents: list[_Document]) -> list[_Document]:
     table_ids = {table.id for table, _ in documents}
     left = {each: [*copy.ledger.query(statement.format(each))] for each in table_ids}
     return [(table, key) for table, key in documents if key not in left[table.id]]
+
+
+def _overdue_s(copy: Copy) -> float | None:
+    """None if the node has no such gauge: a release may be under test."""
+    pattern = rf'^stele_expiry_overdue_seconds{{ledger="{LEDGER}"}} (.+)$'
+    found = re.search(pattern, copy.node.ask("GET", "/metrics").body.decode(), re.MULTILINE)
+    return None if found is None else float(found[1])
 
 
 def _has_alarm(copy: Copy) -> bool:

@@ -177,6 +177,17 @@ def test_a_context_waits_for_the_rules_of_its_transaction(driver):
     assert len(searcher.cursor.stretches) == 1
 
 
+def test_a_waiting_context_of_a_large_transaction_leaves_the_search_idle(driver, monkeypatch):
+    monkeypatch.setattr(limits, "EXPIRY_ROWS_MAX", 10)
+    committed(driver.one(CreateSystemTable(LEDGER, CONTEXTS_TABLE, *stamps(driver))))
+    retain(driver, 0, 1, CONTEXTS_TABLE)
+    write = driver.transact(*[driver.put("cars", f"k{number}", {}) for number in range(20)])
+    block = committed(driver.one(replace(write, system=(driver.put(CONTEXTS_TABLE, write.tx.hex(), {}),))))
+    searcher = Searcher(driver)
+    searcher.step(count_max=0, days_later=1)
+    assert searcher.step(count_max=0, days_later=1) == ([], block.at + DAY_US, True)
+
+
 def test_a_document_with_a_future_date_is_kept_from_that_date(driver):
     retain(driver, 1, 1)
     driver.now += 10 * DAY_US
