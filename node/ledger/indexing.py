@@ -1,4 +1,4 @@
-"""Builds new indexes on the leader, with one command after another.
+"""Builds new indexes on the leader, with one Raft entry after another.
 
 Each command indexes the next documents. The progress is part of the replicated state, so a new leader
 continues where the last one stopped.
@@ -16,6 +16,9 @@ from node import limits
 from node.ledger.committer import CommitError, Submitter
 from storage.commands import BuildIndex
 from storage.store import Store
+
+COMMANDS_PER_ENTRY = 2
+"""For an index that is neither unique nor provable. Clients' writes wait for an entry: a few milliseconds."""
 
 _log = structlog.get_logger("node.indexing")
 
@@ -38,34 +41,36 @@ class Indexing:
     async def run(self) -> None:
         refused = False
         while True:
-            command = self._next() if self._log.is_leader else None
-            if command is None:
+            commands = self._next() if self._log.is_leader else []
+            if not commands:
                 await asyncio.sleep(limits.INDEX_POLL_S)
                 continue
             try:
                 # Ahead of bulk loads, which would block it as long as they last.
-                await self._submitter.submit_ahead(command)
+                await asyncio.gather(*[self._submitter.submit_ahead(each) for each in commands])
                 refused = False
             except (ConsensusError, CommitError) as error:
                 if not refused:
                     _log.info(
                         "could not continue building an index; retrying",
-                        table=command.table,
+                        table=commands[0].table,
                         reason=str(error),
                     )
                 refused = True
                 await asyncio.sleep(limits.INDEX_POLL_S)
 
-    def _next(self) -> BuildIndex | None:
-        """The next command for the oldest index that is not ready."""
+    def _next(self) -> list[BuildIndex]:
+        """The commands of the next Raft entry, for the oldest index that is not ready."""
         found = [
-            (index.number, state, table)
+            (index, state, table)
             for state in self._store.machine.ledgers.values()
             for table in state.indexed.values()
             for index in table.kept_indexes
             if index.progress.state == "building"
         ]
         if not found:
-            return None
-        number, state, table = min(found, key=lambda each: (each[1].number, each[0]))
-        return BuildIndex(state.name, table.name, number, state.row.id)
+            return []
+        index, state, table = min(found, key=lambda each: (each[1].number, each[0].number))
+        is_costly = index.provable or index.definition.unique
+        count = 1 if is_costly else COMMANDS_PER_ENTRY
+        return [BuildIndex(state.name, table.name, index.number, state.row.id)] * count

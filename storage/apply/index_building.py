@@ -9,20 +9,24 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from functools import partial
+from operator import itemgetter
 
 import msgspec
 
+from stele.format.index_keys import encode_all
 from stele.rules.declaration import Declaration
 from stele.rules.errors import RuleBroken
 from stele.rules.index_layout import Document, is_rekeyed
-from storage import limits, rows
+from stele.rules.provable import Provable
+from storage import keys, limits, rows
+from storage.apply.newest_revisions import newest_revisions
 from storage.apply.transition import Transition
 from storage.index.definition import BEGUN, REKEYING, Index, IndexValueTooLarge, Progress
 from storage.index.provable import Leaves
 from storage.index.survey import Survey
 from storage.ledger_state import LedgerState, TableState
 
-_PUT = rows.OP_NUMBERS["put"]
+_HEAD_SIZE_BYTES = rows.REVISION_HEAD_SIZE_BYTES
 
 
 @dataclass(slots=True)
@@ -31,6 +35,13 @@ class _Part:
 
     entries: dict[bytes, tuple[int, bytes]] = field(default_factory=dict)
     erased: int = 0
+
+    def add(self, provable: Provable, leaves: Leaves, key: str, place: bytes, row: bytes) -> None:
+        """Add a document, given the key and the row of its revision. Raises RuleBroken."""
+        revision = rows.decode_revision(row)
+        tree_key, amount = provable.entry(key, Document(revision.payload))
+        seq, _ = keys.place_of(place[-keys.REVISION_SUFFIX_SIZE_BYTES :])
+        self.entries[tree_key] = amount, leaves.tag(key, seq, revision, provable.definition.created_seq)
 
 
 def build(state: LedgerState, transition: Transition, table: TableState, index: Index) -> None:
@@ -84,36 +95,54 @@ def give_up(
 def _add(
     state: LedgerState, transition: Transition, table: TableState, index: Index, part: _Part
 ) -> Progress:
-    leaves = Leaves(table.id, partial(transition.block, state))
-    progress, size_bytes = index.progress, 0
-    done, after = progress.documents_done, progress.after
-    start = table.current_prefix + (after.encode() + b"\0" if after else b"")
-    for looked_at, (key, row) in enumerate(transition.current_rows_from(table, start)):
-        if looked_at == limits.INDEX_BUILD_DOCUMENTS or size_bytes >= limits.INDEX_BUILD_SIZE_BYTES:
-            return msgspec.structs.replace(progress, documents_done=done, after=after)
-        after = key[len(table.current_prefix) :].decode()
-        current = rows.decode_current(row)
-        if current.op != _PUT:
-            part.erased += current.op == rows.CURRENT_ERASED
-            continue
-        revision = transition.newest(table, after, current)
-        size_bytes += len(revision)
-        values = index.values_of(document := Document(revision[rows.REVISION_HEAD_SIZE_BYTES :]))
-        try:
-            if index.provable:
-                place, amount = index.provable.entry(after, document)
-                tag = leaves.tag(after, current.seq, rows.decode_revision(revision), index.number)
-                part.entries[place] = amount, tag
-            encoded = index.encoded(values)
-        except (IndexValueTooLarge, RuleBroken) as error:
-            return msgspec.structs.replace(progress, state="failed", detail=f"document {after!r}: {error}")
-        if index.definition.unique and None not in values:
-            holder = transition.indexes.holder(index, encoded)
-            if holder not in ("", after):
-                detail = (
-                    f"documents {holder!r} and {after!r} have the same {', '.join(index.definition.fields)}"
-                )
-                return msgspec.structs.replace(progress, state="failed", detail=detail)
-        transition.indexes.add(index, encoded, after)
-        done += 1
-    return Progress("ready", done, ready_seq=state.size - 1)
+    documents, after = _next_documents(transition, table, index.progress.after, part)
+    columns = index.columns_of([revision[_HEAD_SIZE_BYTES:] for _, _, revision in documents])
+    entries = encode_all(columns, limits.INDEX_VALUES_SIZE_BYTES_MAX)
+    step, is_unique = transition.indexes, index.definition.unique
+    if index.provable or is_unique or not all(entries):
+        leaves = Leaves(table.id, partial(transition.block, state))
+        for document, entry, *values in zip(documents, entries, *columns, strict=True):
+            key = document[0]
+            try:
+                if index.provable:
+                    part.add(index.provable, leaves, *document)
+                entry = entry or index.encoded(values)
+            except (IndexValueTooLarge, RuleBroken) as error:
+                return _failed(index, f"document {key!r}: {error}")
+            if is_unique and None not in values and (holder := step.holder(index, entry)) not in ("", key):
+                fields = ", ".join(index.definition.fields)
+                return _failed(index, f"documents {holder!r} and {key!r} have the same {fields}")
+            step.add(index, entry, key)
+    else:
+        step.add_all(index, zip(entries, map(itemgetter(0), documents), strict=True))
+    done = index.progress.documents_done + len(documents)
+    if after is None:
+        return Progress("ready", done, ready_seq=state.size - 1)
+    return msgspec.structs.replace(index.progress, documents_done=done, after=after)
+
+
+def _next_documents(
+    transition: Transition, table: TableState, after: str, part: _Part
+) -> tuple[list[tuple[str, bytes, bytes]], str | None]:
+    """The live documents of one command, each with the key and the row of its revision.
+
+    Also returns the key after which the next command begins, None at the end of the table.
+    """
+    found: list[tuple[str, bytes, bytes]] = []
+    key_in_place = slice(len(table.revisions_prefix), -1 - keys.REVISION_SUFFIX_SIZE_BYTES)
+    rows_left, size_bytes_left = limits.INDEX_BUILD_DOCUMENTS, limits.INDEX_BUILD_SIZE_BYTES
+    for place, revision in newest_revisions(transition, table, after):
+        if not rows_left or size_bytes_left <= 0:
+            return found, after
+        rows_left -= 1
+        after = place[key_in_place].decode()
+        if rows.is_live(revision):
+            size_bytes_left -= len(revision)
+            found.append((after, place, revision))
+        else:
+            part.erased += rows.decode_revision(revision).current_op == rows.CURRENT_ERASED
+    return found, None
+
+
+def _failed(index: Index, detail: str) -> Progress:
+    return msgspec.structs.replace(index.progress, state="failed", detail=detail)

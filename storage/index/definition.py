@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal
 
@@ -45,6 +46,9 @@ RESTORING: Final = Progress(detail="it is rebuilt after an import, and writes to
 """The first progress of an imported unique index, whose constraint must hold from the first write on."""
 REKEYING: Final = Progress(detail="it is rebuilt after ALTER TABLE, and writes to its table wait")
 """The same for a unique index whose keys a new declaration has changed."""
+
+_PLAIN: Final = Document(b"{}")
+"""What a survey needs of the documents that `Layout.columns` reads: no other case, and no types of Ion."""
 
 encode_progress = msgspec.msgpack.Encoder().encode
 decode_progress = msgspec.msgpack.Decoder(Progress).decode
@@ -101,6 +105,18 @@ class Index:
     def values_of(self, document: Document) -> list[Any]:
         """The document's value of each field; None if it is null or missing. The survey notes them."""
         return surveyed(self.survey, self.layout, document)
+
+    def columns_of(self, payloads: Sequence[bytes]) -> list[list[Any]]:
+        """As `values_of`, for many documents, and faster. Each field has a list of values."""
+        columns, left = self.layout.columns(payloads)
+        for column in columns:
+            for at in left:
+                column[at] = None
+        self.survey.note_columns(_PLAIN, self.layout.paths, columns)
+        for at in left:
+            for column, value in zip(columns, self.values_of(Document(payloads[at])), strict=True):
+                column[at] = value
+        return columns
 
     def encoded(self, values: list[Any]) -> bytes:
         """The values as an index key. Raises IndexValueTooLarge."""

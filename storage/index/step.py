@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from stele.format.index_tree import Changes
 from storage import keys, limits
@@ -140,6 +140,14 @@ class IndexStep:
         self._batch.put(start + key.encode(), entry_row(values))
         if index.definition.unique:
             self._holders[start] = key
+
+    def add_all(self, index: Index, entries: Iterable[tuple[bytes, str]]) -> None:
+        """As `add`, for entries that no unique constraint covers."""
+        prefix, put = index.prefix, self._batch.put
+        rows = {prefix + values + key.encode(): values for values, key in entries}
+        # RocksDB's memtable inserts a row faster near the one before it.
+        for place in sorted(rows):
+            put(place, entry_row(rows[place]))
 
     def _remove(self, index: Index, values: bytes, key: str) -> None:
         start = index.prefix + values

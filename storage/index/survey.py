@@ -73,6 +73,17 @@ class Survey:
             if document.has_other_case and value is not None and not document.is_spelled(paths[place]):
                 self._set(place, has_other_case=True)
 
+    def note_columns(
+        self, alike: Surveyed, paths: Sequence[tuple[str, ...]], columns: Sequence[Sequence[Any]]
+    ) -> None:
+        """Note many documents, given as the values of each field. They spell names and types as `alike`."""
+        for place, column in enumerate(columns):
+            before = [None] * place
+            for value in column:
+                kind = type(value)
+                if "+" <= value < ":" if kind is str else kind is list or kind is dict:
+                    self.note(alike, paths, [*before, value])
+
     def _note_text(self, place: int, text: str, document: Surveyed, path: tuple[str, ...]) -> None:
         if text[YEAR : YEAR + 1] in ("-", "T") and self._note_time(place, text):
             return

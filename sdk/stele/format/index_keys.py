@@ -71,6 +71,26 @@ def encode(values: Sequence[Any], size_bytes_max: int = sys.maxsize) -> bytes:
     return found
 
 
+def encode_all(columns: Sequence[Sequence[Any]], size_bytes_max: int) -> list[bytes]:
+    """As `encode`, for many composite values, whose fields are the columns. Too large a key is empty."""
+    try:
+        parts = [
+            [_text(each) if type(each) is str else _encoded(each, size_bytes_max) for each in column]
+            for column in columns
+        ]
+    except KeyTooLarge:
+        return [_key_or_empty(values, size_bytes_max) for values in zip(*columns, strict=True)]
+    found = parts[0] if len(parts) == 1 else map(b"".join, zip(*parts, strict=True))
+    return [key if len(key) <= size_bytes_max else b"" for key in found]
+
+
+def _key_or_empty(values: Sequence[Any], size_bytes_max: int) -> bytes:
+    try:
+        return encode(values, size_bytes_max)
+    except KeyTooLarge:
+        return b""
+
+
 def _elements(values: Sequence[Any], size_bytes_max: int) -> bytes:
     """Like `encode`, for many values: stops as soon as they are too large."""
     found, left = list[bytes](), size_bytes_max

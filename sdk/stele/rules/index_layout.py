@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable, Sequence
 from datetime import date, datetime
 from decimal import Decimal
 from functools import lru_cache
+from operator import attrgetter
 from typing import Any, Literal
 
 import msgspec
+from msgspec import UNSET
 
 from stele.format.index_keys import Instant, encode
 from stele.rules.declaration import ION, Declaration, Field, field_at, folded
@@ -23,6 +26,7 @@ _BY_VALUE = ("DECIMAL", "DATE", "TIMESTAMP")
 _NS_PER_S, _NS_PER_US, _DAY_S = 1_000_000_000, 1_000, 86_400
 _STEP = re.compile(r'"((?:[^"]|"")+)"|([^".\[\]]+)')
 _has_capital = re.compile("[A-Z]").search
+_needs_escape = re.compile(r'["\\\x00-\x1f\ud800-\udfff]').search
 _decode_document = msgspec.json.Decoder(dict[str, Any]).decode
 
 
@@ -37,7 +41,7 @@ class IndexInvalid(ValueError):
 class Layout:
     """Converts the values of documents to those of keys."""
 
-    __slots__ = ("declared", "paths", "types")
+    __slots__ = ("_decode_members", "_getters", "declared", "paths", "types")
 
     def __init__(self, paths: tuple[tuple[str, ...], ...], declaration: Declaration | None) -> None:
         self.paths = paths
@@ -46,6 +50,30 @@ class Layout:
         """The fields whose keys depend on the declaration, by their places."""
         self.types = {place: _types(each) for place, each in self.declared.items()}
         """Equal for two declarations if documents have the same keys under both."""
+        names = list(dict.fromkeys([ION, *(path[0] for path in paths)]))
+        self._decode_members = _decoder_of(names)
+        self._getters = [attrgetter(_member(names.index(path[0]))) for path in paths]
+
+    def columns(self, payloads: Sequence[bytes]) -> tuple[list[list[Any]], list[int]]:
+        """For each field, its values in the keys of documents, whose other members are not decoded.
+
+        Also returns the places of the documents whose values need a `Document` instead: they have types of
+        Ion, or may have a field in another case.
+        """
+        if self._decode_members is None:
+            return [[None] * len(payloads) for _ in self.paths], list(range(len(payloads)))
+        documents = list(map(self._decode_members, payloads))
+        left = {at for at, types in enumerate(map(_ion_of, documents)) if types is not UNSET}
+        columns = []
+        for place, path in enumerate(self.paths):
+            column = list(map(self._getters[place], documents))
+            for step in path[1:]:
+                column = [_member_of(each, step) for each in column]
+            left.update([at for at, value in enumerate(column) if value is UNSET])
+            if field := self.declared.get(place):
+                column = [each if each is UNSET else key_value(field, each) for each in column]
+            columns.append(column)
+        return columns, sorted(left)
 
     def typed(self, values: list[Any]) -> list[Any]:
         """The values of a document's fields as its key has them."""
@@ -54,6 +82,28 @@ class Layout:
             for place, field in self.declared.items():
                 values[place] = key_value(field, values[place])
         return values
+
+
+def _member(place: int) -> str:
+    return f"member{place}"
+
+
+_ion_of = attrgetter(_member(0))
+
+
+def _decoder_of(names: list[str]) -> Callable[[bytes], msgspec.Struct] | None:
+    """A decoder of only these members, if msgspec can have one."""
+    if any(map(_needs_escape, names)):
+        return None
+    renamed = {_member(place): name for place, name in enumerate(names)}
+    members = msgspec.defstruct("Members", [(each, Any, UNSET) for each in renamed], rename=renamed, gc=False)
+    return msgspec.json.Decoder(members).decode
+
+
+def _member_of(value: Any, name: str) -> Any:
+    if type(value) is dict:
+        return value.get(name, UNSET)
+    return UNSET if value is UNSET else None
 
 
 class Document:

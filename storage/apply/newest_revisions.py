@@ -1,0 +1,46 @@
+"""The newest revision of each document of a table, as a step of the state machine sees them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from heapq import merge
+from itertools import groupby
+from operator import itemgetter
+
+from storage import keys
+from storage.apply.transition import Transition
+from storage.disk import Disk
+from storage.ledger_state import TableState
+
+_STEM_END = -keys.REVISION_SUFFIX_SIZE_BYTES
+_SKIPPED_SIZE_BYTES_MAX = 2_048
+"""Older revisions of a document that are read rather than skipped with a seek."""
+
+
+def newest_revisions(transition: Transition, table: TableState, after: str) -> Iterator[tuple[bytes, bytes]]:
+    """Keys and rows for the documents after the key `after`, in order, also deleted and erased ones."""
+    start = table.revisions_prefix + (after.encode() + b"\1" if after else b"")
+    end = keys.end_of(table.revisions_prefix)
+    stored = _stored(transition.disk, start, end)
+    written = sorted([row for row in transition.revision_rows.items() if start <= row[0] < end])
+    if not written:
+        return stored
+    # The merge is stable, so an erasure in this step comes before the stored row that it replaces.
+    merged = merge(written, stored, key=itemgetter(0))
+    return (next(revisions) for _, revisions in groupby(merged, key=lambda row: row[0][:_STEM_END]))
+
+
+def _stored(disk: Disk, first: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+    start: bytes | None = first
+    while start is not None:
+        walk, start = disk.walk(start, end), None
+        stem, older_size_bytes = b"", 0
+        for row in walk:
+            if (own := row[0][:_STEM_END]) != stem:
+                stem, older_size_bytes = own, 0
+                yield row
+                continue
+            older_size_bytes += len(row[1])
+            if older_size_bytes > _SKIPPED_SIZE_BYTES_MAX:
+                start = keys.end_of(stem)
+                break
