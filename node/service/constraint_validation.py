@@ -26,7 +26,7 @@ from storage.ledger_state import CATALOGUE_TABLE
 from storage.view import View
 
 UNIQUE_VALUES_MAX = 2_000_000
-"""Values of unique indexes that a check keeps in memory, to find those that become equal: about 100 MB."""
+"""Values of unique indexes that a check keeps in memory, to find those that become equal: about 130 MB."""
 
 _KEY_UNIT_SIZE_BYTES = 48
 """A value counts once more for each of these in its document's key."""

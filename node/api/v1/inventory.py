@@ -34,18 +34,13 @@ from stele.wire.inventory import (
     StoredTable,
     UnfinishedUpload,
     UnfinishedUploads,
-    spans_of,
 )
 from storage.errors import TableUnknown
 from storage.ledger_state import CATALOGUE_TABLE
+from storage.revision_spans import SpanPage
 from storage.view import Revision, RevisionPlace, View
 
 ROUTES = Routes("erasure", "/v1/ledgers/{ledger}")
-
-SPAN_PAGES_MAX = 7
-SPAN_SIZE_BYTES_MAX = 2 << 20
-"""Pages of revisions, and their keys and contents, in one page of spans. The answer of a statement can name
-them all, and the other revisions of their first and last block."""
 
 _KEY_PART = "[^\\x00-\\x1f]{0,1024}"
 
@@ -170,28 +165,13 @@ async def list_revision_spans(call: Call, query: SpansQuery, views: Views) -> Wh
     Pass the first page's `read_seq` as `as_of_seq` for the others.
     """
     view = await views.view(call.reading(query))
-    table, start = _table(call, query), _start(query)
-    read: list[Revision] = []
-    after, left_bytes = start, SPAN_SIZE_BYTES_MAX
-    for _ in range(SPAN_PAGES_MAX):
+    start = _start(query) if query.after else None
+    page = SpanPage(views.store, view, _table(call, query), query.prefix, start)
+    while not page.is_full:
         async with views.reads.turn():
-            page, after = view.revisions(table, 0, after, limits.PAGE_LIMIT_MAX, left_bytes)
-            left_bytes -= sum([len(each.key.encode()) + len(each.payload) for each in page])
-        read += page
-        if left_bytes <= 0 or _following(query, after) is None:
-            break
-    if after is not None and read and read[0].key != read[-1].key == after.key:
-        # Leave the last document to the next page, because it may have many more revisions.
-        while read[-1].key == after.key:
-            read.pop()
-        after = RevisionPlace(read[-1].key, read[-1].seq, read[-1].leaf_index)
-    prefix, from_seq = query.prefix, query.from_seq
-    wanted = [
-        (each.key, each.seq)
-        for each in read
-        if each.payload and each.seq >= from_seq and each.key.startswith(prefix)
-    ]
-    spans = spans_of(wanted, () if start is None else (start.key,))
+            page.read()
+    async with views.reads.turn():
+        spans, after = page.spans(query.from_seq)
     return answer_struct(RevisionSpans(spans, view.seq, _following(query, after)))
 
 

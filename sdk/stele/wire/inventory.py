@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
-from itertools import groupby
-
 from stele.wire.members import Count, Omitted, ReadSeq, Response, Time
 
 
@@ -64,19 +61,6 @@ class RevisionSpans(Response, frozen=True):
     spans: list[RevisionSpan]
     read_seq: ReadSeq
     next: Omitted[str | None] = None
-
-
-def spans_of(revisions: Iterable[tuple[str, int]], divided: Collection[str]) -> list[RevisionSpan]:
-    """The spans of a page's revisions, given by key and block.
-
-    The `divided` documents may have any number of revisions in other pages. Each gets a span of its own,
-    whose blocks exclude those revisions.
-    """
-    found = []
-    for _, span in groupby(revisions, key=lambda each: each[0] if each[0] in divided else None):
-        keys, seqs = zip(*span, strict=True)
-        found.append(RevisionSpan(keys[0], keys[-1], min(seqs), max(seqs)))
-    return found
 
 
 class ErasureBlock(Response, frozen=True):

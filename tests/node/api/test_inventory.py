@@ -6,9 +6,8 @@ from urllib.parse import urlencode
 
 import pytest
 
-from node import limits
-from node.api.v1 import inventory
 from stele.client import BlockingClient, Put
+from storage import limits, revision_spans
 from tests.node.served import ServedNode
 
 KEYS = ("a", "a b", "ab", "b", "é")
@@ -50,14 +49,16 @@ def test_pages_have_each_revision_with_the_prefix_once(node, prefix, limit):
     ]
 
 
-@pytest.mark.parametrize(("limit", "size_bytes"), [(1, 1000), (2, 1000), (4, 1000), (1000, 1), (1000, 1000)])
+@pytest.mark.parametrize(
+    ("limit", "size_bytes"), [(1, 1000), (2, 1000), (4, 1000), (1000, 1), (1000, 1000), (1000, 9000)]
+)
 @pytest.mark.parametrize("query", [{}, {"prefix": "a"}, {"prefix": "ab"}, {"prefix": "z"}, {"from_seq": 6}])
 def test_spans_are_small_and_have_each_content_once(node, monkeypatch, query, limit, size_bytes):
     listed = pages(node, "inventory/t", "revisions", "after", **query)
     contents = [(each["key"], each["seq"]) for each in listed if each["size_bytes"]]
-    monkeypatch.setattr(limits, "PAGE_LIMIT_MAX", limit)
-    monkeypatch.setattr(inventory, "SPAN_PAGES_MAX", 2)
-    monkeypatch.setattr(inventory, "SPAN_SIZE_BYTES_MAX", size_bytes)
+    monkeypatch.setattr(limits, "SCAN_LIMIT_MAX", limit)
+    monkeypatch.setattr(revision_spans, "SPAN_READS_MAX", 2)
+    monkeypatch.setattr(revision_spans, "SPAN_SIZE_BYTES_MAX", size_bytes)
     covered = [
         [
             (key, seq)
@@ -66,9 +67,9 @@ def test_spans_are_small_and_have_each_content_once(node, monkeypatch, query, li
         ]
         for span in pages(node, "inventory/t/spans", "spans", "after", **query)
     ]
-    assert [each for span in covered for each in span] == contents
+    assert sorted(each for span in covered for each in span) == contents
     assert all(0 < len(span) <= min(2 * limit, size_bytes) for span in covered)
-    assert len(covered) <= 2 or limit < 1000 or size_bytes < 1000
+    assert len(covered) <= 1 or size_bytes < 9000
 
 
 def test_erasures_are_listed_in_pages(node):

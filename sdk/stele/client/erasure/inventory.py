@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import re
 import sys
-from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import aclosing
+from itertools import groupby
 from typing import NamedTuple, TypeVar
 
 from stele.client.errors import Forbidden, Invalid, ServerFailed, counted
@@ -24,7 +25,6 @@ from stele.wire.inventory import (
     StoredRevisions,
     UnfinishedUpload,
     UnfinishedUploads,
-    spans_of,
 )
 
 T = TypeVar("T")
@@ -36,10 +36,11 @@ _position = re.compile(r"^line \d+, column \d+: ")
 
 # The line breaks end a comment in the condition. The outer names have spaces, so that they hide no field.
 _MATCHES = "EXISTS (SELECT 1 FROM << {document} >> AS doc WHERE (\n{condition}\n))"
+# The keys bound what the node reads. They come last, so that only matches are compared with them again.
 _KEYS = (
     'SELECT VALUE ["its key", "a revision".metadata.version] '
     'FROM history(\'{table}\', {start}, {end}) AS "a revision" BY "its key" '
-    'WHERE "its key" >= ? AND "its key" <= ? AND "a revision".data IS NOT MISSING AND {matches}'
+    'WHERE "a revision".data IS NOT MISSING AND {matches} AND "its key" >= ? AND "its key" <= ?'
 )
 _OF_NO_FIELDS = 'SELECT VALUE 1 FROM << 1 >> AS "a row" WHERE '
 _is_table_id = re.compile("[A-Za-z0-9_-]+@[0-9]+").fullmatch
@@ -174,7 +175,7 @@ class Inventories:
                 statement = _KEYS.format(
                     table=table, start=span.first_seq - 1, end=span.last_seq, matches=matches
                 )
-                values = span.first_key, span.last_key, *parameters
+                values = *parameters, span.first_key, span.last_key
                 found = await self._evaluated(statement, values, view, f"the condition, in table {table}")
                 for key, version in found.rows:
                     keys[key] = max(version, keys.get(key, 0))
@@ -196,10 +197,10 @@ class Inventories:
     ) -> AsyncGenerator[RevisionSpan, None]:
         """Spans that cover the revisions with contents that `query` lists."""
         name, by_id = name_and_id(table)
-        query = query | by_id | {"as_of_seq": str(read_seq)}
+        following = query | by_id | {"as_of_seq": str(read_seq)}
         while True:
             try:
-                page = await self._session.get(f"/inventory/{name}/spans", RevisionSpans, query)
+                page = await self._session.get(f"/inventory/{name}/spans", RevisionSpans, following)
             except ServerFailed as error:
                 if error.slug != "route-unknown":
                     raise
@@ -208,13 +209,13 @@ class Inventories:
                 yield span
             if page.next is None:
                 return
-            if page.next == query.get("after"):
+            if page.next == following.get("after"):
                 raise ServerFailed(f"the server repeats a page of table {table}")
-            query["after"] = page.next
-        # Nodes of version 0.3.0 can only list each revision.
+            following["after"] = page.next
+        # Nodes of version 0.3.0 can only list each revision. That list has another order, so it begins again.
         async with aclosing(self.stored_pages(table, read_seq, query)) as pages:
             async for listed in pages:
-                for span in spans_of(_with_contents(listed), (listed[0].key, listed[-1].key)):
+                for span in _spans_of(listed):
                     yield span
 
     async def _evaluated(
@@ -227,6 +228,17 @@ class Inventories:
             # The position is one in the statement around the condition.
             error.args = (f"{what}: {_position.sub('', str(error))}",)
             raise
+
+
+def _spans_of(page: list[StoredRevision]) -> Iterator[RevisionSpan]:
+    """The spans of a page's first document, of its last one, and of those between.
+
+    The outer two may have any number of revisions in other pages, which their own range of blocks excludes.
+    """
+    outer = page[0].key, page[-1].key
+    for _, span in groupby(_with_contents(page), key=lambda each: each[0] if each[0] in outer else None):
+        keys, seqs = zip(*span, strict=True)
+        yield RevisionSpan(keys[0], keys[-1], min(seqs), max(seqs))
 
 
 def _with_contents(page: list[StoredRevision]) -> list[tuple[str, int]]:
