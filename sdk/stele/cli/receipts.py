@@ -17,7 +17,14 @@ from msgspec import UNSET
 from stele.cli.connection import CONNECTION, NOW, Connection, File, Flag, InputArgument, Moment
 from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.key_hints import hinting_at_key, key_hint
-from stele.cli.queries import check_cosigned, cosigned_words, showing_warnings, statement_text, value_of
+from stele.cli.queries import (
+    QueryTimeout,
+    check_cosigned,
+    cosigned_words,
+    showing_warnings,
+    statement_text,
+    value_of,
+)
 from stele.client.queries.receipts import QueryReceiptReport, verify_query_receipt
 from stele.files import destination, write_whole
 from stele.format.names import table_name
@@ -117,6 +124,7 @@ def get_query_receipt(
     /,
     *parameters: str,
     cosigned: Flag = False,
+    query_timeout_s: QueryTimeout = None,
     moment: Moment = NOW,
     file: File = None,
     connection: Connection = CONNECTION,
@@ -149,6 +157,7 @@ def get_query_receipt(
             cosigned=cosigned,
             as_of_seq=moment.as_of_seq,
             as_of=moment.as_of,
+            timeout_s=query_timeout_s,
         )
     with destination(file) as out:
         out.write(text)

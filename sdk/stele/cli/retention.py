@@ -21,6 +21,7 @@ from stele.client import BlockingLedger, LedgerInfo, NotFound, SteleError
 from stele.format.names import table_name
 from stele.format.wording import plural
 from stele.rules.system import CONTEXTS_TABLE
+from stele.wire.query_time import LONGEST
 
 retention_app = App(name="retention", help="How long the contents of a table are kept.")
 
@@ -105,7 +106,7 @@ def _count_older(ledger: BlockingLedger, table: str, since: datetime) -> str:
     documents = f'"_ql_committed_{table}"'
     statement = f"SELECT VALUE COUNT(*) FROM {documents} AS d WHERE d.metadata.txTime < ?"  # noqa: S608
     try:
-        (count,) = ledger.query(statement, since)
+        (count,) = ledger.query(statement, since, timeout_s=LONGEST)
     except SteleError as error:
         return f"an unknown number of documents ({error})"
     return plural(count, "document")

@@ -32,6 +32,7 @@ from stele.client import (
 )
 from stele.format.names import table_name
 from stele.rules.system import ATTACHMENTS_TABLE
+from stele.wire.query_time import LONGEST
 
 _READS_AT_ONCE = 16
 _WRITES_MAX = 1_000
@@ -182,7 +183,7 @@ def _revisions(ledger: BlockingLedger, table_id: str, spans: Sequence[range]) ->
             "SELECT VALUE [k, h.metadata.version, h.blockAddress.sequenceNo] "  # noqa: S608
             f"FROM history('{literal}') AS h BY k WHERE h.blockAddress.sequenceNo BETWEEN ? AND ?"
         )
-        for key, version, seq in ledger.rows(statement, spans[0].start, spans[-1][-1]):
+        for key, version, seq in ledger.rows(statement, spans[0].start, spans[-1][-1], timeout_s=LONGEST):
             if any(seq in span for span in spans):
                 yield key, _Write(version, seq, may_attach=True)
         return

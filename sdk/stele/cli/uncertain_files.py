@@ -9,6 +9,7 @@ from stele.cli.output import item_of
 from stele.client import BlockingLedger, NotFound
 from stele.format.attachment import FileKeys
 from stele.rules.system import ATTACHMENTS_TABLE
+from stele.wire.query_time import LONGEST
 
 COLUMNS = ("table", "key", "name", "version", "at", "id")
 
@@ -34,7 +35,7 @@ def _uncertain(ledger: BlockingLedger) -> Iterator[dict[str, object]]:
         if error.slug != "table-unknown":
             raise
         return
-    erased = map(FileKeys.of, ledger.rows(_ERASED_MANIFESTS, as_of_seq=seq))
+    erased = map(FileKeys.of, ledger.rows(_ERASED_MANIFESTS, as_of_seq=seq, timeout_s=LONGEST))
     for owner in sorted({each.owner for each in erased if each is not None}):
         # Only a manifest that is not erased names the document.
         for manifest in ledger.scan(ATTACHMENTS_TABLE, prefix=FileKeys(owner, "").manifest, limit=1):

@@ -341,7 +341,7 @@ class LedgerSession:
             return await make()
         return await with_majority(self.transport, self.name, make)
 
-    async def with_quorum(self, read: Callable[[], Awaitable[T]]) -> T:
+    async def with_quorum(self, read: Callable[[], Awaitable[T]], extra_wait_s: float = 0.0) -> T:
         """Call `read`, following the cluster's keys if its checkpoint lacks signatures.
 
         Keys may have been replaced since the policy was made (stele.verify.succession). Invalid signatures
@@ -369,7 +369,9 @@ class LedgerSession:
                             self._advise(await self.guard(), error)
                             raise
                         asked_before, last, shown_before = last is not None, error, shown
-                        patience.reschedule(begun_s + self.transport.timeout_s)
+                        deadline_s = begun_s + self.transport.timeout_s
+                        # As Request.extra_wait_s: only an attempt that begins in time gets it.
+                        patience.reschedule(deadline_s + (extra_wait_s if loop.time() < deadline_s else 0.0))
                     refused = names_unknown_cosigners(last)
                     following = await self._renew_guard()
                     if following == "renewed":

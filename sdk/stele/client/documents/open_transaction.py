@@ -34,9 +34,11 @@ from stele.client.errors import (
 )
 from stele.client.limits import (
     ABORT_TIMEOUT_S,
+    ATTEMPT_TIMEOUT_S,
     PAGE_SIZE_DEFAULT,
     PAGE_SIZE_MAX,
     PROOFS_AT_ONCE,
+    QUERY_TIMEOUT_S,
     RERUN_WAIT_INITIAL_S,
     RERUN_WAIT_MAX_S,
 )
@@ -320,7 +322,8 @@ class Transaction:
                 return None
             body = encode_json({"queues": True, **first_read})
             # A repeated request begins another transaction, so a statement that writes can be repeated.
-            answer = await self._call("POST", f"{self._ledger_path}/sessions", body)
+            timeout_s = QUERY_TIMEOUT_S if "statement" in first_read else ATTEMPT_TIMEOUT_S
+            answer = await self._call("POST", f"{self._ledger_path}/sessions", body, timeout_s=timeout_s)
             begun = answer.decode(Begun)
             self._id, self._read_seq = begun.session, begun.read_seq
         self._takes_puts = bool(begun.result or begun.problem)  # Nodes of earlier versions ignore the body.
@@ -413,7 +416,9 @@ class Transaction:
             async with self._beginning if self._buffered else nullcontext():
                 body = encode_json(members | self._puts())
                 # Not retried: the statement may write.
-                answer = await self._call("POST", f"{self.path}/query", body, repeat=False)
+                answer = await self._call(
+                    "POST", f"{self.path}/query", body, repeat=False, timeout_s=QUERY_TIMEOUT_S
+                )
                 self._buffered.clear()
         return answer
 
@@ -582,10 +587,13 @@ class Transaction:
         *,
         query: dict[str, str] | None = None,
         repeat: bool = True,
+        timeout_s: float = ATTEMPT_TIMEOUT_S,
     ) -> Answer:
         self._check_not_aborted()
         # Nothing is written before the commit, so a lost answer leaves no unknown outcome.
-        request = Request(method, path, query, body, repeat=repeat, only_reads=True)
+        request = Request(
+            method, path, query, body, repeat=repeat, attempt_timeout_s=timeout_s, only_reads=True
+        )
         try:
             return await self._send(request)
         except (Unavailable, TransactionEnded) as error:

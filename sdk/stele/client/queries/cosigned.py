@@ -23,6 +23,7 @@ from stele.verify.answer import AnswerProof, CosignedAnswer, replica_policy, ver
 from stele.verify.entry import Moment
 from stele.verify.errors import Unsigned
 from stele.wire.members import Response
+from stele.wire.query_time import extra_wait_s
 
 _OPTIONAL = ("types", "strict", "parameter_types")
 
@@ -78,7 +79,7 @@ class CosignedQuery:
             await reads.admit_covering(guard, note, answer.checkpoint, floor)
             return response.body, answer
 
-        return await session.with_quorum(read)
+        return await session.with_quorum(read, extra_wait_s(self.timeout_s))
 
     def _names_block(self, min_seq: int | None) -> bool:
         """Whether an unknown block is one of the request, and not one in the statement."""
