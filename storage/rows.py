@@ -36,6 +36,7 @@ _ERASED = 0x80
 erasure's block."""
 _SIGNED = 0x40
 """Set in the operation's byte when the revision's leaf has signatures."""
+_OPERATION_BITS = ~(_ERASED | _SIGNED)
 LEDGER_ID_SIZE_BYTES = 16
 SALT_SIZE_BYTES = 32
 
@@ -134,17 +135,19 @@ def is_live(row: bytes) -> bool:
 
 
 def decode_revision(row: bytes) -> RevisionRow:
-    version, leaf_index, op, at, stored_prev, tx, salt = _REVISION.unpack_from(row)
-    prev_seq = None if stored_prev == 0 else stored_prev - 1
-    is_signed = bool(op & _SIGNED)
-    if op & _ERASED:
-        erased_by = int.from_bytes(salt, "big")
-        op &= ~(_ERASED | _SIGNED)
-        return RevisionRow(version, leaf_index, op, at, prev_seq, tx, b"", b"", erased_by, is_signed)
-    op &= ~_SIGNED
-    return RevisionRow(
-        version, leaf_index, op, at, prev_seq, tx, salt, row[_REVISION.size :], None, is_signed
-    )
+    return RevisionRow._make(revision_fields(row))
+
+
+def revision_fields(
+    row: bytes,
+) -> tuple[int, int, int, int, int | None, bytes, bytes, bytes, int | None, bool]:
+    """The fields of a `RevisionRow` as a plain tuple, which is quicker to make."""
+    version, leaf_index, stored, at, stored_prev, tx, salt = _REVISION.unpack_from(row)
+    prev_seq = stored_prev - 1 if stored_prev else None
+    op, is_signed = stored & _OPERATION_BITS, stored & _SIGNED != 0
+    if stored & _ERASED:
+        return version, leaf_index, op, at, prev_seq, tx, b"", b"", int.from_bytes(salt, "big"), is_signed
+    return version, leaf_index, op, at, prev_seq, tx, salt, row[REVISION_HEAD_SIZE_BYTES:], None, is_signed
 
 
 def erased_revision(row: bytes, erased_by: int) -> bytes:

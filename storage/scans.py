@@ -25,6 +25,9 @@ _HEAD = rows.REVISION_HEAD_SIZE_BYTES
 _FIRST_VERSION = bytes(8)
 _CONTROL = re.compile("[\x00-\x1f]")
 
+_new_tuple = tuple.__new__
+"""Makes a named tuple in half the time of its constructor."""
+
 _T = TypeVar("_T")
 _Row = tuple[bytes, bytes]
 
@@ -77,10 +80,10 @@ def content_of(key: str, place: bytes, row: bytes) -> Content:
 
 def revision_of(key: str, place: bytes, row: bytes) -> Revision:
     seq, leaf_index = keys.place_of(place[-_SUFFIX:])
-    version, _, op, at, prev_seq, tx, salt, payload, erased_by, is_signed = rows.decode_revision(row)
-    name: Literal["put", "delete"] = "delete" if op else "put"
-    return Revision(
-        key, version, seq, name, tx, at, payload, salt, prev_seq, leaf_index, erased_by, is_signed
+    version, _, op, at, prev_seq, tx, salt, payload, erased_by, is_signed = rows.revision_fields(row)
+    name = rows.OPS[op]
+    return _new_tuple(
+        Revision, (key, version, seq, name, tx, at, payload, salt, prev_seq, leaf_index, erased_by, is_signed)
     )
 
 

@@ -34,7 +34,7 @@ from storage.index.reading import IndexRange
 from storage.index.survey import Survey
 from storage.ledger_state import CATALOGUE_TABLE
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX, SCAN_SIZE_BYTES_MAX
-from storage.view import Page, Revision, View
+from storage.view import Content, Page, Revision, View
 
 _key_of = attrgetter("key")
 
@@ -218,6 +218,18 @@ class Transaction:
         if remembers and not is_new:
             self.remember_keys(table, prefix, after, end)
         return DocumentPage(documents[:count], end)
+
+    def contents(
+        self, table: str, prefix: str, after: str, limit: int, size_bytes_max: int, *, remembers: bool = True
+    ) -> tuple[list[Content], str | None]:
+        """Like `scan`, but only keys and payloads."""
+        if table in self._created or table in self._writes:
+            page = self.scan(table, prefix, after, limit, size_bytes_max, remembers=remembers)
+            return [(each.key, each.payload) for each in page.documents], page.after
+        found, end = self._view.contents(table, prefix, after, limit, size_bytes_max)
+        if remembers:
+            self.remember_keys(table, prefix, after, end)
+        return found, end
 
     def remember_found(self, table: str, key: str) -> None:
         """Add a document that an index has shown, to take turns with those who name it by its key.

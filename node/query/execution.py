@@ -206,7 +206,9 @@ def execute(
     context = _context(ask)
     is_limited = ask.refuses_scans or planned.changes is not None or ask.codec == "ion"
     warn = None if is_limited else context.warn
-    readers = Tables(tables, read_on, values, lacking, ask.scanned_max, warn, read_ahead)
+    readers = Tables(
+        tables, read_on, values, lacking, ask.scanned_max, warn, read_ahead, prefers_speed=ask.prefers_speed
+    )
     if ask.rows_max is None:  # The client may end a stream early, and with it a worker.
         used = [each for each in _observed(planned.readings, readers) if each.index is not None]
         send(Read([replace(each, statements=0) for each in used]))

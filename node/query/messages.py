@@ -87,6 +87,9 @@ class Ask(msgspec.Struct, frozen=True, tag=True):
     refuses_scans: bool = False
     """Whether a query is refused beyond `scanned_max`, as a statement that writes always is."""
 
+    prefers_speed: bool = False
+    """Whether it may read more documents to save time, because they enter neither a read set nor proofs."""
+
     timeout_s: float | None = None
     """How long it may run; None for the default."""
 

@@ -29,6 +29,12 @@ from stele.rules.declaration import Declaration
 from stele.rules.index_layout import layout_of
 from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
 
+REQUEST_DOCUMENTS = 64
+"""A request to the node takes about as long as scanning so many documents."""
+
+QUICK_REQUESTS = 100
+"""So many requests are not worth a scan, which the log of reads would note without keys."""
+
 KEPT_DOCUMENTS_MAX = 100_000
 """A larger table is read again for each of a few uses in a statement, instead of being kept in memory."""
 
@@ -60,10 +66,13 @@ class Tables(dict[str | Past, Documents]):
         scanned_max: int | None = None,
         warn: Callable[[str], None] | None = None,
         read_ahead: ReadAhead = lambda wanted: None,
+        *,
+        prefers_speed: bool = False,
     ) -> None:
         """`missing_indexes` maps a table to the statement that creates its missing index.
 
         Scanning more than `scanned_max` documents of such a table calls `warn`, or else raises IndexMissing.
+        `prefers_speed` as in Ask.
         """
         super().__init__()
         self._ask = read_pages
@@ -71,6 +80,7 @@ class Tables(dict[str | Past, Documents]):
         self._missing_indexes = missing_indexes
         self._scanned_max = scanned_max
         self._warn = warn
+        self._prefers_speed = prefers_speed
         self._scanned: Counter[str] = Counter()
         self.documents_read: Counter[tuple[str, str | None]] = Counter()
         """Documents read, by table and index."""
@@ -132,7 +142,10 @@ class Tables(dict[str | Past, Documents]):
                 subtotals=indexes.subtotals,
             )
             found.indexes, found.is_large = indexes, schema.documents > KEPT_DOCUMENTS_MAX
-            found.in_any_order = reader.in_any_order
+            if self._prefers_speed:
+                found.in_any_order = reader.in_any_order
+            if self._prefers_speed and not found.is_large:  # Else a hash table may not fit in memory.
+                found.lookups_max = min(found.lookups_max, max(size // REQUEST_DOCUMENTS, QUICK_REQUESTS))
             found.has_key = lambda key: self._ask([replace(wanted, key=key, is_target=True)])[0].has_key
             found.has_field = reader.has_field
             if isinstance(self._link.values, JsonCodec):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 from functools import cached_property
+from operator import attrgetter
 
 from msgspec.json import encode
 
@@ -33,10 +34,10 @@ class RevisionTexts:
         """
         address = b'"blockAddress":{"strandId":"%b","sequenceNo":%%d},' % self._view.ledger_id.hex().encode()
         parts: list[tuple[str, bytes, Callable[[Revision], object]]] = [
-            ("blockAddress", address, lambda each: each.seq),
+            ("blockAddress", address, attrgetter("seq")),
             ("hash", b'"hash":"%b",', lambda each: self._hash(table_id, each).hex().encode()),
             ("", b'"metadata":{"id":%b', lambda each: encode(each.key)),
-            ("", b',"version":%d', lambda each: each.version),
+            ("", b',"version":%d', attrgetter("version")),
             ("txTime", b',"txTime":"%b"', lambda each: format_time(each.at).encode()),
             ("txId", b',"txId":"%b"', lambda each: each.tx.hex().encode()),
             ("author", b"%b", lambda each: self._authors.members(each)),

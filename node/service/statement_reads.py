@@ -162,7 +162,7 @@ class StatementReads:
         if wanted.is_hold and wanted.index is not None:
             return await self._hold(view, wanted.table, wanted.index)
         if wanted.weighed and wanted.index is not None:
-            return await self._weighed(view, wanted, wanted.index)
+            return Page([], prefers_scan=await prefers_scan(self.views.reads, view, wanted, wanted.index))
         page = await self._revisions(view, wanted, past)
         if self.transaction is not None and moment is None:
             self._remember(self.transaction, wanted, page)
@@ -212,7 +212,7 @@ class StatementReads:
         if self.transaction is None:
             return await self._scanned(self.view, wanted)
         async with self.views.reads.turn():
-            page = self.transaction.scan(
+            documents, after = self.transaction.contents(
                 wanted.table,
                 wanted.prefix,
                 wanted.after,
@@ -220,13 +220,13 @@ class StatementReads:
                 limits.QUERY_PAGE_SIZE_BYTES,
                 remembers=wanted.field is None,
             )
-        return Page([(each.key, each.payload) for each in page.documents], page.after)
+        return Page(documents, after)
 
     async def _by_index(self, wanted: Wanted, index: str) -> Page:
         if wanted.is_survey:
             return await self._survey(wanted, index)
         if wanted.weighed:
-            return await self._weighed(self.view, wanted, index)
+            return Page([], prefers_scan=await prefers_scan(self.views.reads, self.view, wanted, index))
         if wanted.group_fields:
             return await self._next_subtotals(wanted, index)
         if wanted.totalled:
@@ -243,11 +243,6 @@ class StatementReads:
         if len(page.documents) == 1:
             self.transaction.remember_found(wanted.table, page.documents[0].key)
         return Page([(each.key, each.payload) for each in page.documents], place=page.after)
-
-    async def _weighed(self, view: View, wanted: Wanted, index: str) -> Page:
-        """A transaction keeps its index: after a scan, it would conflict with each write to the table."""
-        may_scan = self.transaction is None or view is not self.view
-        return Page([], prefers_scan=may_scan and await prefers_scan(self.views.reads, view, wanted, index))
 
     async def _total(self, table: str, index: str, ranges: Sequence[tuple[bytes, bytes]]) -> Page:
         """The count and sum of disjoint ranges in ascending order, unless the documents must be read."""

@@ -129,7 +129,9 @@ class Statements:
             named = NamedReads(tables, read_page) if names_reads else None
             if names_reads:  # A count or sum must read the documents, too.
                 tables = [_without_totals(each) for each in tables]
-            ask = replace(_in_one_page(ask), tables=tables, ledger_id=view.ledger_id)
+            ask = replace(
+                _in_one_page(ask), tables=tables, ledger_id=view.ledger_id, prefers_speed=not names_reads
+            )
             async with sender.unless_gone():
                 found = await self.workers.whole(ask, read_page if named is None else named.page)
             erased = await reads.erased(found.sources)
@@ -147,7 +149,9 @@ class Statements:
             if ask.scans:
                 tables = [replace(each, indexes=(), documents=0, is_counted=False) for each in tables]
             ledger_id = b"" if ask.scans else reads.view.ledger_id
-            ask = replace(_in_one_page(ask), tables=tables, ledger_id=ledger_id, is_cosigned=True)
+            ask = replace(
+                _in_one_page(ask), tables=tables, ledger_id=ledger_id, is_cosigned=True, prefers_speed=True
+            )
             async with reads.sender.unless_gone():
                 found = await self.workers.whole(ask, reads.pages_for(ask))
             erased = await reads.erased(found.sources)
@@ -180,7 +184,7 @@ class Statements:
                 await report(count)
 
         with reads.tables() as tables:
-            ask = replace(ask, tables=tables, ledger_id=view.ledger_id)
+            ask = replace(ask, tables=tables, ledger_id=view.ledger_id, prefers_speed=transaction is None)
             pages = reads.pages_for(ask)
             reported = nullcontext(pages) if report is None else reporting(pages, report_permitted)
             async with reported as read_page, sender.unless_gone():

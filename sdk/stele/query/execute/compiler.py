@@ -63,6 +63,7 @@ from stele.query.syntax.tree import (
     Window,
     WorkingTable,
     chain,
+    outermost,
 )
 from stele.query.values import like, operators, types
 from stele.query.values.functions import EXTREMES, aggregate
@@ -383,6 +384,8 @@ class Compiler:
             return self._logic(*logic, scope)
         compile_ = self._term if overloads.is_arithmetic(node) else self.operand
         operands = [compile_(each, scope) for each in node.operands]
+        if not overloads.is_arithmetic(node):
+            operands = [_once(*each) for each in zip(operands, node.operands, strict=True)]
         if len(operands) == 1:
             return self.located(converted(operands[0], overloads.unary(self.binder, node)), node, scope)
         if node.operator == "BETWEEN":
@@ -705,6 +708,28 @@ class Compiler:
             message = f"{node.function} with OVER belongs in SELECT or ORDER BY; filter it in an outer query"
             raise self.binder.wrong(message, node)
         return self._slot(slot)
+
+
+def _once(evaluate: Evaluate, node: Node) -> Evaluate:
+    """Evaluate an operand such as `DATE '2026-12-30' - INTERVAL '90 days'` once per run."""
+    if not isinstance(node, (Call, Cast, Operation, AsTime, Coerced)) or not _is_constant(node):
+        return evaluate
+
+    def compute(row: Row) -> Value:
+        built = row[0].built
+        if compute not in built:
+            built[compute] = evaluate(row)
+        return built[compute]
+
+    return compute
+
+
+def _is_constant(node: object) -> bool:
+    """A routine may be volatile."""
+    return all(
+        isinstance(each, Call) and not isinstance(each.function, Routine) and _is_constant(each.arguments)
+        for each in outermost(node, (Name, Select, SetOperation, Aggregate, Window, WorkingTable, Call))
+    )
 
 
 def _members(items: list[Value]) -> Value:

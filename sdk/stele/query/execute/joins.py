@@ -15,9 +15,7 @@ from stele.query.values.number_texts import is_number_text
 from stele.query.values.order import TAKING_TEXTS, TEXT, Key, as_typed, order_key, sort_key
 from stele.query.values.timestamps import Timestamp
 
-LOOKUP_DOCUMENTS = 16
-"""A lookup by key or index costs about as much as scanning this many documents."""
-
+_kind = itemgetter(0)
 
 _Kinds = tuple[int, ...] | None
 
@@ -111,9 +109,10 @@ class Kept:
             values = [*map(as_typed, values)]
             hashed = self._hashed(left, converts=True)
         keys = tuple(map(order_key, values))
-        own = _kinds(keys)
+        found, own = hashed.rows.get(keys, ()), _kinds(keys)
+        if len(hashed.by_kind) == 1 and own in hashed.by_kind:
+            return found
         others = [rows for kinds, rows in hashed.by_kind.items() if kinds != own]
-        found = hashed.rows.get(keys, ())
         return chain(found, *others) if others else found
 
     def _within(self, left: Row, values: Sequence[Value]) -> Iterable[Row]:
@@ -198,7 +197,7 @@ def _spells_number(value: Value) -> bool:
 
 
 def _kinds(keys: tuple[tuple[Any, ...], ...]) -> tuple[int, ...]:
-    return tuple([key[0] for key in keys])
+    return tuple(map(_kind, keys))
 
 
 class LookedUp:
@@ -216,8 +215,8 @@ class LookedUp:
         run: Run = left[0]
         count = run.built[id(self)] = run.built.get(id(self), 0) + 1
         table = run.tables[self._table]
-        size = table.size if isinstance(table, Table) else 0
-        return (self._lookups if count * LOOKUP_DOCUMENTS <= size else self._kept).of(left)
+        looks_up = isinstance(table, Table) and count <= table.lookups_max
+        return (self._lookups if looks_up else self._kept).of(left)
 
     def all(self, left: Row) -> Iterable[Row]:
         return self._kept.all(left)

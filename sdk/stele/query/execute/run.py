@@ -37,6 +37,9 @@ Subtotals = Callable[[str, Sequence[index_keys.Range], int], Iterable[tuple[byte
 
 WARNINGS_MAX = 10
 
+LOOKUP_DOCUMENTS = 16
+"""A lookup by key or index costs about as much as scanning this many documents."""
+
 _LARGE_READS_UNKEPT = 3
 
 
@@ -80,6 +83,8 @@ class Table:
         """Whether any document has a field, given its name and the test of one document."""
         self.projected: Callable[[Projection], Table] | None = None
         """The same table, whose documents may lack the parts that a statement does not use."""
+        self.lookups_max = size // LOOKUP_DOCUMENTS
+        """After so many lookups by key or index, a join scans the table."""
         self.is_large = False
         self._reads = 0
         self._kept: list[tuple[str, Value]] | None = None

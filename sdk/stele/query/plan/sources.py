@@ -625,9 +625,12 @@ def _only(rows: Rows, conditions: Sequence[Evaluate]) -> Rows:
 
     def can_be(row: Row) -> bool:
         try:
-            return all(condition(row) is True for condition in conditions)
+            for condition in conditions:
+                if condition(row) is not True:
+                    return False
         except EvaluationFailed:
             return True
+        return True
 
     return lambda row: filter(can_be, rows(row))
 

@@ -49,6 +49,7 @@ _DIGITS = Context(prec=100, Emin=MIN_EMIN, Emax=MAX_EMAX)
 _ROUNDING = Context(prec=EXACT.prec, Emin=EXACT.Emin, Emax=EXACT.Emax)
 
 _OF_JSON = frozenset((int, float, Approximate, Wide))
+_OF_AMOUNTS = frozenset(((DeclaredDecimal,) * 2, (DeclaredDecimal, int), (int, DeclaredDecimal)))
 _BY_ZERO = "division by zero; divide by NULLIF(…, 0) to get NULL instead"
 
 
@@ -124,7 +125,8 @@ def _arithmetic(
 
     def compute(left: Value, right: Value) -> Value:
         types = type(left), type(right)
-        if not NUMBER_TYPES.issuperset(types):
+        is_amount = types in _OF_AMOUNTS
+        if not is_amount and not NUMBER_TYPES.issuperset(types):
             if DeclaredDecimal in types and is_number(as_number(left)) and is_number(as_number(right)):
                 return compute(as_number(left), as_number(right))
             known = [each for each in (left, right) if each is not None and each is not MISSING]
@@ -132,6 +134,8 @@ def _arithmetic(
         if divides and right == 0:
             raise EvaluationFailed(_BY_ZERO)
         try:
+            if is_amount:
+                return as_type(DeclaredDecimal, exactly(left, right))
             if types == (int, int):
                 return number(of_integers(left, right))
             kind = Wide if _OF_JSON.issuperset(types) else _result_type(types)
