@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from functools import partial
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -97,6 +98,7 @@ class Validation:
         self.restarts = 0
         self._dropped = dropped
         self._rules = rules_of(unproven)
+        self._lower_names = {each.name.lower() for each in unproven.fields}
         self.unique = [
             each
             for each in ([] if dropped else unique_indexes(view, table))
@@ -148,7 +150,7 @@ class Validation:
         rules, exists = self._rules, partial(self._exists, view)
         for key, payload in documents:
             try:
-                rules.check(document := rules.stored(_decode(payload)))
+                rules.check(document := rules.stored(self._members(payload)))
                 check_key(rules.declaration, key, document)
                 if rules.declaration.references and (
                     put := view.references.referring(self._entry, key, document)
@@ -158,6 +160,14 @@ class Validation:
                 raise InvalidDocument(key, error) from None
             for index in self.unique:
                 self._check_unique(view, index, key, payload)
+
+    def _members(self, payload: bytes) -> dict[str, Any]:
+        """The members of a document that can break a rule. A field's name in another case can."""
+        members: dict[str, Any] = _decode(payload)
+        if self._rules.declaration.closed:
+            return members
+        names = self._lower_names
+        return {name: value for name, value in members.items() if name.lower() in names}
 
     def _exists(self, view: View, table: str, key: str) -> bool:
         if (table, key) in self._found_targets:
