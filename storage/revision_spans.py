@@ -12,12 +12,12 @@ from storage.scans import LEAF_MAX
 from storage.store import Store
 from storage.view import RevisionPlace, View
 
-SPAN_READS_MAX = 7
-"""Reads of `limits.SCAN_LIMIT_MAX` rows in one page of spans. The answer of a statement can name them all,
-and the other revisions of their first and last block."""
+SPAN_READS_MAX = 32
+SPAN_SIZE_BYTES_MAX = 16 << 20
+"""Reads of `limits.SCAN_LIMIT_MAX` rows, and their size, in one page of spans: about a second of a
+statement."""
 
-SPAN_SIZE_BYTES_MAX = 2 << 20
-
+_READ_SIZE_BYTES_MAX = 1 << 20
 _SUFFIX_AT = -keys.REVISION_SUFFIX_SIZE_BYTES
 
 
@@ -25,7 +25,7 @@ class SpanPage:
     """The rows after a revision, by key and newest first. Call `read` until it is full."""
 
     def __init__(
-        self, store: Store, view: View, table: str, prefix: str, after: RevisionPlace | None
+        self, store: Store, view: View, table: str, prefix: str, from_seq: int, after: RevisionPlace | None
     ) -> None:
         """`table` is a name or an id. Raises TableUnknown."""
         view.check_table(table)
@@ -41,6 +41,8 @@ class SpanPage:
             stem = self._base + after.key.encode() + b"\0"
             self._start = stem + keys.revision_suffix(after.seq, after.leaf_index) + b"\0"
             self._continued_end = keys.end_of(stem)
+        self._newest = keys.revision_suffix(view.seq, LEAF_MAX)
+        self._oldest = keys.revision_suffix(from_seq, 0)
         self._places: list[bytes] = []
         self._live: list[bytes] = []
         self._reads_left, self._size_bytes_left = SPAN_READS_MAX, SPAN_SIZE_BYTES_MAX
@@ -53,20 +55,22 @@ class SpanPage:
     def read(self) -> None:
         """Read more rows, for about a millisecond. Raises LedgerUnknown and LedgerReplaced."""
         self._store.check_identity(self._view.ledger, self._view.ledger_id)
-        places, live, left_bytes = self._places, self._live, self._size_bytes_left
+        places, live = self._places, self._live
+        size_bytes, size_bytes_max = 0, min(self._size_bytes_left, _READ_SIZE_BYTES_MAX)
         wanted = len(places) + limits.SCAN_LIMIT_MAX
         walk = self._store.engine.walk(places[-1] + b"\0" if places else self._start, self._end)
         for place, row in islice(walk, limits.SCAN_LIMIT_MAX):
             places.append(place)
-            if rows.is_live(row):
+            if rows.is_live(row) and self._newest <= place[_SUFFIX_AT:] <= self._oldest:
                 live.append(place)
-            left_bytes -= len(place) + len(row)
-            if left_bytes <= 0:
+            size_bytes += len(place) + len(row)
+            if size_bytes >= size_bytes_max:
                 break
-        self._is_last = left_bytes > 0 and len(places) < wanted
-        self._reads_left, self._size_bytes_left = self._reads_left - 1, left_bytes
+        self._is_last = size_bytes < size_bytes_max and len(places) < wanted
+        self._reads_left -= 1
+        self._size_bytes_left -= size_bytes
 
-    def spans(self, from_seq: int) -> tuple[list[RevisionSpan], RevisionPlace | None]:
+    def spans(self) -> tuple[list[RevisionSpan], RevisionPlace | None]:
         """The spans of the contents from block `from_seq` to the view's, and the `after` of the next page.
 
         A document that may have revisions in other pages has a span of its own, whose blocks exclude them.
@@ -79,8 +83,6 @@ class SpanPage:
                 # Leave the last document to the next page, because it may have many more revisions.
                 last, live = places[others - 1], live[: bisect_left(live, stem)]
             after = RevisionPlace(self._key(last), *keys.place_of(last[_SUFFIX_AT:]))
-        newest, oldest = keys.revision_suffix(self._view.seq, LEAF_MAX), keys.revision_suffix(from_seq, 0)
-        live = [each for each in live if newest <= each[_SUFFIX_AT:] <= oldest]
         continued = bisect_left(live, self._continued_end)
         return [self._span(part) for part in (live[:continued], live[continued:]) if part], after
 

@@ -22,7 +22,7 @@ from stele.client import (
     Unavailable,
     VerificationFailed,
 )
-from stele.client.erasure import search
+from stele.client.erasure import inventory, search
 from stele.client.erasure.versions import Erasures
 from stele.client.session import LedgerSession
 from stele.verify.erasure_list import verify_erasure_list
@@ -116,6 +116,17 @@ def test_a_search_lists_only_the_matches_if_the_node_has_spans(plain, monkeypatc
     plan = plain.plan_erasure(where="n IN ?", parameters=[[999, 1000]], tables=["cars"], reason="r")
     assert keys(plan.documents) == ["k0999", "k1000"]
     assert paths.count("/inventory/cars") == (2 if has_spans else 4)
+
+
+@pytest.mark.parametrize("at_once", [1, 2, 3])
+def test_a_span_with_many_matches_loses_none(plain, monkeypatch, at_once):
+    wanted = ["a", "a ", "a!", "ab", "z" * 512, "é"]
+    for number in range(3):
+        plain.write([Put("cars", key, {"n": number}) for key in wanted])
+    plain.write([Put("cars", key, {"n": 9}) for key in (*wanted, "b")])
+    monkeypatch.setattr(inventory, "MATCHES_AT_ONCE", at_once)
+    plan = plain.plan_erasure(where="n < 9", keep_newer=True, reason="r")
+    assert {each.key: each.versions for each in plan.documents} == dict.fromkeys(wanted, ((0, 2),))
 
 
 def test_a_search_ends_once_it_has_too_many_documents(plain, monkeypatch):

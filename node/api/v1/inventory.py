@@ -166,12 +166,12 @@ async def list_revision_spans(call: Call, query: SpansQuery, views: Views) -> Wh
     """
     view = await views.view(call.reading(query))
     start = _start(query) if query.after else None
-    page = SpanPage(views.store, view, _table(call, query), query.prefix, start)
+    page = SpanPage(views.store, view, _table(call, query), query.prefix, query.from_seq, start)
     while not page.is_full:
         async with views.reads.turn():
             page.read()
     async with views.reads.turn():
-        spans, after = page.spans(query.from_seq)
+        spans, after = page.spans()
     return answer_struct(RevisionSpans(spans, view.seq, _following(query, after)))
 
 

@@ -12,6 +12,7 @@ from stele.rules.declaration import Declaration, Field
 from stele.rules.index_layout import Document
 from stele.rules.table import IndexDefinition
 from storage import limits
+from storage.commands import Command
 from storage.index.definition import Index, Progress
 from tests.storage.index.replica import TABLE, Replica, read
 from tests.storage.index.test_erased import erase
@@ -60,7 +61,7 @@ def test_a_part_counts_each_document_once_in_its_newest_state(
     replica.apply(replica.write(*((key, {"n": 0}) for key in ("a", "a b", "ab", "b", "c", "e", "f"))))
     for number in range(60):
         replica.apply(replica.write(("a", {"n": number})))
-    commands = [
+    commands: list[Command] = [
         replica.write(("a b", None), ("b", {"n": 2}), ("d", {"n": 1})),
         erase(replica, "ab"),
         erase(replica, "b", 0),

@@ -31,6 +31,8 @@ T = TypeVar("T")
 R = TypeVar("R")
 
 REQUESTS_AT_ONCE = 32
+MATCHES_AT_ONCE = 3_000
+"""Rows of one statement. They fit into an answer even with the longest keys."""
 
 _position = re.compile(r"^line \d+, column \d+: ")
 
@@ -40,7 +42,8 @@ _MATCHES = "EXISTS (SELECT 1 FROM << {document} >> AS doc WHERE (\n{condition}\n
 _KEYS = (
     'SELECT VALUE ["its key", "a revision".metadata.version] '
     'FROM history(\'{table}\', {start}, {end}) AS "a revision" BY "its key" '
-    'WHERE "a revision".data IS NOT MISSING AND {matches} AND "its key" >= ? AND "its key" <= ?'
+    'WHERE "a revision".data IS NOT MISSING AND {matches} AND "its key" >= ? AND "its key" <= ? '
+    'ORDER BY "its key", "a revision".metadata.version DESC LIMIT {limit}'
 )
 _OF_NO_FIELDS = 'SELECT VALUE 1 FROM << 1 >> AS "a row" WHERE '
 _is_table_id = re.compile("[A-Za-z0-9_-]+@[0-9]+").fullmatch
@@ -172,14 +175,22 @@ class Inventories:
         async with aclosing(self._spans(table, read_seq, query)) as spans:
             async for span in spans:
                 # A history begins with the last revision of its first block, so it starts one block earlier.
+                start, end = span.first_seq - 1, span.last_seq
                 statement = _KEYS.format(
-                    table=table, start=span.first_seq - 1, end=span.last_seq, matches=matches
+                    table=table, start=start, end=end, matches=matches, limit=MATCHES_AT_ONCE
                 )
-                values = *parameters, span.first_key, span.last_key
-                found = await self._evaluated(statement, values, view, f"the condition, in table {table}")
-                for key, version in found.rows:
-                    keys[key] = max(version, keys.get(key, 0))
-                warnings.update(dict.fromkeys(_position.sub("", each) for each in found.warnings))
+                first_key = span.first_key
+                while len(keys) <= keys_max:
+                    values = *parameters, first_key, span.last_key
+                    found = await self._evaluated(statement, values, view, f"the condition, in table {table}")
+                    for key, version in found.rows:
+                        keys[key] = max(version, keys.get(key, 0))
+                    warnings.update(dict.fromkeys(_position.sub("", each) for each in found.warnings))
+                    if len(found.rows) < MATCHES_AT_ONCE:
+                        break
+                    if found.rows[-1][0] < first_key:
+                        raise ServerFailed(f"the server repeats matches of table {table}")
+                    first_key = found.rows[-1][0] + " "  # Keys have no character before the space.
                 if len(keys) > keys_max:
                     break
         return Matches(keys, list(warnings))
