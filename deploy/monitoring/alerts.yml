@@ -51,7 +51,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A document of {{ $labels.ledger }} expired {{ $value | humanizeDuration }} ago, and is not erased"
-          action: "Find the cause in the leader's log (docs/runbooks/expiry.md)"
+          action: "Find the cause in the leader's log (docs/runbooks/README.md, Expiry is overdue)"
       - alert: SteleDiskFull
         expr: stele_disk_free_bytes < stele_disk_reserve_bytes
         for: 1m

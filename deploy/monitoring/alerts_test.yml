@@ -250,5 +250,5 @@ tests:
           - exp_labels: {severity: warning, job: stele, ledger: stalled}
             exp_annotations:
               summary: "A document of stalled expired 1h 32m 0s ago, and is not erased"
-              action: "Find the cause in the leader's log (docs/runbooks/expiry.md)"
+              action: "Find the cause in the leader's log (docs/runbooks/README.md, Expiry is overdue)"
       - {alertname: SteleExpiryOverdue, eval_time: 43m, exp_alerts: []}
