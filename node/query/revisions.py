@@ -33,15 +33,8 @@ def members_in(paths: Paths) -> frozenset[str]:
     return frozenset(found + ["author"] * any(below(metadata, each) for each in _OF_AUTHOR))
 
 
-def read_revisions(
-    page: Page,
-    declaration: Declaration | None,
-    projection: Projection,
-    completion: Callable[[Value], None] | None = None,
-) -> list[Value]:
-    """The revisions of a page. A `completion` supplies the members that the page lacks, and all others."""
-    used, first = (below(each, "data") for each in projection)
-    of_data = Projection(used, first) if completion is None else Projection(first, first)
+def read_revisions(page: Page, declaration: Declaration | None, projection: Projection) -> list[Value]:
+    of_data = Projection(below(projection.used, "data"), below(projection.first, "data"))
     declarations = page.declarations or [declaration]
     found = decoded([each for _, each in page.documents], of_data.used, declarations[-1], "data")
     if found and "txTime" in found[0]["metadata"]:
@@ -50,9 +43,10 @@ def read_revisions(
     for place, declared in enumerate(declarations):
         own = _declared_by(found, page.declared_by, place)
         late = with_types([each["data"] for each in own if "data" in each], declared, of_data)
-        if (finish := completion or (late and _of_data(late))) is not None:
+        if late is not None:
+            completion = _of_data(late)
             for each in own:
-                each[COMPLETION] = finish
+                each[COMPLETION] = completion
     return found
 
 

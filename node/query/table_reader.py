@@ -23,7 +23,7 @@ from stele.query.values.documents import read_page
 from stele.query.values.indexed import Declared
 from stele.query.values.model import Value
 from stele.query.values.order import TEXT
-from stele.query.values.projection import Projection
+from stele.query.values.projection import COMPLETION, Projection
 from stele.query.values.ranges import Bound, Range
 from stele.rules.declaration import Declaration
 from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
@@ -73,13 +73,14 @@ class TableReader:
         self._declaration = declaration
         self._declared_in = declared_in
         self._projection = projection
-        self._incomplete = self._completed = 0
+        self._first_members = wanted.members
+        if projection is not None and isinstance(past, History):
+            self._first_members = members_in(projection.first)
+        self._revisions = self._completed = 0
+        """Those of the latest page of a history, and how many of them the statement has completed."""
 
     def all(self) -> Iterator[_Pair]:
-        wanted = self._wanted
-        if self._projection is not None and isinstance(wanted.past, History):
-            wanted = replace(wanted, members=members_in(self._projection.first))
-        return self._documents([wanted])
+        return self._documents([self._wanted])
 
     def has_field(self, name: Name, is_in: Callable[[Value], bool]) -> bool:
         return any(is_in(each) for _, each in self._documents([replace(self._wanted, field=name.text)]))
@@ -184,9 +185,9 @@ class TableReader:
         # Each document of an index needs a seek, so that its pages take longer.
         is_long = rows_requested > LONG_READ_DOCUMENTS and wanted.index is None
         rows = min(4 * wanted.rows, LONG_READ_PAGE_ROWS if is_long else limits.QUERY_PAGE_ROWS)
-        if self._completed * COMPLETION_REVISIONS > self._incomplete + limits.QUERY_PAGE_ROWS:
-            wanted = replace(wanted, members=self._wanted.members)
-        return replace(wanted, after=page.after or "", place=page.place or b"", rows=rows)
+        completes_many = self._completed * COMPLETION_REVISIONS > self._revisions
+        members = self._wanted.members if completes_many else self._first_members
+        return replace(wanted, after=page.after or "", place=page.place or b"", rows=rows, members=members)
 
     def _decoded(self, wanted: Wanted, page: Page) -> Iterable[_Pair]:
         declaration = page.declarations[0] if page.declarations else self._declaration
@@ -194,11 +195,18 @@ class TableReader:
             return self._whole(page, declaration)
         if not self._of_revisions:
             found = read_page([each for _, each in page.documents], declaration, self._projection)
-        elif wanted.members == self._wanted.members:
+        elif self._first_members == self._wanted.members:
             found = read_revisions(page, declaration, self._projection)
         else:
-            self._incomplete += page.count
-            found = read_revisions(page, declaration, self._projection, self._complete)
+            self._revisions, self._completed = page.count, 0
+            if wanted.members == self._first_members:
+                first = self._projection.first
+                found, completion = read_revisions(page, declaration, Projection(first, first)), self._request
+            else:
+                used = self._projection.used
+                found, completion = read_revisions(page, declaration, Projection(used, used)), self._count
+            for each in found:
+                each[COMPLETION] = completion
         return zip([key for key, _ in page.documents], found, strict=True)
 
     def _whole(self, page: Page, declaration: Declaration | None) -> Iterator[_Pair]:
@@ -210,8 +218,12 @@ class TableReader:
             )
         return ((key, self._values.document(each, declaration)) for key, each in page.documents)
 
-    def _complete(self, revision: Value) -> None:
+    def _count(self, revision: Value) -> None:
         self._completed += 1
+
+    def _request(self, revision: Value) -> None:
+        """Complete a revision whose page lacked some of its members."""
+        self._count(revision)
         metadata = revision["metadata"]
         (page,) = self._read_pages([replace(self._wanted, key=metadata["id"], version=metadata["version"])])
         ((_, whole),) = self._whole(page, page.declarations[0] if page.declarations else self._declaration)

@@ -184,6 +184,25 @@ def test_a_scan_stops_at_its_end(tmp_path: Path) -> None:
     engine.close()
 
 
+def test_a_walk_does_not_take_a_bad_block_for_the_end(tmp_path: Path) -> None:
+    engine = Engine(tmp_path / "db")
+    batch = engine.batch()
+    for n in range(2_000):
+        batch.put(b"a%05d" % n, random.Random(n).randbytes(100))
+    engine.write(batch)
+    engine.flush()
+    assert sum(1 for _ in engine.walk(b"a00010", b"b")) == 1_990
+    engine.close()
+    table = max((tmp_path / "db").glob("*.sst"), key=lambda each: each.stat().st_size)
+    content = bytearray(table.read_bytes())
+    content[len(content) // 2] ^= 1
+    table.write_bytes(content)
+    engine = Engine(tmp_path / "db")
+    with pytest.raises(StorageFailed):
+        list(engine.walk(b"a", b"b"))
+    engine.close()
+
+
 def test_a_data_directory_has_one_owner_and_one_format(tmp_path: Path) -> None:
     path = tmp_path / "store"
     store = Store.open(path)

@@ -115,3 +115,19 @@ def test_a_long_scan_warns_a_reader_and_refuses_a_writer(
     found = node.ask("GET", f"{path}/query-statistics").json["observed"]
     seen = [(each["conditions"], each["index"], each["missing"], each["statements"]) for each in found]
     assert seen == [("n=?", None, ["n"], 3), ("", None, [], 1), ("n=?", "by_n", [], 1)]
+
+
+def test_pages_that_a_worker_reads_ahead_reach_the_scan_that_asked(node: ServedNode, ledger: str) -> None:
+    path, count = f"/v1/ledgers/{ledger}", 6_000
+    lines = b"".join(
+        b'{"key":"%05d","data":{"n":%d,"text":"%b"}}\n' % (n, n, b"x" * 300) for n in range(count)
+    )
+    assert b'"refused":0' in node.ask("POST", f"{path}/bulk?table=cars", lines).body
+
+    def ask(statement: str) -> Any:
+        return node.ask("POST", f"{path}/query", {"statement": statement}).json["rows"]
+
+    assert ask("SELECT VALUE n FROM cars WHERE n >= 3000 LIMIT 1") == [3000], "it leaves a page unread"
+    assert [each["n"] for each in ask("SELECT * FROM cars")] == [*range(count)], "rows and pages cross"
+    looked_up = "SELECT VALUE b.n FROM cars AS a BY k, cars AS b BY j WHERE j = k AND a.n % 500 = 0"
+    assert ask(looked_up) == [*range(0, count, 500)], "other requests come between its pages"

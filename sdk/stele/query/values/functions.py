@@ -295,7 +295,7 @@ _AGGREGATES: dict[str, Callable[[Sequence[Any]], Value]] = {
 EXTREMES: dict[str, Callable[..., Value]] = {"MIN": min, "MAX": max}
 
 
-def _extreme(function: str, values: Sequence[Any], key: Key) -> Value:
+def _extreme_of(function: str, values: Sequence[Any], key: Key) -> Value:
     """Numbers of one type have the order of their keys."""
     is_plain = set(map(type, values)) in ({int}, {float}, {DeclaredDecimal})
     return EXTREMES[function](values, key=None if is_plain else key, default=None)
@@ -308,7 +308,7 @@ def aggregate(function: str, values: Sequence[Any], *, distinct: bool, key: Key 
     if function == "COUNT":
         return len(values)
     if function in EXTREMES:
-        return _extreme(function, values, key)
+        return _extreme_of(function, values, key)
     return _AGGREGATES[function](values) if values else None
 
 
