@@ -134,7 +134,7 @@ def test_a_node_ends_while_it_rewrites_files(tmp_path: Path, monkeypatch: pytest
     """Which takes minutes for a large store."""
     rewriting = threading.Event()
 
-    def compact(engine: Engine, _ranges: object) -> None:
+    def compact(engine: Engine, _ranges: object, _mode: object) -> None:
         rewriting.set()
         eventually(lambda: engine._is_cancelled, "the rewrite is cancelled")
 

@@ -179,10 +179,10 @@ def test_a_snapshot_does_not_wait_for_files_to_be_rewritten(
     snapshots = StoreSnapshots(driver.store.engine, driver.path)
     compact = driver.store.engine._compact
 
-    def compact_meanwhile(ranges: Sequence[tuple[bytes, bytes]]) -> None:
+    def compact_meanwhile(ranges: Sequence[tuple[bytes, bytes]], mode: object) -> None:
         made = ThreadPoolExecutor(1).submit(snapshots.make, threading.Event())
         assert made.result(timeout=200).applied_index == driver.store.machine.applied_index
-        compact(ranges)
+        compact(ranges, mode)
 
     monkeypatch.setattr(driver.store.engine, "_compact", compact_meanwhile)
     (pending,) = driver.store.clearing.pending()
