@@ -84,6 +84,7 @@ nav:
       - operate/members.md
       - operate/keys.md
       - operate/hsm.md
+      - operate/sizing.md
       - operate/disk.md
       - operate/backup.md
       - operate/encryption.md

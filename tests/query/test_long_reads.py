@@ -174,6 +174,10 @@ OF_REVISIONS = [
     "SELECT h.hash, h.data.seen FROM {} AS h ORDER BY h.data.amount DESC LIMIT 4",
     "SELECT data.due, metadata.txTime FROM {} WHERE data.LOOSE = 1",
     "SELECT h.metadata FROM {} AS h WHERE h.data IS MISSING",
+    "SELECT VALUE h.metadata.id FROM {} AS h WHERE EXISTS (SELECT 1 FROM << h.data >> AS d WHERE LOOSE = 1)",
+    'SELECT VALUE (SELECT d.due, seen, "inner".n FROM << h.data >> AS d WHERE d.n < 9) FROM {} AS h',
+    "SELECT VALUE (SELECT VALUE d FROM << h.data >> AS d) FROM {} AS h WHERE h.hash IS NOT MISSING",
+    "SELECT VALUE (SELECT * FROM << h.metadata >> AS m) FROM {} AS h WHERE h.data.kind IS MISSING",
     "SELECT h.erased, h.blockAddress FROM {} AS h WHERE h.metadata.id <= '003'",
     "SELECT h.metadata.principal, MAX(h.metadata.TXID), MAX(h.data.amount) FROM {} AS h GROUP BY 1",
 ]

@@ -175,7 +175,8 @@ class _Mover:
         kept = [(self.original.retention(each, verify=False).keep_days or 0, each) for each in ids]
         days, table = max(kept, default=(0, ""))
         period = plural(days, "day")
-        return f"the retention of {table!r} keeps the source for up to {period} after the move" if days else None
+        reason = f"the retention of {table!r} keeps the source for up to {period} after the move"
+        return reason if days else None
 
     def wait_for_erasures(self) -> None:
         """Wait until the source has finished the erasures that the pause has interrupted."""

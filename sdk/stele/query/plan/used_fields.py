@@ -14,9 +14,11 @@ from stele.query.execute.routines import shortcut_of
 from stele.query.syntax.tree import (
     Binding,
     Call,
+    Collection,
     Column,
     Field,
     GroupKey,
+    IsType,
     Join,
     Name,
     Node,
@@ -34,6 +36,11 @@ from stele.query.values.projection import Paths
 
 _DEPTH = 2
 """Enough for the fields of a revision's `data`."""
+
+_USING = Name, Path, Source, Select, Call, IsType, Column, GroupKey, Binding
+
+_NO_MEMBER = ""
+"""Ends the path of a field that is used without its members."""
 
 _Use = tuple[Name | Source, tuple[str, ...]]
 """A name or the variable of a source, and the fields that are read from it."""
@@ -74,7 +81,7 @@ def _paths(uses: Sequence[_Use], sources: Sequence[Source]) -> Paths:
 def _uses(tree: object, scope: Scope) -> Iterator[_Use]:
     rest = [tree]
     while rest:
-        for node in outermost(rest.pop(), (Name, Path, Source, Select, Call, Column, GroupKey, Binding)):
+        for node in outermost(rest.pop(), _USING):
             match node:
                 case Name():
                     yield node, ()
@@ -90,6 +97,12 @@ def _uses(tree: object, scope: Scope) -> Iterator[_Use]:
                     rest.append(query if query.distinct else replace(query, columns=()))
                 case Call():
                     rest.append((shortcut_of(node) or node).arguments)
+                case IsType(operand=Path(root=Name() as root) as path, type="MISSING") if _is_copy(path):
+                    yield root, (*_leading_fields(path), _NO_MEMBER)
+                case IsType():
+                    rest.append(node.operand)
+                case Select() if (uses := _uses_through_variable(node, scope)) is not None:
+                    yield from uses
                 case Select():
                     if isinstance(node.columns, Star) or node.group_name is not None:
                         yield from ((each, ()) for each in _own_sources(node.source))
@@ -97,6 +110,22 @@ def _uses(tree: object, scope: Scope) -> Iterator[_Use]:
                     rest += node.order, node.limit, node.offset
                 case _:
                     rest.append(node.expression)
+
+
+def _uses_through_variable(query: Select, scope: Scope) -> list[_Use] | None:
+    """The uses of a query `FROM << h.data >> AS d`, whose variable is another name for a path."""
+    match query:
+        case Select(
+            columns=tuple() | OnlyValue(),
+            source=Source(Collection((Path(Name() as root) as path,)), Name() as variable, unpivot=False),
+            group_name=None,
+        ) if _is_copy(path):
+            inner, own = [*_uses(replace(query, source=None), scope)], _leading_fields(path)
+            names = [(name.text, fields) for name, fields in inner if isinstance(name, Name)]
+            members = {(_NO_MEMBER,), *[(name,) for name, _ in names]}
+            members.update([fields[:1] for name, fields in names if fold(name) == fold(variable.text)])
+            return [*inner, *[(root, (*own, *each)) for each in members]]
+    return None
 
 
 def _leading_fields(path: Path) -> tuple[str, ...]:
