@@ -171,6 +171,15 @@ def test_a_long_check_continues_and_sees_later_writes(node, ledger, monkeypatch)
         assert client.ledger(ledger).declare_table("cars", FIELDS).declaration is not None
 
 
+def test_a_statement_continues_its_check_beyond_the_deadline(node, ledger, monkeypatch):
+    load(node, ledger, [{"key": f"k{n:04}", "data": {"amount": 1}} for n in range(2_000)])
+    monkeypatch.setattr(declaring, "CHECK_TIMEOUT_S", -1)
+    monkeypatch.setattr("stele.client.transport.retry.wait_s", lambda *_: 3_600)
+    with BlockingClient(node.url) as client:
+        client.ledger(ledger).query("ALTER TABLE cars ADD COLUMN amount INT")
+        assert client.ledger(ledger).table("cars").declaration is not None
+
+
 @pytest.mark.parametrize(
     ("change", "rule"),
     [

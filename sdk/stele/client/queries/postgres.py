@@ -152,7 +152,13 @@ class PostgresStatements:
         defines = first_word(statement.text) in DEFINING  # A repeated DROP could drop a new table.
         key = None if defines else idempotency_key_of(None)
         request = Request(
-            "POST", path, body=body, idempotency_key=key, once=defines, attempt_timeout_s=QUERY_TIMEOUT_S
+            "POST",
+            path,
+            body=body,
+            idempotency_key=key,
+            once=defines,
+            checks_table=defines,
+            attempt_timeout_s=QUERY_TIMEOUT_S,
         ).with_timeout(timeout_s)
         with _doubting():
             found = await self._session.fetch(request, TextRows)

@@ -471,6 +471,7 @@ class Queries:
             only_reads=not changes,
             idempotency_key=idempotency_key_of(repeat_key) if changes and not defines else None,
             once=defines,
+            checks_table=defines,
         )
 
     async def frame(

@@ -15,9 +15,6 @@ from stele.wire.ledgers import IndexInfo, IndexList, QueryStatistics, TableInfo,
 
 _UNKNOWN_TO_OLDER_NODES = ("unknown-parameter", "upgrade-incomplete")
 
-_DECLARE_REQUESTS_MAX = 1_000
-"""Each checks documents for 20 seconds."""
-
 
 class Tables:
     """Creating, declaring, listing and dropping tables and indexes."""
@@ -64,14 +61,8 @@ class Tables:
             self._session.table_path(table),
             body=encode_json({name: value for name, value in given.items() if value is not None}),
             attempt_timeout_s=QUERY_TIMEOUT_S,
-            unrepeated=("check-incomplete",),
+            checks_table=True,
         )
-        for _ in range(_DECLARE_REQUESTS_MAX - 1):
-            try:
-                return await self._session.fetch(request, TableInfo)
-            except SteleError as error:
-                if error.slug not in request.unrepeated:
-                    raise
         return await self._session.fetch(request, TableInfo)
 
     async def table(self, table: str) -> TableInfo:

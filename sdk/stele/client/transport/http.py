@@ -66,6 +66,10 @@ _PASSES_SOON = (*_ELSEWHERE, "leader-not-ready", "outcome-unknown")
 _FROM_GATEWAYS = ("http-502", "http-504")
 """Bad Gateway and Gateway Timeout without a problem document. Nodes do not send these."""
 
+_CHECK_INCOMPLETE = "check-incomplete"
+_CHECK_PARTS_MAX = 1_000
+"""A node checks documents for 20 seconds in each."""
+
 _NOT_SENT = (
     "the request was not sent, because it waited for this client's other requests until its deadline: "
     "start fewer at once, or raise timeout_s"
@@ -114,6 +118,8 @@ class Request:
     """The documents that it writes. It commits after this client's earlier writes of them."""
     extra_wait_s: float = 0.0
     """How long an attempt may outlast the call's deadline. No attempt begins after the deadline."""
+    checks_table: bool = False
+    """It may check a table's documents. Each part that a node has checked restarts the deadline."""
 
     @property
     def writes(self) -> bool:
@@ -327,6 +333,10 @@ class Transport:
 
         Raises SteleError.
         """
+        if request.checks_table:
+            return await self._continued(
+                replace(request, unrepeated=(*request.unrepeated, _CHECK_INCOMPLETE))
+            )
         call = _Call(request)
         if not request.documents:
             return await self._retried(call, request)
@@ -337,6 +347,16 @@ class Transport:
             return await self._retried(call, request)
         finally:
             order.leave(call.turn)
+
+    async def _continued(self, request: Request) -> Answer:
+        call = _Call(request)
+        for _ in range(_CHECK_PARTS_MAX - 1):
+            try:
+                return await self._retried(call, request)
+            except SteleError as error:
+                if error.slug != _CHECK_INCOMPLETE:
+                    raise
+        return await self._retried(call, request)
 
     async def _retried(self, call: _Call, request: Request) -> Answer:
         failures = 0
