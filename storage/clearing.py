@@ -101,7 +101,7 @@ class Clearing:
         self._lock = lock
 
     def pending(self) -> list[Pending]:
-        """All that is not cleared yet. A ledger's older erasures come first."""
+        """The erasures, deletions and indexes to clear. A ledger's older erasures come first."""
         found: list[Pending] = [
             PendingSummary(state.name, state.number, each)
             for state in self._machine.ledgers.values()

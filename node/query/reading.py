@@ -26,7 +26,7 @@ from stele.query.values.indexed import ANYTHING, Contents, Declared, IndexField
 from stele.query.values.projection import Projection
 from stele.query.values.ranges import Range
 from stele.rules.declaration import Declaration
-from stele.rules.index_layout import layout_of
+from stele.rules.index_layout import Layout, layout_of
 from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
 
 REQUEST_DOCUMENTS = 64
@@ -131,7 +131,7 @@ class Tables(dict[str | Past, Documents]):
         def table(projection: Projection | None) -> Documents:
             if projection in tables:
                 return tables[projection]
-            reader = TableReader(wanted, self._link, schema.declaration, indexes.declared, projection)
+            reader = TableReader(wanted, self._link, schema.declaration, indexes, projection)
             found = tables[projection] = IndexedTable(
                 reader.all,
                 reader.one,
@@ -175,6 +175,9 @@ class _Indexes:
                 layout_of(self._indexes[index].fields, self._table.declaration)
             )
         return self._declared[index]
+
+    def layout(self, index: str, fields: int) -> Layout:
+        return layout_of(self._indexes[index].fields[:fields], self._table.declaration)
 
     def fields(self, index: str) -> Sequence[IndexField]:
         found = enumerate(self.declared(index))

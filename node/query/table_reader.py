@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from bisect import bisect_right
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from itertools import chain, repeat
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from msgspec.structs import replace
 
@@ -26,6 +27,7 @@ from stele.query.values.order import TEXT
 from stele.query.values.projection import COMPLETION, Projection
 from stele.query.values.ranges import Bound, Range
 from stele.rules.declaration import Declaration
+from stele.rules.index_layout import Layout, keys_in
 from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
 
 QUERY_FIRST_PAGE_ROWS = 16
@@ -53,6 +55,14 @@ class Link(NamedTuple):
     values: Codec
 
 
+class IndexKeys(Protocol):
+    def declared(self, index: str) -> Sequence[Declared]: ...
+
+    def layout(self, index: str, fields: int) -> Layout:
+        """The layout of so many first fields."""
+        ...
+
+
 class TableReader:
     """Reads the table that `wanted` names. A `projection` is only for documents as JSON."""
 
@@ -61,7 +71,7 @@ class TableReader:
         wanted: Wanted,
         link: Link,
         declaration: Declaration | None,
-        declared_in: Callable[[str], Sequence[Declared]],
+        indexes: IndexKeys,
         projection: Projection | None = None,
     ) -> None:
         past = wanted.past
@@ -71,7 +81,7 @@ class TableReader:
         self._wanted = wanted
         self._read_pages, self._read_ahead, self._values = link
         self._declaration = declaration
-        self._declared_in = declared_in
+        self._indexes = indexes
         self._projection = projection
         self._first_members = wanted.members
         if projection is not None and isinstance(past, History):
@@ -96,21 +106,30 @@ class TableReader:
         return chain.from_iterable(map(self._within_keys, wanted))
 
     def in_any_order(self, index: str, wanted: Sequence[Range]) -> Iterator[_Pair]:
-        """The documents in ranges of an index, or all documents if a scan costs less."""
-        return chain.from_iterable(self._by_index_or_scan(self._of_index(index, wanted, descending=False)))
+        """The documents in ranges of an index, by a scan if that costs less."""
+        parts = self._of_index(index, wanted, descending=False)
+        if self._of_revisions:
+            return self._documents(parts)
+        return chain.from_iterable(self._by_index_or_scan(index, parts, wanted))
 
-    def _by_index_or_scan(self, parts: Sequence[Wanted]) -> Iterator[Iterable[_Pair]]:
+    def _by_index_or_scan(
+        self, index: str, parts: Sequence[Wanted], wanted: Sequence[Range]
+    ) -> Iterator[Iterable[_Pair]]:
         seen: set[str] = set()
         pages = self._pages(parts)
-        for wanted, page in pages:
-            yield self._decoded(wanted, page)
+        for request, page in pages:
+            yield self._decoded(request, page)
             seen.update([key for key, _ in page.documents])
-            if len(seen) >= LONG_READ_DOCUMENTS:
-                if self._prefers_scan(parts, wanted, page):
-                    yield (each for each in self._documents([self._wanted]) if each[0] not in seen)
-                else:
-                    yield from (self._decoded(*each) for each in pages)
-                return
+            if len(seen) < LONG_READ_DOCUMENTS:
+                continue
+            if self._prefers_scan(parts, request, page):
+                # Other documents could fail or warn, although the conditions drop them.
+                fields = max(len(each.equal) + (each.span != ranges.ANY) for each in wanted)
+                layout = self._indexes.layout(index, max(fields, 1))
+                scan = self._pages([self._wanted])
+                pages = ((own, _within_index(found, layout, parts, seen)) for own, found in scan)
+            yield from (self._decoded(*each) for each in pages)
+            return
 
     def _prefers_scan(self, parts: Sequence[Wanted], last: Wanted, page: Page) -> bool:
         """Whether a scan costs less than the rest of `parts`, after the page of `last`."""
@@ -120,7 +139,7 @@ class TableReader:
         return bool(rest) and self._read_pages([question])[0].prefers_scan
 
     def _of_index(self, index: str, wanted: Sequence[Range], descending: bool) -> list[Wanted]:
-        entries = entries_in(wanted, self._declared_in(index), INDEX_VALUES_SIZE_BYTES_MAX)
+        entries = entries_in(wanted, self._indexes.declared(index), INDEX_VALUES_SIZE_BYTES_MAX)
         part = replace(self._wanted, index=index, descending=descending)
         return [replace(part, low=low, high=high) for low, high in (entries[::-1] if descending else entries)]
 
@@ -229,6 +248,18 @@ class TableReader:
         ((_, whole),) = self._whole(page, page.declarations[0] if page.declarations else self._declaration)
         revision.clear()
         revision.update(whole)
+
+
+def _within_index(page: Page, layout: Layout, parts: Sequence[Wanted], seen: Container[str]) -> Page:
+    """A page of a scan, with the unseen documents that these ascending ranges of an index have."""
+    lows = [each.low for each in parts]
+    keys = keys_in(layout, [payload for _, payload in page.documents])
+    places = {key: bisect_right(lows, key) - 1 for key in {*keys}}
+    inside = {key for key, at in places.items() if at >= 0 and (not parts[at].high or key < parts[at].high)}
+    found = [
+        each for each, key in zip(page.documents, keys, strict=True) if key in inside and each[0] not in seen
+    ]
+    return replace(page, documents=found)
 
 
 class Keys(NamedTuple):

@@ -109,9 +109,6 @@ class Index:
     def columns_of(self, payloads: Sequence[bytes]) -> list[list[Any]]:
         """As `values_of`, for many documents, and faster. Each field has a list of values."""
         columns, left = self.layout.columns(payloads)
-        for column in columns:
-            for at in left:
-                column[at] = None
         self.survey.note_columns(_PLAIN, self.layout.paths, columns)
         for at in left:
             for column, value in zip(columns, self.values_of(Document(payloads[at])), strict=True):

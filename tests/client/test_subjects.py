@@ -22,8 +22,9 @@ from stele.client import (
     Unavailable,
     VerificationFailed,
 )
-from stele.client.erasure import inventory, search
+from stele.client.erasure import search
 from stele.client.erasure.versions import Erasures
+from stele.client.queries.statements import Queries
 from stele.client.session import LedgerSession
 from stele.verify.erasure_list import verify_erasure_list
 from stele.verify.errors import VerificationError
@@ -96,46 +97,57 @@ def test_a_condition_finds_old_revisions_deleted_documents_and_former_tables(boo
     assert journal.count(b"Erika") == 2
 
 
-def requests_of_searches(monkeypatch, *, has_spans):
-    """The paths that the client gets from now on. Without `has_spans`, the node answers like 0.3.0."""
+@pytest.fixture(params=["one scan", "pages"])
+def listings(request, monkeypatch):
+    """The paths that the client gets. With "pages", the node cannot finish a scan of the whole table."""
     paths, get = [], LedgerSession.get
 
     async def noting(self, path, *rest, **options):
         paths.append(path)
-        return await get(self, path if has_spans else path.replace("/spans", "/unknown"), *rest, **options)
+        return await get(self, path, *rest, **options)
+
+    async def broken(*_):
+        yield []
+        raise Unavailable("the connection broke")
 
     monkeypatch.setattr(LedgerSession, "get", noting)
-    return paths
+    if request.param == "pages":
+        monkeypatch.setattr(Queries, "streamed", broken)
+    return request.param, paths
 
 
-@pytest.mark.parametrize("has_spans", [True, False])
-def test_a_search_lists_only_the_matches_if_the_node_has_spans(plain, monkeypatch, has_spans):
+def test_a_search_lists_only_the_matches_if_its_scan_ends(plain, listings):
     plain.bulk([Put("cars", f"k{number:04}", {"n": number}) for number in range(1500)])
     plain.put("cars", "k0999", {"n": -1})
-    paths = requests_of_searches(monkeypatch, has_spans=has_spans)
     plan = plain.plan_erasure(where="n IN ?", parameters=[[999, 1000]], tables=["cars"], reason="r")
     assert keys(plan.documents) == ["k0999", "k1000"]
-    assert paths.count("/inventory/cars") == (2 if has_spans else 4)
+    assert listings[1].count("/inventory/cars") == (4 if listings[0] == "pages" else 2)
 
 
-@pytest.mark.parametrize("at_once", [1, 2, 3])
-def test_a_span_with_many_matches_loses_none(plain, monkeypatch, at_once):
-    wanted = ["a", "a ", "a!", "ab", "z" * 512, "é"]
-    for number in range(3):
-        plain.write([Put("cars", key, {"n": number}) for key in wanted])
-    plain.write([Put("cars", key, {"n": 9}) for key in (*wanted, "b")])
-    monkeypatch.setattr(inventory, "MATCHES_AT_ONCE", at_once)
-    plan = plain.plan_erasure(where="n < 9", keep_newer=True, reason="r")
-    assert {each.key: each.versions for each in plan.documents} == dict.fromkeys(wanted, ((0, 2),))
+@pytest.mark.usefixtures("listings")
+def test_a_search_finds_keys_that_spell_times(plain):
+    times = "10:00:00Z", "10:00:00.250Z", "10:00:01Z", "10:00:01.500Z", "11:00:00+05:00", "12:00:00-05:00"
+    wanted = sorted(["2026T", "2026-01-01", *[f"2026-01-01T{each}" for each in times]])
+    plain.write([Put("cars", key, {"p": "E"}) for key in wanted])
+    plain.put("cars", "2026-01-01T10:00:00.000Z", {"p": "x"})
+    assert keys(plain.plan_erasure(where="p = 'E'", tables=["cars"], reason="r").documents) == wanted
+    plan = plain.plan_erasure(where="p = 'E'", prefix="2026-01-01T10:00:01", tables=["cars"], reason="r")
+    assert keys(plan.documents) == ["2026-01-01T10:00:01.500Z", "2026-01-01T10:00:01Z"]
 
 
-def test_a_search_ends_once_it_has_too_many_documents(plain, monkeypatch):
+@pytest.mark.usefixtures("listings")
+@pytest.mark.parametrize("prefix", ["a%", "a_", "a!", "a\\"])
+def test_a_prefix_is_not_a_pattern(plain, prefix):
+    plain.write([Put("cars", key, {"n": 1}) for key in ("a%1", "a_1", "a!1", "a\\1", "ab1")])
+    assert keys(plain.plan_erasure(where="n = 1", prefix=prefix, reason="r").documents) == [f"{prefix}1"]
+
+
+def test_a_search_ends_once_it_has_too_many_documents(plain, listings, monkeypatch):
     plain.bulk([Put("cars", f"k{number:04}", {"n": number}) for number in range(2100)])
     monkeypatch.setattr(search, "PLAN_DOCUMENTS_MAX", 5)
-    paths = requests_of_searches(monkeypatch, has_spans=False)
     with pytest.raises(Invalid, match="more than 5 documents"):
         plain.plan_erasure(where="n > 0", tables=["cars"], reason="r")
-    assert paths.count("/inventory/cars") == 1
+    assert listings[1].count("/inventory/cars") <= 1
 
 
 def test_pages_lose_nothing_and_long_histories_are_split(plain):

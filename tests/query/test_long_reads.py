@@ -23,6 +23,7 @@ from stele.query.plan import selection
 from stele.query.plan.statement import plan
 from stele.query.syntax.declarations import parse_declaration
 from stele.query.values import timestamps
+from stele.query.values.model import Exact
 from storage import limits as storage_limits
 from storage.commands import BuildIndex, Erase
 from tests.query import random_queries
@@ -107,8 +108,8 @@ def declare(driver, table):
     committed(driver.one(driver.declare(table, parse_declaration(DECLARED), checked_seq=checked_seq)))
 
 
-def add_index(driver, table, field):
-    created = committed(driver.one(driver.create_index(table, f"by_{field}", field)))
+def add_index(driver, table, *fields):
+    created = committed(driver.one(driver.create_index(table, f"by_{fields[0]}", *fields)))
     while any(each.state == "building" for each in driver.store.view(LEDGER).indexes(table)):
         driver.apply(BuildIndex(LEDGER, table, created.seq))
 
@@ -138,6 +139,7 @@ OF_DOCUMENTS = [
     "SELECT kind, SUM(amount), AVG(amount), SUM(n), AVG(n) FROM {} GROUP BY kind",
     "SELECT SUM(ratio), AVG(ratio), SUM(n * 0.1), EVERY(n < 119), ANY(n = 5), ANY(loose) FROM {}",
     "SELECT kind, SUM(price), AVG(price), MAX(price) FROM {} GROUP BY kind",
+    "SELECT kind FROM {} GROUP BY kind HAVING MAX(n) > 100 AND MIN(amount) < 40",
     "SELECT SUM(loose) FROM {}",
     "SELECT kind, SUM(loose) FROM {} WHERE loose IS NOT STRING GROUP BY kind",
     "SELECT MIN(loose) FROM {} WHERE loose IS NOT BOOL",
@@ -294,6 +296,49 @@ def test_a_wide_range_of_an_index_becomes_a_scan(tmp_path, monkeypatch, field, b
     rows, _ = ask(driver, f"SELECT VALUE {field} FROM {source} WHERE {field} < {below}", requests=requests)
     assert sorted(map(int, rows)) == [*range(below)]
     assert any(wanted.index is None and page.documents for wanted, page in requests) == scans
+    others_fail = f"SELECT VALUE COUNT(*) FROM {source} LET 1 / ({field} - 499) AS r WHERE {field} < {below}"
+    assert ask(driver, others_fail) == ([b"%d" % below], ())
     rows, _ = ask(driver, f"SELECT VALUE {field} FROM {source} WHERE {field} < {below} ORDER BY {field}")
     assert [*map(int, rows)] == [*range(below)]
     driver.store.close()
+
+
+@pytest.mark.parametrize(
+    "condition",
+    [
+        "kind = 'k1' OR kind = 'k2' OR kind IS NULL",
+        "kind >= 'k1'",
+        "kind IN ('k0', 'k1', 'k3') AND amount > 1",
+        "kind IN ('k0', 'k2', 'k3') AND amount BETWEEN 0 AND 49.5",
+        "loose >= 0",
+        "loose > ''",
+        "seen >= '2026-03-05'",
+    ],
+)
+def test_a_scan_in_place_of_an_index_reads_the_same_documents(tmp_path, monkeypatch, condition):
+    driver, dice, requests = Driver(tmp_path / "store"), Random(2), []
+    driver.create("t")
+    declare(driver, "t")
+    put_all(driver, "t", {f"{n:03}": event(dice, n) for n in range(300)})
+    for fields in (("kind", "amount"), ("loose",), ("seen", "n")):
+        add_index(driver, "t", *fields)
+    monkeypatch.setattr("node.service.scan_choice.LOOKUP_COST", 1_000)
+    decoded = calls_of(monkeypatch, table_reader, "read_page")
+    text = f"SELECT VALUE n FROM t WHERE {condition}"
+    rows, warnings = ask(driver, text, requests=requests)
+    by_scan = sorted(each for payloads, *_ in decoded for each in payloads)
+    assert any(wanted.index is None and page.documents for wanted, page in requests)
+    decoded.clear()
+    monkeypatch.setattr(table_reader, "LONG_READ_DOCUMENTS", 1 << 30)
+    expected, expected_warnings = ask(driver, text)
+    assert (sorted(rows), warnings) == (sorted(expected), expected_warnings)
+    assert by_scan == sorted(each for payloads, *_ in decoded for each in payloads)
+    driver.store.close()
+
+
+def test_a_symbol_of_ion_is_grouped_with_its_text():
+    values = ["x", Exact("x", "a symbol"), "x"]
+    planned = plan("SELECT VALUE COUNT(*) FROM t GROUP BY a", ["t"])
+    assert [*planned.rows({"t": [{"a": each} for each in values]})] == [3]
+    planned = plan("SELECT VALUE COUNT(*) FROM t GROUP BY a, b", ["t"])
+    assert [*planned.rows({"t": [{"a": each, "b": 1} for each in values]})] == [3]

@@ -113,7 +113,10 @@ class Steps:
 @settings(max_examples=25, deadline=None)
 @given(st.integers(0, 2**32).map(Random))
 def test_transactions_are_serializable_whatever_the_indexes(dice: Random) -> None:
-    with patch("node.query.table_reader.QUERY_FIRST_PAGE_ROWS", 2), patch.object(limits, "QUERY_PAGE_ROWS", 3):
+    with (
+        patch("node.query.table_reader.QUERY_FIRST_PAGE_ROWS", 2),
+        patch.object(limits, "QUERY_PAGE_ROWS", 3),
+    ):
         node = Node(dice)
         for name in "ab":
             steps = Steps(node.view(), dict(node.tables))

@@ -222,6 +222,20 @@ def test_many_erasures_are_summarized_and_all_are_completed(driver, versions, mo
     assert driver.store.clearing.pending() == []
 
 
+@pytest.mark.parametrize("order", ["37b", "b73", "7b3"])
+def test_a_summary_covers_the_revisions_of_each_document(driver, monkeypatch, order):
+    """Nearby ranges are merged, so a search of these small files would prove little."""
+    monkeypatch.setattr(limits, "ERASURES_APART_MAX", len(order))
+    for key in (*order, CONTROL):
+        committed(driver.one(erase(driver, key)))
+    rewrite = Mock()
+    monkeypatch.setattr(driver.store.engine, "rewrite", rewrite)
+    driver.store.clearing.rewriting(driver.store.clearing.pending()[:1])()
+    prefix = driver.store.machine.ledgers[LEDGER].tables["cars"].revisions_prefix
+    for stem in (prefix + key.encode() + b"\0" for key in order):
+        assert any(start <= stem and keys.end_of(stem) <= end for start, end in rewrite.call_args.args[0])
+
+
 def retyped(driver: Driver) -> None:
     declaration = Declaration((Field("DECIMAL", "amount", precision=15, scale=0),))
     checked_seq = driver.store.view(LEDGER).seq

@@ -144,6 +144,21 @@ def test_the_oldest_document_that_no_hold_keeps_is_overdue(driver):
     assert searcher.step(count_max=0).oldest_due_us == first.at + DAY_US
 
 
+def test_a_document_passes_from_one_hold_to_another_that_keeps_a_later_document(driver):
+    retain(driver, 0, 1)
+    first = hold(driver, key="a")
+    put(driver, "a")
+    put(driver, "ab")
+    searcher = Searcher(driver)
+    second = hold(driver, prefix="a")
+    driver.now += DAY_US
+    assert searcher.expire() == []
+    release(driver, first)
+    assert searcher.expire() == []
+    release(driver, second)
+    assert searcher.expire() == ["a", "ab"]
+
+
 def test_a_refused_document_stays_overdue_and_blocks_no_other(driver):
     retain(driver, 0, 1)
     first, _ = put(driver, "a"), put(driver, "b")

@@ -28,7 +28,6 @@ from stele.wire.inventory import (
     ErasureBlock,
     ErasureBlocks,
     Inventory,
-    RevisionSpans,
     StoredRevision,
     StoredRevisions,
     StoredTable,
@@ -37,7 +36,6 @@ from stele.wire.inventory import (
 )
 from storage.errors import TableUnknown
 from storage.ledger_state import CATALOGUE_TABLE
-from storage.revision_spans import SpanPage
 from storage.view import Revision, RevisionPlace, View
 
 ROUTES = Routes("erasure", "/v1/ledgers/{ledger}")
@@ -45,9 +43,10 @@ ROUTES = Routes("erasure", "/v1/ledgers/{ledger}")
 _KEY_PART = "[^\\x00-\\x1f]{0,1024}"
 
 
-class SpansQuery(ViewQuery, kw_only=True, frozen=True):
+class RevisionsQuery(ViewQuery, kw_only=True, frozen=True):
     table_id: AnyTableId | UnsetType = UNSET
     prefix: Annotated[str, Meta(pattern=f"^{_KEY_PART}$", description="Only keys that begin with this.")] = ""
+    key: Annotated[str, Meta(pattern=f"^{_KEY_PART}$", description="Only this key.")] = ""
     from_seq: Annotated[
         int, Meta(ge=0, le=NUMBER_MAX, description="Only revisions of this block and later ones.")
     ] = 0
@@ -57,10 +56,6 @@ class SpansQuery(ViewQuery, kw_only=True, frozen=True):
             pattern=f"^([0-9]{{1,16}}/[0-9]{{1,9}}/{_KEY_PART})?$", description="`next` of the previous page."
         ),
     ] = ""
-
-
-class RevisionsQuery(SpansQuery, kw_only=True, frozen=True):
-    key: Annotated[str, Meta(pattern=f"^{_KEY_PART}$", description="Only this key.")] = ""
     limit: Limit = limits.PAGE_LIMIT_MAX
 
 
@@ -136,69 +131,37 @@ async def list_stored_revisions(
 
     Pass the first page's `read_seq` as `as_of_seq` for the others.
     """
+    _, name = call.names
+    table = name if query.table_id is UNSET else query.table_id
     if query.key and query.prefix:
         raise Problem("invalid-parameter", "key and prefix exclude each other", field="key")
     view = await views.view(call.reading(query))
-    table = _table(call, query)
+    if table_name(table) != name or name == CATALOGUE_TABLE:
+        raise TableUnknown(table)
     async with views.reads.turn():
-        page = view.revisions(table, 0, _start(query, query.key), query.limit, key=query.key or None)
+        page = view.revisions(table, 0, _start(query), query.limit, key=query.key or None)
         contexts = view.table(CONTEXTS_TABLE)
-        has_contexts = contexts is not None and contexts.is_system and table_name(table) != CONTEXTS_TABLE
+        has_contexts = contexts is not None and contexts.is_system and name != CONTEXTS_TABLE
         revisions = [
             _stored(view, each, has_contexts=has_contexts)
             for each in page.revisions
             if each.key.startswith(query.prefix) and each.seq >= query.from_seq
         ]
-    return answer_struct(StoredRevisions(revisions, view.seq, _following(query, page.after)))
+    last = page.after
+    following = None
+    if last is not None and last.key.startswith(query.prefix):
+        following = f"{last.seq}/{last.leaf_index}/{last.key}"
+    return answer_struct(StoredRevisions(revisions, view.seq, following))
 
 
-@ROUTES(
-    "GET",
-    "/inventory/{table}/spans",
-    "A page; pass `next` as `after`.",
-    permission="audit",
-    problems=("ledger-importing",),
-)
-async def list_revision_spans(call: Call, query: SpansQuery, views: Views) -> WholeAnswer[RevisionSpans]:
-    """Divide the revisions that have contents into spans, each small enough for one statement.
-
-    Pass the first page's `read_seq` as `as_of_seq` for the others.
-    """
-    view = await views.view(call.reading(query))
-    start = _start(query) if query.after else None
-    page = SpanPage(views.store, view, _table(call, query), query.prefix, query.from_seq, start)
-    while not page.is_full:
-        async with views.reads.turn():
-            page.read()
-    async with views.reads.turn():
-        spans, after = page.spans()
-    return answer_struct(RevisionSpans(spans, view.seq, _following(query, after)))
-
-
-def _table(call: Call, query: SpansQuery) -> str:
-    """The name or id of the table. Raises TableUnknown."""
-    _, name = call.names
-    table = name if query.table_id is UNSET else query.table_id
-    if table_name(table) != name or name == CATALOGUE_TABLE:
-        raise TableUnknown(table)
-    return table
-
-
-def _start(query: SpansQuery, only_key: str = "") -> RevisionPlace | None:
+def _start(query: RevisionsQuery) -> RevisionPlace | None:
     """The place after which the page begins. Raises Problem."""
     if not query.after:
         return RevisionPlace(query.prefix, 0, 0) if query.prefix else None
     seq, leaf_index, key = query.after.split("/", 2)
-    if not key.startswith(query.prefix) or only_key not in ("", key):
+    if not key.startswith(query.prefix) or query.key not in ("", key):
         raise Problem("invalid-parameter", "after is not `next` of a page of these keys", field="after")
     return RevisionPlace(key, int(seq), int(leaf_index))
-
-
-def _following(query: SpansQuery, last: RevisionPlace | None) -> str | None:
-    """`next` of a page that ends with this revision."""
-    if last is None or not last.key.startswith(query.prefix):
-        return None
-    return f"{last.seq}/{last.leaf_index}/{last.key}"
 
 
 def _stored(view: View, revision: Revision, *, has_contexts: bool) -> StoredRevision:

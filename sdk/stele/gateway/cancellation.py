@@ -1,5 +1,7 @@
-"""Interrupts a statement at a CancelRequest, at `statement_timeout` or when its client leaves, but never a
-commit."""
+"""Interrupts a statement, but never a commit.
+
+The causes are a CancelRequest, `statement_timeout`, and a client that leaves.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +12,7 @@ from contextlib import asynccontextmanager
 from stele.gateway.errors import Refusal
 
 CLIENT_CHECK_INTERVAL_S = 1.0
-"""As PostgreSQL's client_connection_check_interval. Nothing reads the connection during a statement."""
+"""How often to look for a closed connection, which nothing reads during a statement."""
 
 
 class Cancellation:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Callable, Sequence
 from datetime import date, datetime
 from decimal import Decimal
@@ -13,7 +14,7 @@ from typing import Any, Literal
 import msgspec
 from msgspec import UNSET
 
-from stele.format.index_keys import Instant, encode
+from stele.format.index_keys import Instant, encode, encode_all
 from stele.rules.declaration import ION, Declaration, Field, field_at, folded
 from stele.rules.values import typed_value
 
@@ -57,8 +58,8 @@ class Layout:
     def columns(self, payloads: Sequence[bytes]) -> tuple[list[list[Any]], list[int]]:
         """For each field, its values in the keys of documents, whose other members are not decoded.
 
-        Also returns the places of the documents whose values need a `Document` instead: they have types of
-        Ion, or may have a field in another case.
+        Also returns the places of the documents whose values are None and need a `Document` instead: they
+        have types of Ion, or may have a field in another case.
         """
         if self._decode_members is None:
             return [[None] * len(payloads) for _ in self.paths], list(range(len(payloads)))
@@ -73,6 +74,9 @@ class Layout:
             if field := self.declared.get(place):
                 column = [each if each is UNSET else key_value(field, each) for each in column]
             columns.append(column)
+        for column in columns:
+            for at in left:
+                column[at] = None
         return columns, sorted(left)
 
     def typed(self, values: list[Any]) -> list[Any]:
@@ -168,6 +172,15 @@ def key_in(layout: Layout, payload: bytes) -> bytes:
     """As `key_of`, for an index with this layout."""
     document = Document(payload)
     return encode(layout.typed([document.value_at(path) for path in layout.paths]))
+
+
+def keys_in(layout: Layout, payloads: Sequence[bytes]) -> list[bytes]:
+    """As `key_in` for each, without decoding other fields."""
+    columns, left = layout.columns(payloads)
+    found = encode_all(columns, sys.maxsize)
+    for at in left:
+        found[at] = key_in(layout, payloads[at])
+    return found
 
 
 def is_rekeyed(fields: tuple[str, ...], before: Declaration | None, after: Declaration | None) -> bool:

@@ -46,23 +46,6 @@ class StoredRevisions(Response, frozen=True):
     next: Omitted[str | None] = None
 
 
-class RevisionSpan(Response, frozen=True):
-    """Revisions with contents: of the keys and the blocks from the first to the last one, both included."""
-
-    first_key: str
-    last_key: str
-    first_seq: Count
-    last_seq: Count
-
-
-class RevisionSpans(Response, frozen=True):
-    """Spans in the order of their keys. A page may be empty without being the last one."""
-
-    spans: list[RevisionSpan]
-    read_seq: ReadSeq
-    next: Omitted[str | None] = None
-
-
 class ErasureBlock(Response, frozen=True):
     """The block of an erasure, and its document. `table` is an id."""
 

@@ -205,6 +205,14 @@ def test_a_declared_table_is_checked_against_each_new_rule(node, ledger, change,
     assert (answer.status == 200, answer.json.get("rule")) == (rule is None, rule), answer.json
 
 
+def test_an_unchanged_check_is_tested_again_if_its_fields_change(node, ledger):
+    node.ask("PUT", path_of(ledger, "k"), {"a": "10", "b": "9"})
+    first = "ALTER TABLE cars ADD a STRING, ADD b STRING, ADD CONSTRAINT rising CHECK (a < b)"
+    assert sql(node, ledger, first).status == 200
+    answer = sql(node, ledger, "ALTER TABLE cars ALTER a TYPE DECIMAL(9, 0), ALTER b TYPE DECIMAL(9, 0)")
+    assert answer.json.get("rule") == "rising", answer.json
+
+
 def test_a_closed_table_cannot_lose_a_field_that_documents_have(node, ledger):
     node.ask("PUT", path_of(ledger, "k"), {"a": 1, "b": 2})
     assert patch(node, ledger, fields=["a INT", "b INT"], closed=True).status == 200

@@ -7,7 +7,6 @@ from urllib.parse import urlencode
 import pytest
 
 from stele.client import BlockingClient, Put
-from storage import limits, revision_spans
 from tests.node.served import ServedNode
 
 KEYS = ("a", "a b", "ab", "b", "é")
@@ -47,29 +46,6 @@ def test_pages_have_each_revision_with_the_prefix_once(node, prefix, limit):
         if key.startswith(prefix)
         for version in range(4 if key == "ab" else 3)
     ]
-
-
-@pytest.mark.parametrize(
-    ("limit", "size_bytes"), [(1, 1000), (2, 1000), (4, 1000), (1000, 1), (1000, 1000), (1000, 9000)]
-)
-@pytest.mark.parametrize("query", [{}, {"prefix": "a"}, {"prefix": "ab"}, {"prefix": "z"}, {"from_seq": 6}])
-def test_spans_are_small_and_have_each_content_once(node, monkeypatch, query, limit, size_bytes):
-    listed = pages(node, "inventory/t", "revisions", "after", **query)
-    contents = [(each["key"], each["seq"]) for each in listed if each["size_bytes"]]
-    monkeypatch.setattr(limits, "SCAN_LIMIT_MAX", limit)
-    monkeypatch.setattr(revision_spans, "SPAN_READS_MAX", 2)
-    monkeypatch.setattr(revision_spans, "SPAN_SIZE_BYTES_MAX", size_bytes)
-    covered = [
-        [
-            (key, seq)
-            for key, seq in contents
-            if span["first_key"] <= key <= span["last_key"] and span["first_seq"] <= seq <= span["last_seq"]
-        ]
-        for span in pages(node, "inventory/t/spans", "spans", "after", **query)
-    ]
-    assert sorted(each for span in covered for each in span) == contents
-    assert all(0 < len(span) <= min(2 * limit, size_bytes) for span in covered)
-    assert len(covered) <= 1 or size_bytes < 9000
 
 
 def test_erasures_are_listed_in_pages(node):

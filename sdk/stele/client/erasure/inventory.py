@@ -8,9 +8,9 @@ import sys
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import aclosing
 from itertools import groupby
-from typing import NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
-from stele.client.errors import Forbidden, Invalid, ServerFailed, counted
+from stele.client.errors import Forbidden, Invalid, ServerFailed, Unavailable, counted
 from stele.client.models import QueryRows
 from stele.client.queries.statements import Queries
 from stele.client.results.rows import decode_exactly
@@ -19,32 +19,30 @@ from stele.query.errors import QueryInvalid
 from stele.query.syntax.tokens import tokenize
 from stele.wire.inventory import (
     Inventory,
-    RevisionSpan,
-    RevisionSpans,
     StoredRevision,
     StoredRevisions,
     UnfinishedUpload,
     UnfinishedUploads,
 )
+from stele.wire.query_time import stream_headers
 
 T = TypeVar("T")
 R = TypeVar("R")
 
 REQUESTS_AT_ONCE = 32
-MATCHES_AT_ONCE = 3_000
-"""Rows of one statement. They fit into an answer even with the longest keys."""
 
 _position = re.compile(r"^line \d+, column \d+: ")
 
 # The line breaks end a comment in the condition. The outer names have spaces, so that they hide no field.
 _MATCHES = "EXISTS (SELECT 1 FROM << {document} >> AS doc WHERE (\n{condition}\n))"
-# The keys bound what the node reads. They come last, so that only matches are compared with them again.
+# No range of keys: `<` compares keys that spell times by their instants, and not as the node stores them.
 _KEYS = (
     'SELECT VALUE ["its key", "a revision".metadata.version] '
     'FROM history(\'{table}\', {start}, {end}) AS "a revision" BY "its key" '
-    'WHERE "a revision".data IS NOT MISSING AND {matches} AND "its key" >= ? AND "its key" <= ? '
-    'ORDER BY "its key", "a revision".metadata.version DESC LIMIT {limit}'
+    'WHERE {selection} "a revision".data IS NOT MISSING AND {matches}'
 )
+_HAS_PREFIX = """"its key" LIKE ? ESCAPE '!' AND"""
+_IS_LISTED = '"its key" IN ? AND'
 _OF_NO_FIELDS = 'SELECT VALUE 1 FROM << 1 >> AS "a row" WHERE '
 _is_table_id = re.compile("[A-Za-z0-9_-]+@[0-9]+").fullmatch
 
@@ -93,6 +91,36 @@ class Matches(NamedTuple):
 
     keys: dict[str, int]
     warnings: list[str]
+
+
+class _Search(NamedTuple):
+    """The expression `matches` on the revisions of a table that `query` lists, and what it has `found`."""
+
+    table: str
+    matches: str
+    parameters: tuple[object, ...]
+    read_seq: int
+    query: dict[str, str]
+    found: Matches
+
+    @property
+    def view(self) -> dict[str, str]:
+        return {"as_of_seq": str(self.read_seq)}
+
+    @property
+    def what(self) -> str:
+        return f"the condition, in table {self.table}"
+
+    def statement(self, selection: str, first_seq: int, last_seq: int) -> str:
+        # A history begins with the last revision of its first block, so it starts one block earlier.
+        start = max(first_seq - 1, 0)
+        return _KEYS.format(
+            table=self.table, start=start, end=last_seq, selection=selection, matches=self.matches
+        )
+
+    def warn(self, warnings: Sequence[str]) -> None:
+        texts = [_position.sub("", each) for each in warnings]
+        self.found.warnings.extend(each for each in dict.fromkeys(texts) if each not in self.found.warnings)
 
 
 class Inventories:
@@ -160,7 +188,7 @@ class Inventories:
         query: dict[str, str],
         keys_max: int = sys.maxsize,
     ) -> Matches:
-        """Evaluate a condition on each revision that `query` lists, one span in each statement.
+        """Evaluate a condition on each revision that `query` lists.
 
         Ends early once more than `keys_max` documents match.
         """
@@ -169,31 +197,42 @@ class Inventories:
         matches = _MATCHES.format(document='"a revision".data', condition=condition)
         if from_seq := int(query.get("from_seq", 0)):
             matches = f'"a revision".blockAddress.sequenceNo >= {from_seq} AND {matches}'
-        view = {"as_of_seq": str(read_seq)}
-        keys: dict[str, int] = {}
-        warnings: dict[str, None] = {}
-        async with aclosing(self._spans(table, read_seq, query)) as spans:
-            async for span in spans:
-                # A history begins with the last revision of its first block, so it starts one block earlier.
-                start, end = span.first_seq - 1, span.last_seq
-                statement = _KEYS.format(
-                    table=table, start=start, end=end, matches=matches, limit=MATCHES_AT_ONCE
-                )
-                first_key = span.first_key
-                while len(keys) <= keys_max:
-                    values = *parameters, first_key, span.last_key
-                    found = await self._evaluated(statement, values, view, f"the condition, in table {table}")
-                    for key, version in found.rows:
-                        keys[key] = max(version, keys.get(key, 0))
-                    warnings.update(dict.fromkeys(_position.sub("", each) for each in found.warnings))
-                    if len(found.rows) < MATCHES_AT_ONCE:
-                        break
-                    if found.rows[-1][0] < first_key:
-                        raise ServerFailed(f"the server repeats matches of table {table}")
-                    first_key = found.rows[-1][0] + " "  # Keys have no character before the space.
-                if len(keys) > keys_max:
+        search = _Search(table, matches, tuple(parameters), read_seq, query, Matches({}, []))
+        async with aclosing(self._matching(search)) as parts:
+            async for rows in parts:
+                for key, version in rows:
+                    search.found.keys[key] = max(version, search.found.keys.get(key, 0))
+                if len(search.found.keys) > keys_max:
                     break
-        return Matches(keys, list(warnings))
+        return search.found
+
+    async def _matching(self, search: _Search) -> AsyncGenerator[Sequence[Any], None]:
+        """Keys and versions that match, by one scan. If the node cannot finish that, by one for each page."""
+        prefix = search.query.get("prefix", "")
+        pattern = [re.sub("[%_!]", r"!\g<0>", prefix) + "%"] if prefix else []
+        first_seq = min(int(search.query.get("from_seq", 0)), search.read_seq)
+        statement = search.statement(_HAS_PREFIX if prefix else "", first_seq, search.read_seq)
+        request = self._queries.query_request(
+            statement, (*pattern, *search.parameters), search.view, stream_headers(reports=True), strict=False
+        )
+        try:
+            async with aclosing(self._queries.streamed(request.with_timeout(0), None, search.warn)) as parts:
+                async for rows in parts:
+                    yield rows
+            return
+        except (Invalid, Unavailable) as error:
+            if isinstance(error, Invalid) and error.slug != "query-too-large":
+                _name_condition(error, search.what)
+                raise
+        async with aclosing(self.stored_pages(search.table, search.read_seq, search.query)) as pages:
+            async for page in pages:
+                for keys, seqs in _spans_of(page):
+                    statement = search.statement(_IS_LISTED, min(seqs), max(seqs))
+                    found = await self._evaluated(
+                        statement, (keys, *search.parameters), search.view, search.what
+                    )
+                    search.warn(found.warnings)
+                    yield found.rows
 
     async def are_all(self, table: str, keys: Collection[str], read_seq: int) -> bool:
         """Whether no other document of a table has a revision with contents."""
@@ -203,32 +242,6 @@ class Inventories:
                     return False
         return True
 
-    async def _spans(
-        self, table: str, read_seq: int, query: dict[str, str]
-    ) -> AsyncGenerator[RevisionSpan, None]:
-        """Spans that cover the revisions with contents that `query` lists."""
-        name, by_id = name_and_id(table)
-        following = query | by_id | {"as_of_seq": str(read_seq)}
-        while True:
-            try:
-                page = await self._session.get(f"/inventory/{name}/spans", RevisionSpans, following)
-            except ServerFailed as error:
-                if error.slug != "route-unknown":
-                    raise
-                break
-            for span in page.spans:
-                yield span
-            if page.next is None:
-                return
-            if page.next == following.get("after"):
-                raise ServerFailed(f"the server repeats a page of table {table}")
-            following["after"] = page.next
-        # Nodes of version 0.3.0 can only list each revision. That list has another order, so it begins again.
-        async with aclosing(self.stored_pages(table, read_seq, query)) as pages:
-            async for listed in pages:
-                for span in _spans_of(listed):
-                    yield span
-
     async def _evaluated(
         self, statement: str, parameters: Sequence[object], view: dict[str, str], what: str
     ) -> QueryRows:
@@ -236,20 +249,24 @@ class Inventories:
         try:
             return decode_exactly((await self._session.call(request)).body, QueryRows)
         except Invalid as error:
-            # The position is one in the statement around the condition.
-            error.args = (f"{what}: {_position.sub('', str(error))}",)
+            _name_condition(error, what)
             raise
 
 
-def _spans_of(page: list[StoredRevision]) -> Iterator[RevisionSpan]:
-    """The spans of a page's first document, of its last one, and of those between.
+def _name_condition(error: Invalid, what: str) -> None:
+    """Replace the error's position, which is one in the statement around the condition."""
+    error.args = (f"{what}: {_position.sub('', str(error))}",)
+
+
+def _spans_of(page: list[StoredRevision]) -> Iterator[tuple[list[str], Sequence[int]]]:
+    """The keys and blocks of a page's first document, of its last one, and of those between.
 
     The outer two may have any number of revisions in other pages, which their own range of blocks excludes.
     """
     outer = page[0].key, page[-1].key
     for _, span in groupby(_with_contents(page), key=lambda each: each[0] if each[0] in outer else None):
         keys, seqs = zip(*span, strict=True)
-        yield RevisionSpan(keys[0], keys[-1], min(seqs), max(seqs))
+        yield [*dict.fromkeys(keys)], seqs
 
 
 def _with_contents(page: list[StoredRevision]) -> list[tuple[str, int]]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing
 from dataclasses import dataclass
 from datetime import datetime
@@ -413,6 +413,17 @@ class Queries:
         request = self.query_request(statement, parameters, view, headers, strict=strict).with_timeout(
             timeout_s
         )
+        async with aclosing(self.streamed(request, on_progress)) as parts:
+            async for part in parts:
+                yield part
+
+    async def streamed(
+        self,
+        request: Request,
+        on_progress: OnProgress | None = None,
+        on_warnings: Callable[[Sequence[str]], None] = warn,
+    ) -> AsyncGenerator[Rows, None]:
+        """The lists of rows that answer the request of a query with `stream_headers`."""
         count = 0
         types: Types = None
         try:
@@ -438,7 +449,7 @@ class Queries:
                     yield rows
                     if end is not None:
                         _check_end(end, count)
-                        warn(end.warnings)
+                        on_warnings(end.warnings)
                         return
                 raise ConnectionResetError("the connection was closed")
         except retry.CONNECTION_ERRORS as error:

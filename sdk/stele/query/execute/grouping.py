@@ -20,7 +20,7 @@ from stele.query.values.arithmetic import RunningSum, mean
 from stele.query.values.functions import EXTREMES
 from stele.query.values.model import MISSING, Bag, Value, object_of
 from stele.query.values.number_texts import witnesses_of_order
-from stele.query.values.order import order_key
+from stele.query.values.order import TEXT, order_key
 from stele.query.values.routines import Routine
 
 COLLECTED_ROWS = 262_144
@@ -86,7 +86,7 @@ class Grouping:
         keys, members = self._keys, self._members
         is_single = len(keys) == 1
         keys_of: Evaluate = keys[0] if is_single else lambda row: [key(row) for key in keys] if keys else ""
-        identity_of: Callable[[Any], object] = order_key if is_single else _identity
+        identity_of: Callable[[Any], object] = _identity if is_single else _identities
         # Without GROUP BY there is always one group, possibly empty.
         groups: dict[object, _Group] = {} if keys else {"": _Group((), self._aggregates)}
         collected_max = COLLECTED_ROWS_OF_GROUP_MAX
@@ -130,8 +130,14 @@ class Grouping:
                 yield compute(values, row) if accumulator is None else accumulator.result(row)
 
 
-def _identity(values: Sequence[Value]) -> object:
-    return tuple([each if type(each) is str else order_key(each) for each in values])
+def _identity(value: Value) -> object:
+    """As `order_key`, but a text is its own key. So is a symbol of Ion, which equals the text."""
+    key = order_key(value)
+    return key[1] if key[0] == TEXT else key
+
+
+def _identities(values: Sequence[Value]) -> object:
+    return tuple([each if type(each) is str else _identity(each) for each in values])
 
 
 def accumulator_of(
@@ -214,7 +220,7 @@ class _Distinct:
         self._values: dict[object, Value] = {}
 
     def add(self, values: list[Value]) -> None:
-        self._values.update({each if type(each) is str else order_key(each): each for each in values})
+        self._values.update({each if type(each) is str else _identity(each): each for each in values})
 
     def result(self, row: Row) -> Value:
         return self._compute([*self._values.values()], row)

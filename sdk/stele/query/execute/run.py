@@ -107,7 +107,7 @@ class Table:
         return self.documents(keep=False)
 
     def is_worth_keeping(self) -> bool:
-        """Count a read that may be repeated. A large table is kept in memory only once it has been."""
+        """Count a read that may be repeated. A large table is kept in memory only after a few such reads."""
         self._reads += 1
         return not self.is_large or self._reads > _LARGE_READS_UNKEPT
 

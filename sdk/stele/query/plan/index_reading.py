@@ -58,12 +58,9 @@ class IndexedTable(Table):
 
 
 def documents_of(
-    table: Table, access: Access, row: Row, watched: Container[str], *, may_scan: bool = False
+    table: Table, access: Access, row: Row, watched: Container[str], *, in_any_order: bool = False
 ) -> Documents:
-    """The documents that an access finds. Warns if it skips a text of digits in `watched` for a number.
-
-    `may_scan`: the query gives the same result with all documents, in any order.
-    """
+    """The documents that an access finds. Warns if it skips a text of digits in `watched` for a number."""
     if access.arms:
         return distinct(chain.from_iterable(documents_of(table, arm, row, watched) for arm in access.arms))
     if access.index is None:
@@ -82,7 +79,7 @@ def documents_of(
     for place, (path, field) in enumerate(zip(access.index.fields, fields, strict=True)):
         if path in watched and field.meets_numbers and field.contents(False).has_number_texts:
             _warn(row, path, place, wanted, read)
-    if may_scan and table.in_any_order is not None:
+    if in_any_order and table.in_any_order is not None:
         return table.in_any_order(name, wanted)
     return _InOrder(access, fields, read).documents(wanted, row[0]) if access.order else read(wanted)
 

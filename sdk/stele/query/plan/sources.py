@@ -417,7 +417,7 @@ class SourcePlanner:
             elif isinstance(found, ProvableTable):
                 pairs = found.accessed(access, row, first(row), watched)
             else:
-                pairs = documents_of(found, access, row, watched, may_scan=not access.is_ordered)
+                pairs = documents_of(found, access, row, watched, in_any_order=not access.is_ordered)
             return _with_documents(node, row, pairs)
 
         return documents

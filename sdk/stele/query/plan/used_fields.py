@@ -122,7 +122,7 @@ def _uses_through_variable(query: Select, scope: Scope) -> list[_Use] | None:
         ) if _is_copy(path):
             inner, own = [*_uses(replace(query, source=None), scope)], _leading_fields(path)
             names = [(name.text, fields) for name, fields in inner if isinstance(name, Name)]
-            members = {(_NO_MEMBER,), *[(name,) for name, _ in names]}
+            members: set[tuple[str, ...]] = {(_NO_MEMBER,), *[(name,) for name, _ in names]}
             members.update([fields[:1] for name, fields in names if fold(name) == fold(variable.text)])
             return [*inner, *[(root, (*own, *each)) for each in members]]
     return None
