@@ -205,9 +205,10 @@ def execute(
         send(Lacks([*lacking.values()]))
     context = _context(ask)
     is_limited = ask.refuses_scans or planned.changes is not None or ask.codec == "ion"
+    prefers_speed = ask.prefers_speed and not ask.strict  # A join that scans can meet documents that fail.
     warn = None if is_limited else context.warn
     readers = Tables(
-        tables, read_on, values, lacking, ask.scanned_max, warn, read_ahead, prefers_speed=ask.prefers_speed
+        tables, read_on, values, lacking, ask.scanned_max, warn, read_ahead, prefers_speed=prefers_speed
     )
     if ask.rows_max is None:  # The client may end a stream early, and with it a worker.
         used = [each for each in _observed(planned.readings, readers) if each.index is not None]

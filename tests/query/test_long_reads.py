@@ -342,3 +342,18 @@ def test_a_symbol_of_ion_is_grouped_with_its_text():
     assert [*planned.rows({"t": [{"a": each} for each in values]})] == [3]
     planned = plan("SELECT VALUE COUNT(*) FROM t GROUP BY a, b", ["t"])
     assert [*planned.rows({"t": [{"a": each, "b": 1} for each in values]})] == [3]
+
+
+@pytest.mark.parametrize(
+    "name", ["größe", "名前", "\U0001f600", 'a"b', "a\\b", "a\nb", "a\x7f", "a\x1f", "a b"]
+)
+@pytest.mark.parametrize(("source", "path"), [("t AS d", "d"), ("history(t) AS h", "h.data")])
+def test_the_first_page_of_a_scan_has_a_field_of_any_name(tmp_path, name, source, path):
+    driver = Driver(tmp_path / "store")
+    driver.create("t")
+    name += str(len(source))
+    put_all(driver, "t", {"a": {name: 1}, "b": {name: 2}, "c": {name.replace("a", "A"): 4}})
+    field = '"{}"'.format(name.replace('"', '""'))
+    rows, _ = ask(driver, f"SELECT VALUE SUM({path}.{field}) FROM {source}")
+    assert rows == [b"3" if "a" in name else b"7"]
+    driver.store.close()

@@ -67,7 +67,8 @@ def decoded(
 ) -> list[Value]:
     """The JSON of documents, possibly without unused fields. With `member`, each is in that member."""
     text, names = b"\n".join(payloads), names_of(used)
-    if names is None or len(names) > _NAMES_MAX:
+    # msgspec 0.22 can miss a key of a TypedDict that is not ASCII.
+    if names is None or len(names) > _NAMES_MAX or not all(map(str.isascii, names)):
         return _decode_lines(text)
     spellings, decode = _decoder(names, declaration, member)
     try:
