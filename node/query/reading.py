@@ -145,7 +145,7 @@ class Tables(dict[str | Past, Documents]):
             if self._prefers_speed:
                 found.in_any_order = reader.in_any_order
             if self._prefers_speed and not found.is_large:  # Else a hash table may not fit in memory.
-                found.lookups_max = min(found.lookups_max, max(size // REQUEST_DOCUMENTS, QUICK_REQUESTS))
+                found.lookups_max = max(size // REQUEST_DOCUMENTS, QUICK_REQUESTS)
             found.has_key = lambda key: self._ask([replace(wanted, key=key, is_target=True)])[0].has_key
             found.has_field = reader.has_field
             if isinstance(self._link.values, JsonCodec):

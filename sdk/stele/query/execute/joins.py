@@ -215,7 +215,7 @@ class LookedUp:
         run: Run = left[0]
         count = run.built[id(self)] = run.built.get(id(self), 0) + 1
         table = run.tables[self._table]
-        looks_up = isinstance(table, Table) and count <= table.lookups_max
+        looks_up = isinstance(table, Table) and table.is_worth_looking_up(count)
         return (self._lookups if looks_up else self._kept).of(left)
 
     def all(self, left: Row) -> Iterable[Row]:

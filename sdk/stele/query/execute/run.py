@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
+from math import inf
 from time import time_ns
 from typing import Any, Final
 
@@ -83,8 +84,8 @@ class Table:
         """Whether any document has a field, given its name and the test of one document."""
         self.projected: Callable[[Projection], Table] | None = None
         """The same table, whose documents may lack the parts that a statement does not use."""
-        self.lookups_max = size // LOOKUP_DOCUMENTS
-        """After so many lookups by key or index, a join scans the table."""
+        self.lookups_max: float = inf
+        """A join scans the table after so many lookups by key or index, if its size allows more."""
         self.is_large = False
         self._reads = 0
         self._kept: list[tuple[str, Value]] | None = None
@@ -105,6 +106,10 @@ class Table:
         if index is None and all(each.equal for each in ranges):
             return chain.from_iterable(self.document(each.equal[0]) for each in ranges)
         return self.documents(keep=False)
+
+    def is_worth_looking_up(self, lookups: int) -> bool:
+        """Whether so many lookups cost less than a scan."""
+        return lookups * LOOKUP_DOCUMENTS <= self.size and lookups <= self.lookups_max
 
     def is_worth_keeping(self) -> bool:
         """Count a read that may be repeated. A large table is kept in memory only after a few such reads."""
