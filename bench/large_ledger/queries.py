@@ -3,6 +3,7 @@
 # ruff: noqa: S608
 
 import asyncio
+import warnings
 from collections.abc import Sequence
 from datetime import datetime
 from functools import partial
@@ -24,7 +25,7 @@ from bench.large_ledger.events import (
 from bench.large_ledger.figures import THIS, WORKER_MEMORY, Figures
 from bench.large_ledger.nodes import Node
 from bench.large_ledger.timing import attempt, expect, median_s
-from stele.client import Ledger
+from stele.client import Ledger, QueryWarning
 from stele.client.queries.postgres import Statement
 
 _BY_ACTION = "SELECT action, COUNT(*) AS n, SUM(amount) AS total FROM e GROUP BY action ORDER BY action"
@@ -122,7 +123,8 @@ async def run(ledger: Ledger, query: Query, answers: Answers, system: str, **opt
         parts = ledger.postgres().run(Statement(query.statement), timeout_s=timeout_s)
         found = [[*map(_text, row)] async for part in parts for row in part.rows]
     else:
-        rows = await ledger.query(query.statement, timeout_s=timeout_s, **options)
+        with warnings.catch_warnings(action="ignore", category=QueryWarning):  # The scans are intended.
+            rows = await ledger.query(query.statement, timeout_s=timeout_s, **options)
         found = [[_text(row[column]) for column in query.columns] for row in rows]
     query.check(found, answers)
 

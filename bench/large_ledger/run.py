@@ -91,6 +91,7 @@ async def _measure_stele(store: Store, plan: Plan, answers: Answers, figures: Fi
         load.report(store.code.name, figures)
     if not plan.steps.isdisjoint([*queries.QUERIES, *upkeep.STEPS]):
         async with store.node() as node:
+            await node.settle()  # A start can begin compactions.
             for step, query in queries.QUERIES.items():
                 if step in plan.steps:
                     await queries.measure(node, query, answers, load.old_seq, figures)
