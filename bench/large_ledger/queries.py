@@ -31,7 +31,7 @@ from stele.client.queries.postgres import Statement
 _BY_ACTION = "SELECT action, COUNT(*) AS n, SUM(amount) AS total FROM e GROUP BY action ORDER BY action"
 _AMOUNT = "(doc->>'amount')::numeric"
 _BY_ACTION_OF_JSONB = f"SELECT doc->>'action', COUNT(*), SUM({_AMOUNT}) FROM e GROUP BY 1 ORDER BY 1"
-_NEEDS_A_WORKER = "SELECT COUNT(*) AS n FROM (SELECT note FROM e LIMIT 500) AS s WHERE note LIKE '%a%'"
+_NEEDS_A_WORKER = "SELECT note FROM e WHERE note LIKE '%a%' LIMIT 500"
 
 
 class Query(NamedTuple):
