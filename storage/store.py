@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import NamedTuple
 
 from stele.format.erasure import Erasure, parse_erasure
-from stele.format.expiring_key import is_expiring
 from stele.format.limits import HASH_SIZE_BYTES
 from stele.format.names import is_table_id, split_table_id
 from stele.format.state_map import StateProof, key_hash
@@ -412,8 +411,6 @@ class Store:
 
     def has_legacy_request(self, ledger: str, idempotency_key: str) -> bool:
         """Whether a request with this key was committed in store format 5 or 6, whose digests are longer."""
-        if is_expiring(idempotency_key):  # Clients make such keys, and did not in those formats.
-            return False
         state = self.machine.ledgers.get(ledger)
         row = state and self.engine.get(keys.idempotency(state.number, keys.request_hash(idempotency_key)))
         if not row:

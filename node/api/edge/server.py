@@ -47,6 +47,7 @@ from node.ledger.series import CURRENT_LINK
 from node.problems import Problem
 from node.telemetry import Metrics
 from node.upkeep.open_files import connections_max
+from stele.format.expiring_key import is_expiring
 from stele.format.names import OWN_LEDGERS
 from storage.errors import InvariantBroken, LedgerUnknown, StorageError, StorageFailed
 from storage.store import Store
@@ -219,11 +220,18 @@ class Dispatcher:
         """
         handle = self.handlers[call.route.operation_id]
         key = call.request.headers.get("Idempotency-Key")
-        if key and key.isascii() and call.route.transacts and call.names:
+        key = key if key and key.isascii() and call.route.transacts and call.names else ""
+        # Keys that expire are the usual ones, and only a later client can have sent one to such a release.
+        if key and not is_expiring(key):
             call.is_legacy_repeat = self.store.has_legacy_request(call.names[0], key)
         try:
             return await handle(call)
         except (Problem, StorageError) as error:
+            is_reused = isinstance(error, Problem) and error.slug == "idempotency-key-reused"
+            if key and is_reused and not (call.streaming or call.is_legacy_repeat):
+                call.is_legacy_repeat = self.store.has_legacy_request(call.names[0], key)
+                if call.is_legacy_repeat:
+                    return await handle(call)
             # Once the answer has begun, another one cannot follow on the connection.
             if call.streaming or not _may_exist_elsewhere(call, error):
                 raise
