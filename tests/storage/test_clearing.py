@@ -1,4 +1,4 @@
-"""Clearing erasures from stores with many small files in several levels: what is left, and what it costs."""
+"""Clearing removes erased bytes from small files in several levels, at a bounded cost."""
 
 from __future__ import annotations
 

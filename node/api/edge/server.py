@@ -228,7 +228,9 @@ class Dispatcher:
             return await handle(call)
         except (Problem, StorageError) as error:
             is_reused = isinstance(error, Problem) and error.slug == "idempotency-key-reused"
-            if key and is_reused and not (call.streaming or call.is_legacy_repeat):
+            # A body that was read as a stream cannot be read again.
+            has_body = call.body is not None or not call.request.body_exists
+            if key and is_reused and has_body and not (call.streaming or call.is_legacy_repeat):
                 call.is_legacy_repeat = self.store.has_legacy_request(call.names[0], key)
                 if call.is_legacy_repeat:
                     return await handle(call)
