@@ -132,7 +132,13 @@ def sources_of(
     if postgres is not None:
         from stele.query.postgres.statement import past_sources as postgres_sources
 
-        return postgres_sources(statement, names, parameter_types=postgres.parameter_types, dropped=dropped)
+        return postgres_sources(
+            statement,
+            names,
+            parameter_types=postgres.parameter_types,
+            time_zone=postgres.time_zone,
+            dropped=dropped,
+        )
     return past_sources(statement, names, codec_named(codec_name).literals, dropped=dropped)
 
 

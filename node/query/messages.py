@@ -15,7 +15,7 @@ from stele.query.plan.advice import Observed
 from stele.query.plan.past import Past
 from stele.query.postgres.schema_steps import SchemaSteps
 from stele.query.syntax.schema import SchemaChange, Table
-from stele.wire.postgres import DIALECT
+from stele.wire.postgres import DEFAULT_ZONE, dialect_members
 
 HEAD = struct.Struct(">Q")
 """The header of each message: its size."""
@@ -25,11 +25,11 @@ class Postgres(msgspec.Struct, frozen=True):
     """The statement is in PostgreSQL's dialect, with these types of parameters; None infers one."""
 
     parameter_types: tuple[str | None, ...] = ()
+    time_zone: str = DEFAULT_ZONE
 
     def members(self) -> dict[str, Any]:
         """The members of a request or receipt that say so."""
-        types = {"parameter_types": [*self.parameter_types]} if self.parameter_types else {}
-        return {"dialect": DIALECT, **types}
+        return dialect_members(self.parameter_types, self.time_zone)
 
 
 class Ask(msgspec.Struct, frozen=True, tag=True):

@@ -41,6 +41,7 @@ def prepare_postgres(
         [each.name for each in tables if each.may_write and not each.is_dropped],
         {each.name: each.indexes for each in tables},
         parameter_types=postgres.parameter_types,
+        time_zone=postgres.time_zone,
         dropped=[each.name for each in tables if each.may_read and each.is_dropped],
         declarations={each.name: each.declaration for each in tables} | dict(former),
     )

@@ -87,7 +87,8 @@ class _Refusal(msgspec.Struct):
     @property
     def is_of_older_node(self) -> bool:
         slug = self.type.removeprefix(TYPE_PREFIX)
-        return slug == "route-unknown" or (slug == "invalid-field" and "dialect" in self.detail)
+        is_newer_member = "dialect" in self.detail or "time_zone" in self.detail
+        return slug == "route-unknown" or (slug == "invalid-field" and is_newer_member)
 
 
 @dataclass
@@ -176,10 +177,12 @@ class CosignedAnswers:
                 raise votes.problem()
             if all(each.erased == own.signed.erased for each in votes.differing.values()):
                 if ask.scans:
+                    zones = "" if ask.postgres is None else " and the same time zone database (tzdata)"
                     raise Problem(
                         "replicas-disagree",
                         f"{', '.join(votes.differing)} and {self.node_id} give different answers as of block "
-                        f"{question.read_seq}: check that they have the same version, and run steled fsck",
+                        f"{question.read_seq}: check that they have the same version{zones}, and run "
+                        "steled fsck",
                     )
                 # Plans depend on each replica's statistics, and the order of unsorted rows on the plan.
                 ask = replace(ask, scans=True)

@@ -37,7 +37,7 @@ from stele.query.postgres import tokens as postgres_tokens
 from stele.query.syntax.tokens import may_change
 from stele.query.values.parameters import exact_request
 from stele.wire.documents import QueryRows
-from stele.wire.postgres import DIALECT, USER_HEADER, Description, TextRows
+from stele.wire.postgres import DEFAULT_ZONE, DIALECT, USER_HEADER, Description, TextRows
 from stele.wire.query_time import PROGRESS
 from storage.commands import SignedOperation
 
@@ -188,7 +188,7 @@ async def parse_statement(call: Call, bodies: Bodies, kind: type[Body]) -> tuple
     """As `Bodies.parse`, but parameters keep all their digits, and must fit the dialect."""
     body, canonical = await _parsed(call, bodies, kind)
     call.is_postgres = body.dialect == DIALECT
-    for name in ("types", "strict") if call.is_postgres else ("parameter_types",):
+    for name in ("types", "strict") if call.is_postgres else ("parameter_types", "time_zone"):
         if getattr(body, name):
             raise Problem("invalid-field", f"{name} belongs to another dialect", field=name)
     if call.is_postgres and not all(each is None or type(each) is str for each in body.parameters):
@@ -221,7 +221,9 @@ def writes(body: QueryBody) -> bool:
 
 
 def ask_of(call: Call, body: QueryBody, timeout_s: float | None = None) -> Ask:
-    postgres = Postgres(body.parameter_types) if body.dialect == DIALECT else None
+    postgres = (
+        Postgres(body.parameter_types, body.time_zone or DEFAULT_ZONE) if body.dialect == DIALECT else None
+    )
     stated = unquote(call.request.headers.get(USER_HEADER, "")).replace("\0", "")
     return Ask(
         body.statement,

@@ -459,6 +459,7 @@ class QueryBody(Strict, kw_only=True, frozen=True):
 
     In the `dialect` "postgres", the statement has $1, $2 and so on, and `parameters` are texts or nulls.
     `parameter_types` are names of PostgreSQL's types; the node infers those that are null or left out.
+    `time_zone` is a value of PostgreSQL's setting TimeZone, by default UTC.
     """
 
     statement: Annotated[str, Meta(min_length=1, max_length=QUERY_SIZE_BYTES_MAX)]
@@ -469,6 +470,7 @@ class QueryBody(Strict, kw_only=True, frozen=True):
     strict: bool = False
     dialect: Literal["partiql", "postgres"] = "partiql"
     parameter_types: tuple[Annotated[str, Meta(max_length=63)] | None, ...] = ()
+    time_zone: Annotated[str, Meta(min_length=1, max_length=63)] | UnsetType = UNSET
 
 
 class StatementBody(QueryBody, kw_only=True, frozen=True):

@@ -293,6 +293,7 @@ def _cosigned_item(text: bytes, policy: TrustPolicy) -> dict[str, Any]:
     is_later = receipt.as_of is not None and receipt.as_of > receipt.sealed_at
     optional: dict[str, object] = {"types": receipt.types, "strict": receipt.strict, "as_of": receipt.as_of}
     optional |= {"proved_until": is_later and receipt.sealed_at, "parameter_types": receipt.parameter_types}
+    optional |= {"time_zone": receipt.time_zone}
     optional |= {"columns": receipt.column_types and receipt.columns}  # Such rows are arrays.
     return {
         "result": "verified",

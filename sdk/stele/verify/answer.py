@@ -38,7 +38,8 @@ class AnswerReceipt(msgspec.Struct, forbid_unknown_fields=True, frozen=True, kw_
     """A statement and its answer as of block `read_seq`, whose time is `at`.
 
     `sealed_at` is the time of the checkpoint's last block. `types` belong to the parameters. The dialect
-    "postgres" has `parameter_types` and `column_types` instead, and its rows are arrays of texts.
+    "postgres" has `parameter_types` and `column_types` instead, and its rows are arrays of texts. Its
+    `time_zone` is omitted for UTC.
     """
 
     receipt: Literal[3]
@@ -50,6 +51,7 @@ class AnswerReceipt(msgspec.Struct, forbid_unknown_fields=True, frozen=True, kw_
     parameters: list[Any]
     types: dict[str, Any] | None = None
     parameter_types: list[str | None] | None = None
+    time_zone: str | None = None
     strict: bool = False
     as_of: str | None = None
     read_seq: Count

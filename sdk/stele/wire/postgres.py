@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Sequence
+from typing import Any, Final
 
 from stele.wire.members import Count, Omitted, ReadSeq, Response
 
 DIALECT: Final = "postgres"
+
+DEFAULT_ZONE: Final = "UTC"
+"""Requests and receipts omit this `time_zone`, because older nodes and verifiers refuse the member."""
 
 USER_HEADER: Final = "Stele-User"
 """The percent-encoded `current_user` of a sender without a principal. Older nodes ignore it."""
@@ -55,6 +59,13 @@ class TextRows(Response, frozen=True):
     read_seq: ReadSeq
     warnings: Omitted[tuple[str, ...]] = ()
     erased: Omitted[Count | None] = None
+
+
+def dialect_members(parameter_types: Sequence[str | None], time_zone: str) -> dict[str, Any]:
+    """The members of a request or receipt that say how to read its statement."""
+    types = {"parameter_types": [*parameter_types]} if parameter_types else {}
+    zone = {} if time_zone == DEFAULT_ZONE else {"time_zone": time_zone}
+    return {"dialect": DIALECT, **types, **zone}
 
 
 def command_tag(command: str, rows: int) -> str:

@@ -25,7 +25,7 @@ from stele.verify.errors import Unsigned
 from stele.wire.members import Response
 from stele.wire.query_time import extra_wait_s
 
-_OPTIONAL = ("types", "strict", "parameter_types")
+_OPTIONAL = ("types", "strict", "parameter_types", "time_zone")
 
 
 class _Proved(Response, frozen=True):

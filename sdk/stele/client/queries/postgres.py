@@ -40,13 +40,14 @@ from stele.query.postgres.tokens import may_change
 from stele.query.syntax.tokens import DEFINING, first_word
 from stele.verify.entry import Moment
 from stele.wire.postgres import (
-    DIALECT,
+    DEFAULT_ZONE,
     OUTCOME_UNKNOWN,
     PAGE_RULE,
     SERIALIZATION_FAILURE,
     Column,
     Description,
     TextRows,
+    dialect_members,
     sqlstate_of_problem,
 )
 from stele.wire.query_time import stream_headers
@@ -58,6 +59,7 @@ class Statement(NamedTuple):
     text: str
     parameters: Sequence[str | None] = ()
     parameter_types: Sequence[str | None] = ()
+    time_zone: str = DEFAULT_ZONE
 
     @property
     def writes(self) -> bool:
@@ -66,8 +68,8 @@ class Statement(NamedTuple):
 
     def members(self) -> dict[str, Any]:
         """The members of a request's body."""
-        members = {"statement": self.text, "dialect": DIALECT, "parameters": [*self.parameters]}
-        return members | {"parameter_types": [*self.parameter_types]} if self.parameter_types else members
+        members = {"statement": self.text, "parameters": [*self.parameters]}
+        return members | dialect_members(self.parameter_types, self.time_zone)
 
 
 class Part(NamedTuple):
@@ -123,9 +125,11 @@ class PostgresStatements:
     _session: LedgerSession
     _reads: ProvedReads
 
-    async def describe(self, text: str, parameter_types: Sequence[str | None] = ()) -> Description:
+    async def describe(
+        self, text: str, parameter_types: Sequence[str | None] = (), *, time_zone: str = DEFAULT_ZONE
+    ) -> Description:
         """The types of a statement's parameters and columns. Runs nothing."""
-        body = encode_json(Statement(text, (), parameter_types).members())
+        body = encode_json(Statement(text, (), parameter_types, time_zone).members())
         path = f"{self._session.path}/query/describe"
         with _explaining_older_nodes():
             request = Request("POST", path, body=body, attempt_timeout_s=QUERY_TIMEOUT_S, only_reads=True)
@@ -298,11 +302,13 @@ def _explaining_older_nodes() -> Iterator[None]:
     try:
         yield
     except SteleError as error:
-        is_refused = error.slug == "invalid-field" and "dialect" in str(error)
+        lacks_zones = "time_zone" in str(error) and "unknown" in str(error).lower()
+        is_refused = error.slug == "invalid-field" and (lacks_zones or "dialect" in str(error))
         if error.problem is None or not (is_refused or error.slug == "route-unknown"):
             raise
         problem = msgspec.structs.replace(error.problem, sqlstate="0A000")
-        detail = "the node has an older version, which lacks PostgreSQL's dialect: upgrade all nodes"
+        what = "time zones other than UTC" if lacks_zones else "PostgreSQL's dialect"
+        detail = f"the node has an older version, which lacks {what}: upgrade all nodes"
         raise Invalid(detail, problem=problem) from error
 
 

@@ -19,7 +19,7 @@ from stele.query.plan.explain import Steps
 from stele.query.plan.past import Past, past_of, with_committed
 from stele.query.plan.selection import QueryPlanner, collected
 from stele.query.plan.statement import Plan, Tables
-from stele.query.postgres import syntax, text_forms
+from stele.query.postgres import syntax, text_forms, zones
 from stele.query.postgres.definitions import definition
 from stele.query.postgres.queries import QueryAnalyzer
 from stele.query.postgres.scopes import Column, Scope, column_key
@@ -94,6 +94,7 @@ def plan(
     indexes: Mapping[str, Sequence[Index]] | None = None,
     *,
     parameter_types: Sequence[str | None] = (),
+    time_zone: str = "UTC",
     dropped: Iterable[str] = (),
     declarations: Mapping[str, Declaration | None] | None = None,
 ) -> PostgresPlan:
@@ -103,15 +104,20 @@ def plan(
     analyzer = QueryAnalyzer(
         text, parameter_types, tables, declarations, writable=writable, dropped=[*dropped]
     )
+    with zones.planning_in(time_zone):
+        return _plan(analyzer, indexes or {})
+
+
+def _plan(analyzer: QueryAnalyzer, indexes: Mapping[str, Sequence[Index]]) -> PostgresPlan:
+    text, tables, writable = analyzer.text, analyzer.tables, tuple(analyzer.writable)
     parser = _parser(text)
-    indexes = indexes or {}
     schemas = (
         Table(
             name,
             tuple(indexes.get(name, ())),
             name in tables,
             name in writable,
-            declaration=declarations.get(name),
+            declaration=analyzer.declarations.get(name),
         )
         for name in dict.fromkeys((*tables, *writable))
     )
@@ -142,6 +148,7 @@ def past_sources(
     tables: Iterable[str],
     *,
     parameter_types: Sequence[str | None] = (),
+    time_zone: str = "UTC",
     dropped: Iterable[str] = (),
 ) -> Mapping[str, Callable[[Row], Past]]:
     """The past states that a statement reads, whose declarations `plan` needs. Raises QueryInvalid."""
@@ -149,9 +156,10 @@ def past_sources(
     if not parser.next_is(*_DEFINING):
         _statement(parser)
     analyzer = QueryAnalyzer(text, parameter_types, [*tables], {}, dropped=[*dropped])
-    for each in parser.past_tables.values():
-        analyzer.note_past(each)
-    return _past(analyzer)
+    with zones.planning_in(time_zone):
+        for each in parser.past_tables.values():
+            analyzer.note_past(each)
+        return _past(analyzer)
 
 
 def parse(text: str) -> syntax.Query | Insert | Update:
