@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from stele.rules.declaration import MIRRORED, PRECISION_MAX, Declaration, Field, folded
+from stele.rules.declaration import PRECISION_MAX, Declaration, Field, folded
 from stele.rules.revision_types import revision_declaration
 
 _WIDER = {"int2": "int4", "varchar": "text"}
@@ -67,6 +67,8 @@ def _widened(field: Field | None, other: Field | None) -> Field | None:
         return field  # Queries give both as integers.
     if field is None or other is None or (field.type, field.name) != (other.type, other.name):
         return None
+    if field.note("type") != other.note("type"):
+        return None
     if field.subtype and field.subtype == other.subtype:
         length = field.length and other.length and max(field.length, other.length)
         digits = field.digits if field.digits == other.digits else None
@@ -80,7 +82,7 @@ def _widened(field: Field | None, other: Field | None) -> Field | None:
         items is None and (field.items or other.items)
     ):
         return None
-    return Field(field.type, field.name, fields=fields, items=items)
+    return Field(field.type, field.name, fields=fields, items=items).with_note("type", field.note("type"))
 
 
 def _widened_mirror(field: Field, other: Field) -> Field | None:
@@ -90,4 +92,4 @@ def _widened_mirror(field: Field, other: Field) -> Field | None:
         return found and replace(found, default=field.default)
     names = [each.mirrors.partition("(")[0] for each in (field, other)]
     first, second = (_WIDER.get(each, each) for each in names)
-    return replace(found, default=MIRRORED.format(first)) if first == second else None
+    return found.with_note("mirrors", first) if first == second else None

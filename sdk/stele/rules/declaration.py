@@ -10,6 +10,9 @@ from collections.abc import Callable, Sequence
 from typing import Literal
 
 import msgspec
+from msgspec.structs import replace
+
+from stele.rules.field_notes import NoteName, join_notes, split_notes
 
 PRECISION_MAX = 38
 FIELDS_MAX = 500
@@ -50,10 +53,6 @@ Operator = Literal[
 Quote = Callable[[str], str]
 _is_plain = re.compile(r"[A-Za-z_][A-Za-z0-9_]*").fullmatch
 
-MIRRORED = "/* mirrors {} */ NULL"
-"""The default of a field that mirrors a column of PostgreSQL. Released nodes and verifiers accept it."""
-_mirrored = re.compile(r"/\* mirrors (\w+(?:\(\d{1,9}(?:,\d{1,9})?\))?) \*/ NULL", re.ASCII).fullmatch
-
 
 class Field(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """A declared field, or the elements of an array, which have no name.
@@ -74,12 +73,35 @@ class Field(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     digits: int | None = None
     """The most decimals of a second in a timestamp or timestamptz."""
     default: str = ""
-    """An expression for INSERT in the PostgreSQL dialect. Other writes ignore it."""
+    """An expression for INSERT in the PostgreSQL dialect, after the field's notes. Other writes ignore it."""
+
+    def notes(self, name: NoteName) -> list[str]:
+        """The values of the notes with this name (stele.rules.field_notes)."""
+        return [value for each, value in split_notes(self.default)[0] if each == name]
+
+    def note(self, name: NoteName) -> str:
+        """The value of a note that a field has at most once; else empty."""
+        return next(iter(self.notes(name)), "") if self.default else ""
+
+    def with_note(self, name: NoteName, *values: str) -> Field:
+        """The field with these values in place of its notes of this name. Empty values are left out."""
+        notes, expression = split_notes(self.default)
+        kept = [each for each in notes if each[0] != name]
+        return replace(self, default=join_notes(kept + [(name, each) for each in values if each], expression))
+
+    @property
+    def plain_default(self) -> str:
+        """The default as it was written, without notes; empty if there is none."""
+        return split_notes(self.default)[1]
+
+    def with_default(self, expression: str) -> Field:
+        """The field with another default and the same notes."""
+        return replace(self, default=join_notes(split_notes(self.default)[0], expression))
 
     @property
     def mirrors(self) -> str:
         """The type of the column that the field mirrors, such as `varchar(40)` or `_int8`; else empty."""
-        return found[1] if (found := _mirrored(self.default)) else ""
+        return self.note("mirrors")
 
     @property
     def released_form(self) -> Field:

@@ -7,11 +7,9 @@ from functools import partial
 from itertools import islice
 from typing import Any, NamedTuple
 
-from msgspec.structs import replace
-
 from stele.format.limits import INTEGER_MAX
 from stele.query.postgres import arrays, types
-from stele.rules.declaration import MIRRORED, Field
+from stele.rules.declaration import Field
 from stele.rules.values import Unfit
 
 TYPE_MAP = 2
@@ -46,7 +44,7 @@ def value_type(oid: int, modifier: int, derived: Mapping[int, Derived], type_map
     type_ = _base_type(oid, modifier, derived)
     field = types.mirroring_field(type_)
     if type_map > 1:
-        field = replace(field, default=MIRRORED.format(types.mirrors_text(type_)))
+        field = field.with_note("mirrors", types.mirrors_text(type_))
     stored = (field.items or field).type
     convert = _DECIMALS.get(type_.element.name) if stored == "DECIMAL" else _CONVERSIONS.get(stored)
     return ValueType(field, partial(_array, convert or str) if type_.is_array else convert)

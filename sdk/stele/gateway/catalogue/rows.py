@@ -11,7 +11,7 @@ from stele.gateway.catalogue.messages import Contents
 from stele.gateway.catalogue.names import KEYWORDS, quote_ident
 from stele.gateway.catalogue.relations import RELATIONS
 from stele.gateway.catalogue.system_types import TYPES, element_of, format_type, input_and_output
-from stele.query.postgres.key_names import key_name, plain_default
+from stele.query.postgres.key_names import key_name
 from stele.query.postgres.types import JSONB, TEXT, Type, of_column
 from stele.rules.conditions import condition_text
 from stele.rules.declaration import Condition, Declaration
@@ -159,7 +159,7 @@ class Rows:
         columns = [
             _Column(
                 each.name, of_column(each).described, each.not_null or each.name in key,
-                plain_default(each),
+                each.plain_default,
             )
             for each in declaration.fields
         ]  # fmt: skip

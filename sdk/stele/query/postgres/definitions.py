@@ -155,9 +155,9 @@ class _Parser(QueryParser):
             return
         is_set = self.need("SET", "DROP", "ADD", "RESET").word == "SET"
         if self.take_all("NOT", "NULL"):
-            draft.change_column(name, not_null=is_set)
+            draft.change_column(name, replace(draft.column(name), not_null=is_set))
         elif self.take("DEFAULT"):
-            draft.change_column(name, default=self._default() if is_set else "")
+            draft.change_column(name, draft.column(name).with_default(self._default() if is_set else ""))
         else:
             raise self.unsupported("this change of a column")
 
@@ -216,7 +216,7 @@ class _Parser(QueryParser):
                     raise self.error("42601", f'column "{name.text}" has {word} twice', token.at)
                 given.add(word)
                 if word == "DEFAULT":
-                    field = replace(field, default=self._default())
+                    field = field.with_default(self._default())
                 else:
                     field = replace(field, not_null=token.word == "NOT")
             elif not self._constraint(draft, label, name):

@@ -12,7 +12,7 @@ from stele.format.limits import NAME_LENGTH_MAX
 from stele.query.postgres import syntax
 from stele.query.postgres.checks import condition_of
 from stele.query.postgres.columns import assigned, default_of
-from stele.query.postgres.key_names import key_name, name_in, plain_default, with_name
+from stele.query.postgres.key_names import key_name
 from stele.query.postgres.schema_steps import ABSENT, EMPTY, Redeclare, Step, without_documents
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, WRONG_TYPE, Invalid, unsupported
 from stele.query.postgres.syntax import Identifier
@@ -92,12 +92,13 @@ class TableDraft:
             raise unsupported("dropping and adding a column in one statement", name.at)
         self.change(fields=(*self.declared.fields, _checked(replace(field, name=name.text), name.at)))
 
-    def change_column(self, name: Identifier, **members: Any) -> None:
-        old = self.column(name)
-        new = with_name(_checked(replace(old, **members), name.at), name_in(old))
+    def change_column(self, name: Identifier, new: Field) -> None:
         if name.text in self.declared.primary_key and not new.not_null:
             raise Invalid("42P16", f'column "{name.text}" is in a primary key', name.at)
-        self.change(fields=tuple([new if each is old else each for each in self.declared.fields]))
+        self._put(_checked(new, name.at))
+
+    def _put(self, new: Field) -> None:
+        self.change(fields=tuple([new if each.name == new.name else each for each in self.declared.fields]))
 
     def change_type(self, name: Identifier, new: Type) -> None:
         old = of_field(self.column(name))
@@ -108,11 +109,9 @@ class TableDraft:
             or any(old.name in each and new.name in each for each in _SAME_VALUES)
         ):
             raise unsupported(f"changing a column from {old} to {new}", name.at)
-        field = field_of(new, name.at)
-        kept = ("name", "not_null", "default")
-        self.change_column(
-            name, **{each: getattr(field, each) for each in field.__struct_fields__ if each not in kept}
-        )
+        column, typed = self.column(name), field_of(new, name.at)
+        field = replace(typed, name=column.name, not_null=column.not_null, default=column.default)
+        self.change_column(name, field.with_note("type", typed.note("type")))
 
     def drop_column(self, name: Identifier) -> None:
         """Also drop its constraints and indexes. Documents keep their values."""
@@ -168,16 +167,15 @@ class TableDraft:
             raise Invalid("42P16", message, columns[0].at)
         self.change(primary_key=self._listed(columns))
         for each in columns:
-            self.change_column(each, not_null=True)
+            self.change_column(each, replace(self.column(each), not_null=True))
         if name is not None and name.text in self._relations:
             raise exists(name)
         self._name_key("" if name is None or name.text == key_name(self.table.name, None) else name.text)
         self._relations.add(key_name(self.table.name, self.declared))
 
     def _name_key(self, name: str) -> None:
-        first = self.declared.primary_key[0]
-        fields = [with_name(each, name) if each.name == first else each for each in self.declared.fields]
-        self.change(fields=tuple(fields))
+        first = Identifier(self.declared.primary_key[0])
+        self._put(self.column(first).with_note("key", name))
 
     def add_reference(
         self,
@@ -281,7 +279,7 @@ def _columns(condition: Condition) -> set[str]:
 
 def _tested(declared: Declaration, added: Sequence[Field]) -> Declaration:
     """What existing documents must obey: new columns are null in all of them, so none can have a default."""
-    if any(map(plain_default, added)):
+    if any(each.plain_default for each in added):
         return without_documents(EMPTY, added[0])
     nulls = [Condition("is-null", (Condition("field", path=(each.name,)),)) for each in added]
     absent = [Check(ABSENT, Condition("and", (*nulls, Condition("true"))))] if added else []

@@ -32,7 +32,6 @@ from stele.rules.declaration import (
     CHECKS_MAX,
     FIELDS_MAX,
     KEY_FIELDS_MAX,
-    MIRRORED,
     PRECISION_MAX,
     REFERENCES_MAX,
     Field,
@@ -278,7 +277,7 @@ class DefinitionParser(CheckParser):
         self._count("declared fields", FIELDS_MAX)
         field = self._type(path, constraints)
         if not is_nested and self.take("MIRRORS"):
-            field = replace(field, default=MIRRORED.format(self.token.value))
+            field = field.with_note("mirrors", str(self.token.value))
             if self.token.kind != "text" or not field.mirrors:
                 raise self.wrong("a type of PostgreSQL, such as 'int4' or 'numeric(12,2)'")
             self.place += 1

@@ -1,0 +1,45 @@
+"""What a declaration records about a field besides its members.
+
+Released nodes and verifiers refuse new members. So each note is a comment before the field's default, which
+they ignore: `/* key account_pk */ /* type json */ NULL`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import Literal, cast
+
+NoteName = Literal["mirrors", "type", "key", "unique", "identity"]
+Note = tuple[NoteName, str]
+
+_TYPE = r"\w+(?:\(\d{1,9}(?:,\d{1,9})?\))?"
+_NAME = "[^/]+"
+_FORMS: dict[NoteName, str] = {
+    "mirrors": _TYPE,  # The type of the column that a source mirrors.
+    "type": _TYPE,  # A type of PostgreSQL that has no subtype.
+    "key": _NAME,  # The name of the primary key that begins with this column.
+    "unique": _NAME,  # An index that begins with this column, and belongs to a UNIQUE constraint.
+    "identity": r"(?:serial|always|default) -?\d{1,19} [1-9]\d{0,18} -?\d{1,19} -?\d{1,19}",
+}
+_ANY_FORM = "|".join(f"{name} {form}" for name, form in _FORMS.items())
+_note_at = re.compile(rf"/\* ({_ANY_FORM}) \*/ ", re.ASCII).match
+
+
+def split_notes(default: str) -> tuple[list[Note], str]:
+    """The notes in `Field.default`, and the expression after them, which is empty for NULL."""
+    notes: list[Note] = []
+    place = 0
+    while found := _note_at(default, place):
+        name, _, value = found[1].partition(" ")
+        notes.append((cast("NoteName", name), value.replace("%2F", "/").replace("%25", "%")))
+        place = found.end()
+    return notes, "" if notes and default[place:] == "NULL" else default[place:]
+
+
+def join_notes(notes: Iterable[Note], expression: str) -> str:
+    """The inverse of `split_notes`. Slashes are escaped, because they could open or close a comment."""
+    comments = "".join(
+        f"/* {name} {value.replace('%', '%25').replace('/', '%2F')} */ " for name, value in sorted(notes)
+    )
+    return comments + (expression or "NULL") if comments else expression
