@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from operator import attrgetter, itemgetter
 from types import MappingProxyType
 from typing import Literal, NamedTuple
@@ -37,6 +38,10 @@ from storage.limits import OPERATIONS_PER_TRANSACTION_MAX, SCAN_SIZE_BYTES_MAX
 from storage.view import Content, Page, Revision, View
 
 _key_of = attrgetter("key")
+
+
+class TransactionFull(Exception):
+    """A statement does not fit, and the transaction is as it was before the statement."""
 
 
 class Document(NamedTuple):
@@ -357,6 +362,23 @@ class Transaction:
             place = key_in(layout, last)
             low, high = (place, high) if descending else (low, end_of(place))
         self._reads.add_range(table, low, high, index)
+
+    @contextmanager
+    def unless_full(self) -> Iterator[None]:
+        """Undo a statement that does not fit after the earlier ones, and raise TransactionFull."""
+        writes = {table: written.copy() for table, written in self._writes.items()}
+        count, before = len(self._statements), (self._operations, self._size_bytes, self._replaced)
+        try:
+            yield
+        except TransactionTooLarge as error:
+            if not count:
+                raise
+            self._writes, self._statements = writes, self._statements[:count]
+            self._operations, self._size_bytes, self._replaced = before
+            raise TransactionFull(
+                f"a transaction may write {OPERATIONS_PER_TRANSACTION_MAX} documents, and have "
+                f"{limits.TRANSACTION_SIZE_BYTES_MAX} bytes of documents and statements"
+            ) from error
 
     def read_catalogue(self) -> None:
         """Add the list of tables and indexes to the read set."""

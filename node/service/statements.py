@@ -246,9 +246,10 @@ class Statements:
         check_permissions(sender.principal, transaction)
         if ask.postgres is not None:
             _check_write_once(transaction, found.writes)
-        for each in found.writes:
-            transaction.write(each.table, each.key, each.document)
-        _record(transaction, ask, found)
+        with nullcontext() if ask.postgres is None else transaction.unless_full():
+            for each in found.writes:
+                transaction.write(each.table, each.key, each.document)
+            _record(transaction, ask, found)
         return found
 
     async def commit(self, sender: Sender, ask: Ask, wanted: Commit) -> Done:

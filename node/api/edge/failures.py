@@ -24,6 +24,7 @@ from node.ledger.past import NotPast, TimeAhead
 from node.ledger.read_set import TransactionTooLarge
 from node.ledger.reads import NotCaughtUp
 from node.ledger.sessions import SessionExpired, SessionUnknown, TooManySessions
+from node.ledger.transaction import TransactionFull
 from node.problems import Problem
 from node.trust.checkpoints import LogKeyMissing
 from node.upkeep.clocks import ClockUntrusted
@@ -74,6 +75,7 @@ _SLUGS: dict[type[Exception], str] = {
     TransferFailed: "transfer-failed",
     AccessRefused: "access-refused",
     TransactionTooLarge: "transaction-too-large",
+    TransactionFull: "transaction-too-large",
     SessionUnknown: "session-unknown",
     SessionExpired: "session-expired",
     TooManySessions: "session-limit",
