@@ -150,23 +150,21 @@ def test_messages_in_any_order_leave_the_connection_usable(connect):
     assert rows(client.query("ROLLBACK; SELECT 1")) == [(b"1",)]
 
 
-def test_only_the_zone_that_jdbc_sends_unasked_is_a_warning(connect, stele_ledger_name):
+def test_a_setting_is_honoured_or_refused(connect, stele_ledger_name):
     client = connect(logs_in=False)
-    found = client.log_in(stele_ledger_name, TimeZone="Europe/Berlin", version=3 << 16 | 2)
-    assert {("N", "WARNING", "01000"), ("S", b"TimeZone\0UTC\0"), ("v", b"\0\3" + bytes(6))} <= set(found)
-    for each in ("TIME ZONE 'Europe/Berlin'", "DateStyle = German", "search_path = other"):
+    found = client.log_in(stele_ledger_name, TimeZone="europe/berlin", version=3 << 16 | 2)
+    assert {("S", b"TimeZone\0Europe/Berlin\0"), ("v", b"\0\3" + bytes(6))} <= set(found)
+    for each in ("DateStyle = German", "search_path = information_schema", "work_mem = '64MB'"):
         assert errors(client.query(f"SET {each}")) == ["0A000"]
     assert errors(client.query("SET stele.cosigned = on")) == ["55000"]
     assert errors(client.query("SET stele.cosinged = on")) == ["42704"]
-    assert errors(connect(logs_in=False).log_in(stele_ledger_name, timezone="Europe/Berlin")) == ["0A000"]
+    assert connect(logs_in=False).log_in(stele_ledger_name, TimeZone="Mars/Tharsis")[-2:] == fatal("22023")
     assert connect(logs_in=False).log_in("absent") == fatal("3D000")
 
 
 def test_a_time_zone_may_be_an_interval(connect):
-    client = connect()
-    found = client.query("SET TIME ZONE INTERVAL '+00:00' HOUR TO MINUTE; SHOW TimeZone")
+    found = connect().query("SET TIME ZONE INTERVAL '+00:00' HOUR TO MINUTE; SHOW TimeZone")
     assert rows(found) == [(b"UTC",)]
-    assert errors(client.query("SET TIME ZONE INTERVAL '+02:00' HOUR TO MINUTE")) == ["0A000"]
 
 
 def test_an_unknown_outcome_is_not_safe_to_retry_and_a_commit_is_not_cancelled(connect, monkeypatch):

@@ -120,7 +120,69 @@ LEDGER = [
 ]
 
 
-@pytest.mark.parametrize("steps", [SESSION, LEDGER], ids=["session", "ledger"])
+MANY = "SELECT n FROM t, generate_series(1, 4000) n ORDER BY n"
+"""More rows than a node sends in one page."""
+
+CURSORS = [
+    *SETUP,
+    *(f"DECLARE c CURSOR FOR {ALL}", "FETCH c", "MOVE c", f"DECLARE c CURSOR FOR {ALL}; FETCH 2 c"),
+    *(f"BEGIN; DECLARE c NO SCROLL CURSOR WITHOUT HOLD FOR {ALL}", "FETCH c", "DELETE FROM t WHERE id = 2"),
+    *("FETCH NEXT FROM c; FETCH FORWARD 5 IN c; FETCH ALL c; MOVE 1 c", "CLOSE c", "FETCH c", "ROLLBACK"),
+    f'BEGIN; DECLARE "C" CURSOR FOR {MANY}; DECLARE c CURSOR FOR ({MANY})',
+    *('MOVE 11990 "C"; FETCH 2 c', ALL, 'FETCH 10 "C"; FETCH "C"; MOVE FORWARD ALL c', "COMMIT", "FETCH c"),
+    *(f"BEGIN; DECLARE c CURSOR FOR {ALL}; DECLARE c CURSOR FOR {ALL}", "ROLLBACK"),
+    *("BEGIN; DECLARE c CURSOR FOR SELECT nothing", "ROLLBACK", "BEGIN; DECLARE c CURSOR FOR DELETE FROM t"),
+    *("ROLLBACK", "DELETE FROM t; COMMIT; DECLARE c CURSOR FOR SELECT (", "DELETE FROM t; COMMIT; FETCH 1"),
+    *(f"DECLARE a CURSOR WITH HOLD FOR {ALL}", f"BEGIN; DECLARE b CURSOR WITH HOLD FOR {MANY}; COMMIT"),
+    *(f"BEGIN; DECLARE c CURSOR WITH HOLD FOR {ALL}; FETCH a; ROLLBACK", "FETCH a; MOVE 11998 b; FETCH 5 b"),
+    *("FETCH c", "FETCH a", "DISCARD ALL", "FETCH a"),
+    f"BEGIN; DECLARE a CURSOR FOR {ALL}; SAVEPOINT s; DECLARE b CURSOR FOR {ALL}; FETCH a; ROLLBACK TO s",
+    *("FETCH a", "FETCH b", "ROLLBACK"),
+    "BEGIN; DECLARE c CURSOR FOR SELECT relname FROM pg_class WHERE relname = 't'; FETCH c; CLOSE ALL; END",
+    [*once("BEGIN"), *once("DECLARE c CURSOR FOR SELECT id FROM t WHERE id > $1 ORDER BY 1", b"1"), Sync()],
+    [Describe("P", "c"), Parse("f", "FETCH c"), Describe("S", "f"), Bind("", "f", [], [], [1]), Sync()],
+    [Execute(), Execute("c"), *once("FETCH c"), *once("MOVE c"), Sync()],
+    [Parse("many", MANY), Bind("p", "many"), Execute("p", 1), *once(ALL), *once("MOVE 11997 p"), Sync()],
+    [Execute("p"), *once("COMMIT"), Sync()],
+]
+SEARCH_PATH = [
+    *SETUP,
+    *("SET search_path = pg_catalog", "SHOW search_path; SELECT current_schema()", ALL, "DELETE FROM t"),
+    *("WITH w AS (SELECT id FROM public.t) SELECT max(id) FROM w", "SELECT 1 FROM public.t a, t b"),
+    *("SELECT pg_catalog.set_config('search_path', '', false)", "SELECT current_schema()", "TABLE t"),
+    *("CREATE TABLE public.u (id int PRIMARY KEY, t int REFERENCES t)", "ALTER TABLE ONLY t ADD w text"),
+    *("CREATE TABLE public.u (id int PRIMARY KEY, t int REFERENCES public.t)", "CREATE INDEX i ON u (t)"),
+    *("CREATE INDEX i ON public.u (t)", "DROP TABLE u", "INSERT INTO public.u VALUES (1, 1)"),
+    *("""SET search_path TO "$user", Other, 'public'""", "SHOW search_path; SELECT current_schema()", ALL),
+    *("SET search_path = 'other, public'", "SHOW search_path", ALL, "SET SCHEMA 'public'", ALL),
+    *("SELECT set_config('search_path', 'a,,b', false)", "RESET search_path; SHOW search_path"),
+]
+ZONES = [
+    "CREATE TABLE z (at timestamptz)",
+    *[
+        f"SET TIME ZONE {each}; SHOW TIME ZONE; INSERT INTO z VALUES ('2026-07-01 12:00') RETURNING at"  # noqa: S608
+        for each in ("'america/new_york'", "-5", "5.5", "INTERVAL '+02:00' HOUR TO MINUTE", "'GMT+3'", "'x'")
+    ],
+    *(
+        "BEGIN; SET LOCAL timezone = 'Asia/Tokyo'; SELECT at FROM z ORDER BY 1",
+        "COMMIT",
+        "SELECT min(at) FROM z",
+    ),
+    [Parse("s", "SELECT $1::timestamptz"), Bind("", "s", [], [b"2026-01-01"], [1]), Execute(), Sync()],
+    "SET TIME ZONE 'Europe/Berlin'",
+    [Bind("", "s", [], [b"2026-01-01"], [1]), Execute(), Bind("", "s", [1], [bytes(8)]), Execute(), Sync()],
+    [Parse("", "SELECT $1::timestamptz"), Bind("", "", [], [b"1800-01-01"], [1]), Execute(), Sync()],
+]
+CONVERSATIONS = {
+    "session": SESSION,
+    "ledger": LEDGER,
+    "cursors": CURSORS,
+    "path": SEARCH_PATH,
+    "zones": ZONES,
+}
+
+
+@pytest.mark.parametrize("steps", CONVERSATIONS.values(), ids=CONVERSATIONS)
 def test_conversations_are_those_of_postgres(database, postgres, steps):  # noqa: F811
     with Frontend(database.port) as ours, Frontend(postgres.port) as theirs:
         assert ours.log_in(database.name)[-1] == theirs.log_in(postgres.database)[-1] == ("Z", b"I")

@@ -39,6 +39,7 @@ def postgres(
     connections_max: Annotated[
         int, Parameter(env_var="STELE_GATEWAY_CONNECTIONS_MAX")
     ] = CONNECTIONS_MAX_DEFAULT,
+    commit_in_parts: Annotated[bool, Parameter(env_var="STELE_GATEWAY_COMMIT_IN_PARTS")] = False,
     metrics_listen: Annotated[str | None, Parameter(env_var="STELE_GATEWAY_METRICS_LISTEN")] = None,
     endpoints: Annotated[str, Parameter(env_var="STELE_ENDPOINTS")] = ENDPOINTS_DEFAULT,
     policy: Annotated[Path | None, Parameter(env_var="STELE_POLICY")] = None,
@@ -61,6 +62,9 @@ def postgres(
         PEM file of its private key, unless that is in the file of the certificate.
     connections_max
         Further connections are refused.
+    commit_in_parts
+        Begin every connection with stele.commit_in_parts = on. A transaction with CREATE,
+        ALTER or DROP, or beyond the limits of a transaction, is then not atomic.
     metrics_listen
         Serve Prometheus metrics at this HOST:PORT.
     endpoints
@@ -100,7 +104,13 @@ def postgres(
 
     client_of(None, {})  # Raises Invalid for malformed endpoints.
     tls = None if tls_certificate_file is None else _server_tls(tls_certificate_file, tls_key_file)
-    gateway = Gateway(client_of, tls, has_policy=policy is not None, connections_max=connections_max)
+    gateway = Gateway(
+        client_of,
+        tls,
+        has_policy=policy is not None,
+        connections_max=connections_max,
+        commits_in_parts=commit_in_parts,
+    )
     logging.basicConfig(format="stele: %(message)s")
     uvloop.run(run_until_stopped(_serve(gateway, listen), gateway.metrics, metrics_listen, once=False))
 

@@ -6,8 +6,8 @@ The causes are a CancelRequest, `statement_timeout`, and a client that leaves.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 
 from stele.gateway.errors import Refusal
 
@@ -22,12 +22,13 @@ class Cancellation:
         self._timeout: asyncio.Timeout | None = None
         self._check: asyncio.TimerHandle
         self._cause = ""
+        self._is_asked = False
         self.is_committing = False
 
     @asynccontextmanager
     async def statement(self, timeout_s: float | None, has_left: Callable[[], bool]) -> AsyncIterator[None]:
         """Context manager: the work that can be interrupted. Raises Refusal."""
-        self._cause = "statement timeout"
+        self._cause, self._is_asked = "statement timeout", False
         self._check_later(has_left)
         try:
             async with asyncio.timeout(timeout_s) as self._timeout:
@@ -44,6 +45,7 @@ class Cancellation:
         )
 
     def cancel(self) -> None:
+        self._is_asked = True
         if self._timeout is not None and not self._timeout.expired():
             self._cause = "user request"
             self._timeout.reschedule(0)
@@ -53,3 +55,16 @@ class Cancellation:
         timeout, self._timeout, self.is_committing = self._timeout, None, True
         if timeout is not None:
             timeout.reschedule(None)
+
+    @contextmanager
+    def committing_part(self) -> Iterator[None]:
+        """Put off an interruption until after a commit that the statement outlasts."""
+        timeout = self._timeout
+        deadline_s = None if timeout is None else timeout.when()
+        self.begin_commit()
+        yield
+        self._timeout, self.is_committing = timeout, False
+        if timeout is not None:
+            timeout.reschedule(deadline_s)
+        if self._is_asked:
+            self.cancel()

@@ -10,6 +10,7 @@ from stele.gateway.binary import OIDS
 from stele.gateway.catalogue import Column
 from stele.gateway.errors import Refusal, unsupported
 from stele.gateway.functions import selection_of
+from stele.gateway.parts import PARTLY_COMMITTED
 from stele.gateway.prepared import Batch, Row
 from stele.gateway.session import Command, Session
 from stele.gateway.settings import ISOLATION_LEVELS, spelling
@@ -85,8 +86,7 @@ def _end(tag: str, words: Words) -> Command:
     words.accept("work", "transaction")
     if tag == "ROLLBACK" and words.accept("to"):
         words.accept("savepoint")
-        name = words.name()
-        return _doing(tag, lambda session: session.transactions.roll_back_to(name), ends_failure=True)
+        return _rollback_to(words.name())
     chain = words.accept("and chain", "and no chain") == "and chain"
 
     async def run(session: Session, _: Row) -> Batch:
@@ -94,8 +94,22 @@ def _end(tag: str, words: Words) -> Command:
             session.transactions.check_in_block(f"{tag} AND CHAIN")
         elif not session.transactions.in_block:
             session.notify("WARNING", NO_TRANSACTION, "there is no transaction in progress")
+        parts = session.transactions.committed
         has_committed = await session.transactions.end(commit=tag == "COMMIT", chain=chain)
+        if parts.statements and not has_committed:
+            raise Refusal(
+                PARTLY_COMMITTED,
+                f"the transaction's first parts stay committed ({parts}); only the rest was rolled back",
+            )
         return Batch(tag="COMMIT" if has_committed else "ROLLBACK")
+
+    return Command(run, ends_failure=True)
+
+
+def _rollback_to(name: str) -> Command:
+    async def run(session: Session, _: Row) -> Batch:
+        await session.transactions.roll_back_to(name)
+        return Batch(tag="ROLLBACK")
 
     return Command(run, ends_failure=True)
 
@@ -138,13 +152,18 @@ def _set(words: Words) -> Command:
         words.expect("to", "=")
     items: list[str] = []
     if alias == "time zone" and words.accept("interval"):
-        items.append(words.take("text"))
+        items.append(f"INTERVAL '{words.take('text')}'")
         words.accept("hour to minute", "hour")
     elif not (words.accept("default") or (alias and words.accept("local"))):
         while not items or words.accept(","):
-            items.append(words.accept("-", "+") + words.take("name", "quoted", "text", "number"))
+            item = words.accept("-", "+") + words.take("name", "quoted", "text", "number")
+            items.append(_quoted(item) if name == "search_path" else item)
     text = ", ".join(items) if items else None
     return _doing("SET", lambda session: session.transactions.set(name, text, is_local=is_local))
+
+
+def _quoted(name: str) -> str:
+    return name if re.fullmatch("[a-z_][a-z0-9_]*", name) else '"' + name.replace('"', '""') + '"'
 
 
 def _reset(words: Words) -> Command:
@@ -179,6 +198,7 @@ def _discard(words: Words) -> Command:
             raise Refusal(IN_TRANSACTION, "DISCARD ALL cannot run inside a transaction block")
         session.settings.reset_all()
         session.held.close_statements()
+        await session.held.close_portals()
         await session.transactions.end(commit=True)
         return Batch(tag="DISCARD ALL")
 

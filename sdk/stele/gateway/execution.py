@@ -7,8 +7,9 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from functools import partial
 
-from stele.client.errors import counted
+from stele.client.errors import SteleError, counted
 from stele.client.queries.postgres import Part, Statement
+from stele.gateway import cursors, search_path
 from stele.gateway.binary import OIDS, TYPE_NAMES
 from stele.gateway.catalogue import Answer, Catalogue, CatalogueError, Column, Scope, is_catalogue_query
 from stele.gateway.commands import command_of
@@ -21,12 +22,13 @@ from stele.gateway.errors import (
     refusal_of,
     unsupported,
 )
-from stele.gateway.limits import EARLY_ROWS_MEMORY_BYTES_MAX, PARAMETERS_MAX
-from stele.gateway.prepared import Batch, Columns, Portal, Prepared, Row, memory_bytes_of
+from stele.gateway.limits import PARAMETERS_MAX
+from stele.gateway.parts import ADVICE, parts_of
+from stele.gateway.prepared import Batch, Columns, Declare, Fetch, Portal, Prepared, Row, memory_bytes_of
 from stele.gateway.scanning import parameter_count
 from stele.gateway.session import Session
 from stele.gateway.settings import COSIGNED
-from stele.gateway.transactions import IN_TRANSACTION
+from stele.gateway.transactions import DEFINITION_NOT_ALONE, IN_TRANSACTION
 from stele.query.errors import QueryInvalid
 from stele.query.postgres.session import SESSION_FUNCTIONS
 from stele.query.postgres.sqlstates import Invalid
@@ -37,7 +39,6 @@ from stele.query.postgres.write_parser import Write
 from stele.query.syntax.tokens import DEFINING, first_word
 from stele.wire import postgres as wire
 
-_WITHOUT_EFFECT = ("INSERT 0 0", "UPDATE 0", "DELETE 0")
 _is_of_grammar = re.compile("syntax error|wrong or unsupported syntax").search
 """The SQLSTATE does not tell: 42601 is also that of an INSERT with too many values."""
 
@@ -65,6 +66,13 @@ class Executor:
         self.check_runnable(prepared)
         if not text:
             prepared.columns = ()
+        elif (word := first_word(text)) == "DECLARE":
+            prepared.of_cursor = cursors.declare_of(
+                text, lambda at: self.prepare(text[at:], offset + at, oids)
+            )
+            prepared.parameter_oids = prepared.of_cursor.query.parameter_oids
+        elif word in ("FETCH", "MOVE"):
+            prepared.of_cursor = cursors.fetch_of(text)
         elif command is None:
             prepared.is_of_catalogue = is_catalogue_query(text)
         return prepared
@@ -73,7 +81,11 @@ class Executor:
         """Raise only a syntax error. Other errors may depend on the statements before this one."""
         prepared = Prepared(text, offset, [])
         try:
-            if command_of(text) is not None:
+            if first_word(text) == "DECLARE":
+                declare = cursors.declare_of(text, lambda at: Prepared(text[at:], offset + at, []))
+                await self.check_syntax(declare.query.text, declare.query.offset)
+                return
+            if command_of(text) or (first_word(text) in ("FETCH", "MOVE") and cursors.fetch_of(text)):
                 return
             prepared.is_of_catalogue = is_catalogue_query(text)
             if prepared.is_of_catalogue or first_word(text) in DEFINING:  # Their parsers need the tables.
@@ -89,17 +101,22 @@ class Executor:
         if prepared.text and not prepared.ends_failure:
             self._transactions.check_not_failed()
         if prepared.text and prepared.command is None and self._transactions.definition is not None:
-            raise Refusal(
-                IN_TRANSACTION, "CREATE, ALTER and DROP must be alone in a transaction: commit first"
-            )
+            raise Refusal(IN_TRANSACTION, DEFINITION_NOT_ALONE)
 
     async def describe(self, prepared: Prepared) -> Columns:
         """Fix the types of the statement's parameters and columns."""
-        if prepared.columns is None:
+        if prepared.columns is None and isinstance(prepared.of_cursor, Declare):
+            await self.describe(prepared.of_cursor.query)
+            prepared.columns = ()
+        elif prepared.columns is None and isinstance(prepared.of_cursor, Fetch):
+            cursor = self._cursor(prepared.of_cursor.name)
+            columns = cursor.columns or await self.describe(cursor.statement)
+            prepared.columns = columns if prepared.of_cursor.verb == "FETCH" else ()
+        elif prepared.columns is None:
             if (answer := await self._of_catalogue(prepared)) is not None:
                 oids, columns = answer.parameter_oids, tuple(answer.columns)
             else:
-                found = await self._statements.describe(prepared.text, _type_names(prepared))
+                found = await self._description(self._statement(prepared, ()))
                 oids, columns = [OIDS[each] for each in found.parameters], _columns(found.columns)
             for place, oid in enumerate(oids[: len(prepared.parameter_oids)]):
                 prepared.parameter_oids[place] = prepared.parameter_oids[place] or oid
@@ -114,37 +131,70 @@ class Executor:
         prepared = portal.statement
         if prepared.command is not None:
             return await prepared.command(portal.parameters)
-        if isinstance(portal.early, Refusal):
-            raise portal.early
-        if portal.early is not None:
-            batch = portal.early
-        elif (answer := await self._of_catalogue(prepared, portal.parameters)) is not None:
-            batch = Batch(tuple(answer.columns), answer.rows, "SELECT")
+        if portal.ahead:
+            batch = cursors.take_ahead(portal, self._session.held.memory)
         else:
             portal.batches = portal.batches or self._run(portal, is_last=is_last)
             batch = await anext(portal.batches)
+            portal.is_read = batch.tag is not None
         if portal.columns is None:
             _check_unchanged(prepared, batch.columns)
         return batch
 
+    async def fill(self, portal: Portal, *, is_last: bool) -> None:
+        """As `fetch`, but keep the batch in the portal."""
+        batch = await self.fetch(portal, is_last=is_last)
+        size_bytes = memory_bytes_of(batch.rows)
+        self._session.held.memory.hold(portal.rows, size_bytes, must_fit=not portal.is_committed)
+        portal.columns = batch.columns if portal.columns is None else portal.columns
+        portal.rows.extend(batch.rows)
+        portal.tag = batch.tag
+
+    def _statement(self, prepared: Prepared, parameters: Row) -> Statement:
+        """The statement for the ledger, which knows no search_path."""
+        if not search_path.sees_public(self._settings["search_path"]):
+            node = None if first_word(prepared.text) in DEFINING else _syntax(prepared)
+            search_path.check_qualified(prepared.text, node, prepared.offset)
+        return Statement(prepared.text, parameters, _type_names(prepared), self._settings["TimeZone"])
+
+    async def _description(self, statement: Statement) -> wire.Description:
+        text, _, parameter_types, time_zone = statement
+        return await self._statements.describe(text, parameter_types, time_zone=time_zone)
+
     async def _run(self, portal: Portal, *, is_last: bool) -> AsyncGenerator[Batch, None]:
         prepared, transactions = portal.statement, self._transactions
-        statement = Statement(prepared.text, portal.parameters, _type_names(prepared))
         is_alone = is_last and not transactions.in_block and not transactions.has_begun
-        timeout_s = self._settings.query_timeout_s
-        is_cosigned = self._settings[COSIGNED] == "on"
-        if statement.writes:
-            if is_cosigned and _returns_stored_rows(prepared):
-                raise Refusal(NOT_SUPPORTED, "RETURNING cannot be cosigned: commit, and then SELECT the rows")
-            yield self._batch(await self._write(portal, statement, is_alone=is_alone))
-        elif self._settings["transaction_read_only"] == "on" and _locks_rows(prepared):
+        if isinstance(prepared.of_cursor, Declare):
+            await self._declare(prepared.of_cursor, portal.parameters, is_alone=is_alone)
+            yield Batch(tag="DECLARE CURSOR")
+        elif isinstance(prepared.of_cursor, Fetch):
+            async with aclosing(self._fetched(prepared.of_cursor)) as batches:
+                async for batch in batches:
+                    yield batch
+        elif (answer := await self._of_catalogue(prepared, portal.parameters)) is not None:
+            yield Batch(tuple(answer.columns), answer.rows, "SELECT")
+        elif may_change(prepared.text):
+            yield self._batch(await self._write(portal, is_alone=is_alone))
+        else:
+            async with aclosing(self._read(portal, is_alone=is_alone)) as parts:
+                async for part in parts:
+                    yield self._batch(part)
+
+    async def _read(self, portal: Portal, *, is_alone: bool) -> AsyncGenerator[Part, None]:
+        prepared, transactions = portal.statement, self._transactions
+        statement, timeout_s = self._statement(prepared, portal.parameters), self._settings.query_timeout_s
+        is_cosigned = self._settings[COSIGNED] == "on" and first_word(prepared.text) != "EXPLAIN"
+        if self._settings["transaction_read_only"] == "on" and _locks_rows(prepared):
             raise Refusal("25006", "cannot execute SELECT FOR UPDATE or FOR SHARE in a read-only transaction")
-        elif is_cosigned and is_alone:
-            yield self._batch(await self._statements.cosigned(statement, timeout_s=timeout_s))
+        if not is_alone:
+            await self._free_transaction()
+            portal.is_in_transaction = True
+        if is_cosigned and is_alone:
+            yield await self._statements.cosigned(statement, timeout_s=timeout_s)
         elif is_cosigned and _returns_stored_rows(prepared):
             if transactions.writes:
                 raise Refusal(NOT_SUPPORTED, "a read after an uncommitted write cannot be cosigned")
-            yield self._batch(await transactions.of_ledger().cosigned(statement))
+            yield await transactions.of_ledger().cosigned(statement)
         else:
             if is_alone:
                 parts = self._statements.run(statement, timeout_s=timeout_s)
@@ -152,53 +202,98 @@ class Executor:
                 parts = transactions.of_ledger().run(statement)
             async with aclosing(parts):
                 async for part in parts:
-                    yield self._batch(part)
+                    yield part
 
-    async def _write(self, portal: Portal, statement: Statement, *, is_alone: bool) -> Part:
-        command = first_word(statement.text)
+    async def begin_write(self, command: str) -> None:
+        """Check that the transaction may write, and get the results that must not see the write."""
         if self._settings["transaction_read_only"] == "on":
             raise Refusal("25006", f"cannot execute {command} in a read-only transaction")
+        await self._free_transaction()
+        for each in self._session.held.unread_portals():
+            if each.batches is None and _is_query(each.statement) and not each.statement.is_of_catalogue:
+                each.batches = self._run(each, is_last=False)
+                await cursors.read_ahead(each, self._session.held.memory, must_end=True)
+
+    async def _free_transaction(self) -> None:
+        """Read the rest of an open result, which would block the next statement."""
+        for each in self._session.held.unread_portals():
+            if each.is_in_transaction:
+                await cursors.read_ahead(each, self._session.held.memory, must_end=True)
+
+    async def _write(self, portal: Portal, *, is_alone: bool) -> Part:
+        statement = self._statement(portal.statement, portal.parameters)
+        command, in_parts = first_word(statement.text), self._settings.commits_in_parts
+        if self._settings[COSIGNED] == "on" and _returns_stored_rows(portal.statement):
+            raise Refusal(NOT_SUPPORTED, "RETURNING cannot be cosigned: commit, and then SELECT the rows")
+        await self.begin_write(command)
+        if command == "INSERT" and in_parts and (parts := parts_of(statement)):
+            return await self._insert_parts(portal, parts)
+        try:
+            return await self._write_whole(portal, statement, is_alone=is_alone)
+        except SteleError as error:
+            if command == "INSERT" and error.slug == "query-too-large" and parts_of(statement):
+                detail = f"the INSERT has more rows than a transaction takes: split it, or {ADVICE}"
+                raise Refusal(LIMIT_EXCEEDED, detail) from error
+            raise
+
+    async def _write_whole(self, portal: Portal, statement: Statement, *, is_alone: bool) -> Part:
+        transactions, defines = self._transactions, first_word(statement.text) in DEFINING
         # Only in a transaction can a write be interrupted with a known outcome.
-        if is_alone and (self._settings["statement_timeout"] == "0" or command in DEFINING):
+        if is_alone and (self._settings["statement_timeout"] == "0" or defines):
             if portal.statement.columns:  # After the commit, it is too late to refuse the result.
-                described = await self._statements.describe(statement.text, statement.parameter_types)
-                _check_unchanged(portal.statement, _columns(described.columns))
-            part = await self._transactions.run_alone(statement)
+                _check_unchanged(portal.statement, _columns((await self._description(statement)).columns))
+            part = await transactions.run_alone(statement)
             portal.is_committed = True
             return part
-        if command in DEFINING and self._transactions.in_block and not self._transactions.has_begun:
-            described = await self._statements.describe(statement.text, statement.parameter_types)
-            self._transactions.definition = statement
-            self._transactions.writes += 1
+        if defines and self._settings.commits_in_parts:
+            await self._description(statement)  # A mistake in it must not commit the statements before it.
+            return await transactions.write_part(statement)
+        if defines and transactions.in_block and not transactions.has_begun:
+            described = await self._description(statement)
+            transactions.definition = statement
             return Part((), [], described.command)
-        for each in self._session.held.unstarted_portals():
-            await self._run_early(each)
-        [part] = [each async for each in self._transactions.of_ledger().run(statement)]
-        self._transactions.writes += part.tag not in _WITHOUT_EFFECT
-        return part
+        return await transactions.write(statement)
 
-    async def _run_early(self, portal: Portal) -> None:
-        """Keep the result of a bound query, which must not see the write that follows."""
-        prepared, memory = portal.statement, self._session.held.memory
-        if not prepared.text or prepared.command or prepared.is_of_catalogue or may_change(prepared.text):
-            return
-        portal.early = Refusal("57014", "the portal's query was interrupted")
-        portal.batches, rows, size_bytes = self._run(portal, is_last=False), list[Row](), 0
-        try:
-            async with aclosing(portal.batches) as batches:  # An open stream would block the write.
-                async for batch in batches:
-                    size_bytes += memory_bytes_of(batch.rows)
-                    if size_bytes > EARLY_ROWS_MEMORY_BYTES_MAX:
-                        raise Refusal(
-                            LIMIT_EXCEEDED, "the portal has too many rows: fetch them before a write"
-                        )
-                    memory.hold(portal.rows, size_bytes)
-                    rows += batch.rows
-            portal.early = batch._replace(rows=rows)
-        except EXPECTED as error:
-            refusal = refusal_of(error, prepared.offset)  # A copy has no traceback, which holds the rows.
-            portal.early = Refusal(refusal.sqlstate, str(refusal), **refusal.fields)
-            memory.release(portal.rows)
+    async def _insert_parts(self, portal: Portal, statements: Sequence[Statement]) -> Part:
+        await self._description(statements[0])
+        rows, count = [], 0
+        for each in statements:
+            part = await self._transactions.write_part(each)
+            rows += part.rows
+            count += int(str(part.tag).rpartition(" ")[2])
+            self._session.held.memory.add(portal.rows, memory_bytes_of(part.rows))
+        return part._replace(rows=rows, tag=wire.command_tag("INSERT", count))
+
+    async def _declare(self, declare: Declare, parameters: Row, *, is_alone: bool) -> None:
+        """Run the query, and read ahead, so that a slow client does not keep a node's worker."""
+        held = self._session.held
+        if is_alone and not declare.is_held:
+            self._transactions.check_in_block("DECLARE CURSOR")
+        if may_change(declare.query.text):
+            raise Refusal(SYNTAX_ERROR, "a cursor needs a query that does not write")
+        cursor = Portal(declare.query, parameters, scope="held" if declare.is_held else "cursor")
+        held.add_portal(declare.name, cursor)
+        async with held.closing_on_failure(declare.name):
+            await self.fill(cursor, is_last=is_alone)
+            await cursors.read_ahead(cursor, held.memory, must_end=declare.is_held and not is_alone)
+
+    def _cursor(self, name: str) -> Portal:
+        cursor = self._session.held.portal(name)
+        if cursor.scope == "portal" and not _is_query(cursor.statement):
+            raise Refusal("55000", f'portal "{name}" does not belong to a query')
+        return cursor
+
+    async def _fetched(self, fetch: Fetch) -> AsyncGenerator[Batch, None]:
+        cursor, count = self._cursor(fetch.name), 0
+        while True:
+            if not cursor.rows and cursor.tag is None:
+                async with self._session.held.closing_on_failure(fetch.name):
+                    await self.fill(cursor, is_last=False)
+            wanted = len(cursor.rows) if fetch.rows_max is None else fetch.rows_max - count
+            rows = [cursor.rows.popleft() for _ in range(min(wanted, len(cursor.rows)))]
+            count += len(rows)
+            tag = f"{fetch.verb} {count}" if count == fetch.rows_max or cursor.tag is not None else None
+            yield Batch(cursor.columns or (), rows, tag) if fetch.verb == "FETCH" else Batch(tag=tag)
 
     def _batch(self, part: Part) -> Batch:
         for warning in part.warnings:
@@ -234,6 +329,12 @@ def _syntax(prepared: Prepared) -> Query | Write:
     except QueryInvalid as error:
         sqlstate = error.sqlstate if isinstance(error, Invalid) else SYNTAX_ERROR
         raise Refusal(sqlstate, str(error), P=str(prepared.offset + error.at + 1)) from error
+
+
+def _is_query(prepared: Prepared) -> bool:
+    """Whether it reads the ledger or the catalogue."""
+    is_own = prepared.command or prepared.of_cursor or first_word(prepared.text) in ("", "COPY")
+    return not is_own and not may_change(prepared.text)
 
 
 def _locks_rows(prepared: Prepared) -> bool:

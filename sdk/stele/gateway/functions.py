@@ -12,6 +12,7 @@ from stele.gateway.binary import OIDS
 from stele.gateway.catalogue import Column
 from stele.gateway.errors import NOT_SUPPORTED, Refusal
 from stele.gateway.prepared import Batch, Row
+from stele.gateway.search_path import current_schema
 from stele.gateway.session import Command, Session
 from stele.gateway.settings import boolean
 from stele.gateway.words import Words
@@ -128,6 +129,8 @@ async def _result(session: Session, function: str, arguments: list[str | None]) 
             if not re.fullmatch("[0-9]{1,18}", version):
                 raise Refusal("22P02", f'invalid version of a document: "{version}"')
             return await session.receipt(table, key, int(version))
+        case "current_schema", _:
+            return current_schema(session.settings["search_path"])
         case "pg_advisory_unlock_all", _:
             return ""
         case "pg_backend_pid", _:

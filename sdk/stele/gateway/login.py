@@ -13,7 +13,7 @@ from pygwire import messages as pg
 
 from stele.client import Client, Forbidden, Invalid, Ledger, NotFound, Unauthenticated
 from stele.gateway.channel import Channel
-from stele.gateway.errors import NOT_SUPPORTED, PROTOCOL_VIOLATION, SYNTAX_ERROR, Fatal, Refusal
+from stele.gateway.errors import NOT_SUPPORTED, PROTOCOL_VIOLATION, SYNTAX_ERROR, Fatal
 from stele.gateway.limits import LOGIN_MESSAGE_SIZE_BYTES_MAX
 from stele.gateway.messages import Fields, startup_parameters
 from stele.gateway.settings import Settings
@@ -106,20 +106,13 @@ async def ask_password(channel: Channel) -> str:
     return Fields(content).text()
 
 
-def apply_parameters(parameters: Mapping[str, str], settings: Settings, channel: Channel) -> None:
+def apply_parameters(parameters: Mapping[str, str], settings: Settings) -> None:
     """Raises Refusal."""
     for name, value in _options(parameters.get("options", "")):
         settings.set(name, value)
     for name, value in parameters.items():
-        if name in ("user", "database", "options"):
-            continue
-        try:
+        if name not in ("user", "database", "options"):
             settings.set(name, value)
-        except Refusal as refusal:
-            # JDBC sends its machine's zone unasked, in this spelling; libpq sends PGTZ as "timezone".
-            if name != "TimeZone":
-                raise
-            channel.send_error(Refusal("01000", f"the time zone stays UTC: {refusal}"), "WARNING")
     settings.end_startup()
 
 

@@ -20,12 +20,15 @@ class Account:
         self._budget, self._used_bytes = budget, 0
         self._sizes_bytes: dict[int, int] = {}
 
+    def fits(self, added_bytes: int) -> bool:
+        is_over_budget = self._budget.used_bytes + added_bytes > limits.MEMORY_BYTES_MAX
+        is_over_reserve = self._used_bytes + added_bytes > limits.RESERVED_MEMORY_BYTES
+        return not (added_bytes > 0 and is_over_budget and is_over_reserve)
+
     def hold(self, owner: object, size_bytes: int, *, must_fit: bool = True) -> None:
         """Count this size for `owner`, in place of its former size. Raises Refusal."""
         added_bytes = size_bytes - self._sizes_bytes.get(id(owner), 0)
-        is_over_budget = self._budget.used_bytes + added_bytes > limits.MEMORY_BYTES_MAX
-        is_over_reserve = self._used_bytes + added_bytes > limits.RESERVED_MEMORY_BYTES
-        if must_fit and added_bytes > 0 and is_over_budget and is_over_reserve:
+        if must_fit and not self.fits(added_bytes):
             raise Refusal(
                 "53200",
                 f"out of memory: the gateway's connections may hold {limits.MEMORY_BYTES_MAX} bytes together",
@@ -36,6 +39,10 @@ class Account:
             del self._sizes_bytes[id(owner)]
         self._used_bytes += added_bytes
         self._budget.used_bytes += added_bytes
+
+    def add(self, owner: object, size_bytes: int) -> None:
+        """As `hold`, but in addition to the former size."""
+        self.hold(owner, self._sizes_bytes.get(id(owner), 0) + size_bytes)
 
     def release(self, owner: object) -> None:
         self.hold(owner, 0)

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from itertools import chain
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from stele.gateway import limits
 from stele.gateway.catalogue import Column
@@ -31,6 +32,22 @@ class Batch(NamedTuple):
     tag: str | None = None
 
 
+class Declare(NamedTuple):
+    """`is_held`: WITH HOLD."""
+
+    name: str
+    query: Prepared
+    is_held: bool
+
+
+class Fetch(NamedTuple):
+    """`verb` is FETCH or MOVE. `rows_max` is None for all rows."""
+
+    verb: str
+    name: str
+    rows_max: int | None
+
+
 @dataclass(slots=True)
 class Prepared:
     """`offset` is its place in the client's text. `columns` are None, and OIDs may be 0, until described."""
@@ -42,6 +59,7 @@ class Prepared:
     ends_failure: bool = False
     is_of_catalogue: bool = False
     columns: Columns | None = None
+    of_cursor: Declare | Fetch | None = None
 
     @property
     def size_bytes(self) -> int:
@@ -65,8 +83,14 @@ class Portal:
     tag: str | None = None
     owes_description: bool = False
     is_committed: bool = False
-    early: Batch | Refusal | None = None
-    """The outcome of a query that has run before its Execute, because a write came between."""
+    ahead: deque[bytes | Refusal] = field(default_factory=deque)
+    """Encoded batches that were read before the client has asked for them, and the error after them."""
+    is_read: bool = False
+    """Whether nothing remains in `batches`."""
+    is_in_transaction: bool = False
+    """Whether `batches` come from the ledger's transaction, which runs one statement at a time."""
+    scope: Literal["portal", "cursor", "held", "session"] = "portal"
+    """A cursor WITH HOLD is "held" until its transaction has committed."""
 
     @property
     def size_bytes(self) -> int:
@@ -97,8 +121,16 @@ class Held:
             raise Refusal("34000", f'portal "{name}" does not exist')
         return self._portals[name]
 
-    def unstarted_portals(self) -> list[Portal]:
-        return [each for each in self._portals.values() if each.batches is None and each.columns is None]
+    def unread_portals(self) -> list[Portal]:
+        return [each for each in self._portals.values() if not each.is_read]
+
+    def cursors(self) -> dict[str, Portal]:
+        return {name: each for name, each in self._portals.items() if each.scope != "portal"}
+
+    def keep_cursors(self) -> None:
+        """Follow a commit."""
+        for each in self._portals.values():
+            each.scope = "session"
 
     def add_statement(self, name: str, statement: Prepared) -> None:
         if name in self._statements:
@@ -139,13 +171,28 @@ class Held:
             self._size_bytes -= len(name) + closed.size_bytes if name else 0
             await self.discard(closed)
 
+    @asynccontextmanager
+    async def closing_on_failure(self, name: str) -> AsyncIterator[None]:
+        """Close a portal after an error or an interruption, because its query cannot continue."""
+        try:
+            yield
+        except BaseException:
+            await self.close_portal(name)
+            raise
+
     async def discard(self, portal: Portal) -> None:
         """Close a portal that has no name any more, or never had one."""
         self.memory.release(portal)
         self.memory.release(portal.rows)
+        self.memory.release(portal.ahead)
         if portal.batches is not None:
             await portal.batches.aclose()
 
     async def close_portals(self) -> None:
         for name in [*self._portals]:
             await self.close_portal(name)
+
+    async def close_portals_of_transaction(self, *, keeps_held: bool) -> None:
+        for name, each in [*self._portals.items()]:
+            if each.scope != "session" and not (keeps_held and each.scope == "held"):
+                await self.close_portal(name)

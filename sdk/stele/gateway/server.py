@@ -42,9 +42,10 @@ class Gateway:
         *,
         has_policy: bool = False,
         connections_max: int = limits.CONNECTIONS_MAX_DEFAULT,
+        commits_in_parts: bool = False,
     ) -> None:
         self._logins, self._tls, self._has_policy = Logins(client_of), tls, has_policy
-        self._connections_max = connections_max
+        self._connections_max, self._commits_in_parts = connections_max, commits_in_parts
         self._catalogue, self._budget = Catalogue(), Budget()
         self._needs_tls = True
         self._tasks: set[asyncio.Task[None]] = set()
@@ -120,6 +121,8 @@ class Gateway:
             return
         if session is not None and session.cancellation.is_committing:
             refusal = Fatal(OUTCOME_UNKNOWN, f"{refusal}; the transaction may have been committed")
+        if session is not None:
+            refusal = session.transactions.committed.explain(refusal)
         self.metrics.count_error(refusal.sqlstate)
         channel.send_error(refusal, "FATAL")
         channel.close()
@@ -150,13 +153,14 @@ class Gateway:
         if len(self._sessions) >= self._connections_max:
             raise self._too_many()
         channel.send(pg.AuthenticationOk())
-        settings = Settings(user, has_policy=self._has_policy)
-        apply_parameters(parameters, settings, channel)
+        settings = Settings(user, has_policy=self._has_policy, commits_in_parts=self._commits_in_parts)
+        apply_parameters(parameters, settings)
         process_id, secret = 1 + secrets.randbelow((1 << 31) - 1), secrets.token_bytes(4)
         channel.send(pg.BackendKeyData(process_id, secret))
         memory = Account(self._budget)
         stack.callback(memory.close)
         session = Session(ledger, settings, process_id, memory, channel.send_error)
+        stack.push_async_callback(session.held.close_portals)
         stack.push_async_callback(session.transactions.end, commit=False)
         key = process_id.to_bytes(4) + secret
         self._sessions[key] = session

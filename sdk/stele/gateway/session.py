@@ -36,9 +36,7 @@ class Session:
         self._send_notice = send_notice
         self.database, self.user, self.process_id = ledger.name, settings["session_authorization"], process_id
         self.settings, self.held, self.cancellation = settings, Held(memory), Cancellation()
-        self.transactions = Transactions(
-            self.statements, settings, self.cancellation, self.held.close_portals
-        )
+        self.transactions = Transactions(self.statements, settings, self.cancellation, self.held, self.notify)
 
     def notify(self, severity: str, sqlstate: str, message: str) -> None:
         if severity not in _HIDDEN.get(self.settings["client_min_messages"], ()):

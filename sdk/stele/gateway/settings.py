@@ -9,10 +9,14 @@ from typing import NamedTuple
 
 from stele.gateway.errors import INVALID_VALUE, LIMIT_EXCEEDED, NOT_SUPPORTED, Refusal
 from stele.gateway.limits import SETTING_SIZE_BYTES_MAX, SETTINGS_MAX
+from stele.gateway.search_path import schemas_of
 from stele.query.postgres.session import SERVER_VERSION
+from stele.query.postgres.sqlstates import Invalid
+from stele.query.postgres.zones import zone_name
 from stele.wire.query_time import LONGEST, TIMEOUT_S_DEFAULT
 
 COSIGNED = "stele.cosigned"
+COMMIT_IN_PARTS = "stele.commit_in_parts"
 HAS_TIMEOUT = "stele.statement_timeout_is_set"
 """Tells a statement_timeout of 0, which asks for all the time that nodes allow, from the default."""
 
@@ -26,7 +30,10 @@ _Check = Callable[[str], str | None]
 _UNITS_MS = {"d": 86_400_000, "h": 3_600_000, "min": 60_000, "s": 1000, "ms": 1}
 _DURATION = re.compile(r"\+?((?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]+)?) *(d|h|min|s|ms|us)?")
 _DURATION_MS_MAX = (1 << 31) - 1
-_UTC = re.compile(r"(etc/)?(utc|uct|gmt|zulu|universal|greenwich|z|(utc|gmt)?[+-]?00?(:00)?)", re.IGNORECASE)
+_is_of_tuning = re.compile(
+    r"(enable|geqo|jit|log|max|min)_\w+|\w+_(buffers|cost|limit|mem|size|timeout)"
+).fullmatch
+"""PostgreSQL's settings for its planner and its resources."""
 _BOOLEANS = dict.fromkeys(("on", "true", "yes", "1", "t", "y"), "on")
 _BOOLEANS |= dict.fromkeys(("off", "false", "no", "0", "f", "n"), "off")
 
@@ -73,8 +80,14 @@ def _date_style(text: str) -> str | None:
 
 
 def _search_path(text: str) -> str | None:
-    schemas = [each.strip('"') for each in _items(text) if each.strip('"') != "$user"]
-    return text if schemas in (["public"], ["public", "pg_catalog"]) else None
+    return None if "information_schema" in schemas_of(text) else text
+
+
+def _time_zone(text: str) -> str:
+    try:
+        return zone_name(text)
+    except Invalid as error:
+        raise Refusal(error.sqlstate, str(error)) from error
 
 
 class _Setting(NamedTuple):
@@ -84,6 +97,7 @@ class _Setting(NamedTuple):
 
 
 _KNOWN = {
+    COMMIT_IN_PARTS: _Setting("off", boolean),
     COSIGNED: _Setting("off", boolean),
     HAS_TIMEOUT: _Setting("off"),
     "application_name": _Setting("", str),
@@ -93,6 +107,8 @@ _KNOWN = {
     "client_encoding": _Setting("UTF8", _encoding),
     "client_min_messages": _Setting("notice", _one_of("debug", "log", "notice", "warning", "error")),
     "DateStyle": _Setting("ISO, MDY", _date_style),
+    "default_table_access_method": _Setting("heap", _one_of("heap")),
+    "default_tablespace": _Setting("", _one_of("")),
     "default_transaction_deferrable": _Setting("off", boolean),
     "default_transaction_isolation": _Setting("serializable", _one_of(*ISOLATION_LEVELS)),
     "default_transaction_read_only": _Setting("off", boolean),
@@ -118,10 +134,11 @@ _KNOWN = {
     "standard_conforming_strings": _Setting("on", _one_of("on")),
     "statement_timeout": _Setting("0", _duration),
     "synchronous_commit": _Setting("on", _one_of("on", "off", "local", "remote_write", "remote_apply")),
-    "TimeZone": _Setting("UTC", lambda text: "UTC" if _UTC.fullmatch(text) else None),
+    "TimeZone": _Setting("UTC", _time_zone),
     "transaction_deferrable": _Setting("off", boolean),
     "transaction_isolation": _Setting("serializable", _one_of(*ISOLATION_LEVELS)),
     "transaction_read_only": _Setting("off", boolean),
+    "xmloption": _Setting("content", _one_of("content", "document")),
 }
 _SPELLINGS = {name.lower(): name for name in _KNOWN}
 _REPORTED = (
@@ -141,16 +158,21 @@ class Values(NamedTuple):
 class Settings:
     """Methods raise Refusal."""
 
-    def __init__(self, user: str, *, has_policy: bool) -> None:
+    def __init__(self, user: str, *, has_policy: bool, commits_in_parts: bool = False) -> None:
         self._has_policy = has_policy
         self._initial: Mapping[str, str] = {name: each.default for name, each in _KNOWN.items()} | {
-            "session_authorization": user
+            "session_authorization": user,
+            COMMIT_IN_PARTS: "on" if commits_in_parts else "off",
         }
         self.values = Values(self._initial, self._initial)
         self._reported: Mapping[str, str] = {}
 
     def __getitem__(self, name: str) -> str:
         return self.values.current[name]
+
+    @property
+    def commits_in_parts(self) -> bool:
+        return self[COMMIT_IN_PARTS] == "on"
 
     def duration_s(self, name: str) -> float | None:
         """None for no limit."""
@@ -236,4 +258,6 @@ def spelling(name: str) -> str:
 
 
 def _unknown(name: str) -> Refusal:
+    if _is_of_tuning(name):
+        return Refusal(NOT_SUPPORTED, f'the configuration parameter "{name}" is not supported')
     return Refusal("42704", f'unrecognized configuration parameter "{name}"')

@@ -2,31 +2,44 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from pygwire import TransactionStatus
 
-from stele.client.queries.postgres import Part, PostgresStatements, PostgresTransaction, Statement
+from stele.client.errors import SteleError, TransactionEnded
+from stele.client.queries.postgres import (
+    Part,
+    PostgresStatements,
+    PostgresTransaction,
+    Statement,
+    sqlstate_of,
+)
 from stele.gateway.cancellation import Cancellation
 from stele.gateway.errors import LIMIT_EXCEEDED, NOT_SUPPORTED, Refusal
 from stele.gateway.limits import SAVEPOINTS_MAX
-from stele.gateway.settings import OF_TRANSACTION, Settings, Values
+from stele.gateway.parts import ADVICE, PART_ROWS_MAX, Tally
+from stele.gateway.prepared import Held, Portal
+from stele.gateway.settings import COMMIT_IN_PARTS, OF_TRANSACTION, Settings, Values
+from stele.query.syntax.tokens import DEFINING, first_word
 
 NO_TRANSACTION = "25P01"
 IN_TRANSACTION = "25001"
+DEFINITION_NOT_ALONE = f"CREATE, ALTER and DROP must be alone in a transaction: commit first, or {ADVICE}"
 
 
 class _Savepoint(NamedTuple):
     name: str
     writes: int
     settings: Values
+    cursors: Mapping[str, Portal]
 
 
 class Transactions:
     """Outside a block of BEGIN, the statements up to the next ReadyForQuery are an implicit transaction.
 
-    `writes` counts the statements that have written. Methods raise Refusal and SteleError.
+    `committed` has the writes that stele.commit_in_parts has committed before the transaction's end.
+    Methods raise Refusal and SteleError.
     """
 
     def __init__(
@@ -34,15 +47,16 @@ class Transactions:
         statements: PostgresStatements,
         settings: Settings,
         cancellation: Cancellation,
-        close_portals: Callable[[], Awaitable[None]],
+        held: Held,
+        notify: Callable[[str, str, str], None],
     ) -> None:
         self._statements, self._settings, self._cancellation = statements, settings, cancellation
-        self._close_portals = close_portals
+        self._held, self._notify = held, notify
         self._settings_before = settings.values
         self._savepoints: list[_Savepoint] = []
         self._open: PostgresTransaction | None = None
         self.status = TransactionStatus.IDLE
-        self.writes = 0
+        self._uncommitted, self.committed = Tally(), Tally()
         self.definition: Statement | None = None
         """A CREATE, ALTER or DROP that waits for the commit, because nodes take none in a transaction."""
 
@@ -53,7 +67,12 @@ class Transactions:
     @property
     def has_begun(self) -> bool:
         """Whether a statement has run in the ledger's transaction."""
-        return self._open is not None
+        return self._open is not None or self.committed.statements > 0
+
+    @property
+    def writes(self) -> int:
+        """The number of statements whose writes wait for the commit."""
+        return self._uncommitted.statements + (self.definition is not None)
 
     def of_ledger(self) -> PostgresTransaction:
         self._open = self._open or self._statements.begin()
@@ -89,10 +108,10 @@ class Transactions:
         """End a block or implicit transaction. Returns whether it has committed."""
         commit = commit and self.status is not TransactionStatus.ERROR_TRANSACTION
         values, settings = self._settings.values, self._settings
-        await self._close_portals()
+        await self._held.close_portals_of_transaction(keeps_held=commit)
         ended, self._open, self._savepoints = self._open, None, []
         definition, self.definition = self.definition, None
-        self.status, self.writes = TransactionStatus.IDLE, 0
+        self.status, self._uncommitted = TransactionStatus.IDLE, Tally()
         settings.end_transaction(self._settings_before)
         if ended is not None and commit:
             self._cancellation.begin_commit()
@@ -101,8 +120,10 @@ class Transactions:
             await ended.abort()
         elif definition is not None and commit:
             await self.run_alone(definition)
+        self.committed = Tally()  # After a failed commit, `fail` does this, when the error has its text.
         if commit:
             settings.end_transaction(values)
+            self._held.keep_cursors()
         self._settings_before = settings.values
         if chain:
             self.begin()
@@ -115,6 +136,57 @@ class Transactions:
         [part] = [each async for each in self._statements.run(write)]
         return part
 
+    async def write(self, statement: Statement) -> Part:
+        """Run a write in the transaction, or in its next part if the present part is full."""
+        is_full = self._uncommitted.counts["INSERT"] >= PART_ROWS_MAX
+        if is_full and self._settings.commits_in_parts and first_word(statement.text) == "INSERT":
+            await self._commit_part()  # An attempt that fails would use up numbers of identity columns.
+        had_statements = self._open is not None
+        try:
+            [part] = [each async for each in self.of_ledger().run(statement)]
+        except SteleError as error:
+            if sqlstate_of(error) == IN_TRANSACTION:
+                raise Refusal(IN_TRANSACTION, DEFINITION_NOT_ALONE) from error
+            if error.slug != "transaction-too-large" or not had_statements:
+                raise
+            if not self._settings.commits_in_parts:
+                raise Refusal(LIMIT_EXCEEDED, f"{error}; split the transaction, or {ADVICE}") from error
+            try:
+                await self._commit_part()
+            except TransactionEnded:  # Older nodes end a transaction that is full.
+                raise error from None
+            [part] = [each async for each in self.of_ledger().run(statement)]
+        self._uncommitted.note(part.tag or "")
+        return part
+
+    async def write_part(self, statement: Statement) -> Part:
+        """Commit the transaction so far, and then this statement by itself. For stele.commit_in_parts."""
+        await self._commit_part()
+        with self._cancellation.committing_part():
+            [part] = [each async for each in self._statements.run(statement)]
+            written = Tally()
+            written.note(part.tag or "")
+            self._note_committed(written, is_notable=first_word(statement.text) in DEFINING)
+        return part
+
+    async def _commit_part(self) -> None:
+        ended, self._open = self._open, None
+        written, self._uncommitted = self._uncommitted, Tally()
+        if ended is None:
+            return
+        # If the commit fails, a savepoint must not revive the transaction without its writes.
+        savepoints, self._savepoints = self._savepoints, []
+        with self._cancellation.committing_part():
+            await ended.commit()
+            self._savepoints = savepoints
+            self._note_committed(written, is_notable=False)
+
+    def _note_committed(self, written: Tally, *, is_notable: bool) -> None:
+        """A long load gets one notice, and not one for each part."""
+        if written.statements and (is_notable or not self.committed.statements):
+            self._notify("NOTICE", "00000", f"{COMMIT_IN_PARTS} has committed a part: {written}")
+        self.committed.add(written)
+
     async def fail(self) -> None:
         """Follow an error."""
         if not self.in_block:
@@ -122,7 +194,7 @@ class Transactions:
             return
         self.status = TransactionStatus.ERROR_TRANSACTION
         if not self._savepoints and self._open is not None:
-            await self._close_portals()
+            await self._held.close_portals_of_transaction(keeps_held=False)
             ended, self._open = self._open, None
             await ended.abort()
 
@@ -130,16 +202,20 @@ class Transactions:
         self.check_in_block("SAVEPOINT")
         if len(self._savepoints) >= SAVEPOINTS_MAX:
             raise Refusal(LIMIT_EXCEEDED, f"a transaction may have {SAVEPOINTS_MAX} savepoints; release some")
-        self._savepoints.append(_Savepoint(name, self.writes, self._settings.values))
+        self._savepoints.append(_Savepoint(name, self._written, self._settings.values, self._held.cursors()))
+
+    @property
+    def _written(self) -> int:
+        return self.committed.statements + self.writes
 
     def release(self, name: str) -> None:
         self.check_in_block("RELEASE SAVEPOINT")
         del self._savepoints[self._place_of(name) :]
 
-    def roll_back_to(self, name: str) -> None:
+    async def roll_back_to(self, name: str) -> None:
         self.check_in_block("ROLLBACK TO SAVEPOINT")
         place = self._place_of(name)
-        if self._savepoints[place].writes != self.writes:
+        if self._savepoints[place].writes != self._written:
             # A later savepoint must not revive a transaction that has the writes which were to be undone.
             self._savepoints = []
             raise Refusal(
@@ -149,6 +225,9 @@ class Transactions:
             )
         del self._savepoints[place + 1 :]
         self._settings.values = self._savepoints[place].settings
+        for each, cursor in self._held.cursors().items():
+            if self._savepoints[place].cursors.get(each) is not cursor:
+                await self._held.close_portal(each)
         self.begin()
 
     def _place_of(self, name: str) -> int:

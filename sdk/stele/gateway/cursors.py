@@ -1,0 +1,100 @@
+"""The syntax of DECLARE, FETCH and MOVE, and the rows that a portal reads ahead."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+
+from stele.gateway.errors import EXPECTED, LIMIT_EXCEEDED, SYNTAX_ERROR, Refusal, refusal_of, unsupported
+from stele.gateway.limits import EARLY_ROWS_MEMORY_BYTES_MAX
+from stele.gateway.memory import Account
+from stele.gateway.prepared import Batch, Declare, Fetch, Portal, Prepared
+from stele.gateway.words import Words
+
+_QUERIES = ("select", "values", "table", "with", "(")
+_COUNT_DIGITS_MAX = 18
+_decode = msgspec.msgpack.Decoder(Batch).decode
+
+
+def declare_of(text: str, prepare: Callable[[int], Prepared]) -> Declare:
+    """`prepare` takes the place of the query in the text. Raises Refusal."""
+    words = Words(text)
+    words.expect("declare")
+    name = words.name()
+    while option := words.accept("binary", "scroll", "no scroll", "insensitive", "asensitive"):
+        if option in ("binary", "scroll"):
+            raise unsupported(f"a {option.upper()} cursor")
+    words.expect("cursor")
+    is_held = words.accept("with hold", "without hold") == "with hold"
+    words.expect("for")
+    at = words.next.at
+    words.expect(*_QUERIES)
+    return Declare(name, prepare(at), is_held)
+
+
+def fetch_of(text: str) -> Fetch:
+    """Raises Refusal."""
+    words = Words(text)
+    verb = words.expect("fetch", "move").upper()
+    direction = words.accept("next", "forward", "prior", "first", "last", "absolute", "relative", "backward")
+    count: int | None = 1
+    if direction != "next" and words.accept("all"):
+        count = None
+    elif direction != "next" and ((sign := words.accept("+", "-")) or words.next.kind == "number"):
+        digits = words.take("number")
+        if not digits.isdigit() or len(digits) > _COUNT_DIGITS_MAX:
+            raise Refusal(SYNTAX_ERROR, f'syntax error at or near "{digits}"')
+        count = int(sign + digits)
+    words.accept("from", "in")
+    name = words.name()
+    words.end()
+    if direction not in ("", "next", "forward") or (count is not None and count < 1):
+        raise unsupported(f"{verb} other than forward")
+    return Fetch(verb, name, count)
+
+
+async def read_ahead(portal: Portal, memory: Account, *, must_end: bool) -> None:
+    """Read the portal's remaining rows into memory, while they fit. An error waits for the client's turn.
+
+    `must_end`: rows that do not fit are an error, because the query cannot stay open.
+    """
+    if portal.batches is None or portal.is_read:
+        return
+    size_bytes = sum([len(each) for each in portal.ahead if isinstance(each, bytes)])
+    failure: Refusal | None = Refusal("57014", "the portal's query was interrupted")
+    try:
+        while not portal.is_read:
+            batch = await anext(portal.batches)
+            portal.is_read = batch.tag is not None
+            portal.ahead.append(encoded := msgspec.msgpack.encode(batch))
+            size_bytes += len(encoded)
+            is_full = size_bytes > EARLY_ROWS_MEMORY_BYTES_MAX or not memory.fits(len(encoded))
+            if is_full and must_end:
+                portal.ahead.pop()
+                memory.hold(portal.ahead, size_bytes)
+                raise Refusal(
+                    LIMIT_EXCEEDED, "the portal has too many rows: fetch them before other statements"
+                )
+            memory.hold(portal.ahead, size_bytes, must_fit=False)
+            if is_full:
+                break
+        failure = None
+    except EXPECTED as error:
+        refusal = refusal_of(error, portal.statement.offset)  # A copy has no traceback, which holds the rows.
+        failure = Refusal(refusal.sqlstate, str(refusal), **refusal.fields)
+    finally:
+        if failure is not None:
+            portal.ahead.append(failure)
+            portal.is_read = True
+        if portal.is_read:
+            await portal.batches.aclose()
+
+
+def take_ahead(portal: Portal, memory: Account) -> Batch:
+    """The first batch that was read ahead. Raises the Refusal that ends them."""
+    if isinstance(first := portal.ahead[0], Refusal):
+        raise first
+    portal.ahead.popleft()
+    memory.add(portal.ahead, -len(first))
+    return _decode(first)

@@ -1,0 +1,102 @@
+"""What `stele.commit_in_parts` needs: a tally of writes, and the parts of a long INSERT."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass, field
+
+from stele.client.errors import counted
+from stele.client.queries.postgres import Statement
+from stele.gateway.errors import Refusal
+from stele.gateway.settings import COMMIT_IN_PARTS
+from stele.query.postgres.tokens import spans
+from stele.wire.postgres import SERIALIZATION_FAILURE
+
+ADVICE = f"SET {COMMIT_IN_PARTS} = on, which commits in parts"
+PARTLY_COMMITTED = "25000"
+PART_ROWS_MAX = 1_000
+"""The nodes' limit for a transaction."""
+
+_RETRIED = (SERIALIZATION_FAILURE, "57P03")
+"""These promise that nothing was written."""
+
+_OF_QUERIES = ("select", "table", "order", "limit", "offset", "fetch", "union", "intersect", "except")
+"""With these, the parts of an INSERT would not give the rows of the whole."""
+
+_VERBS = {"INSERT": "inserted", "UPDATE": "updated", "DELETE": "deleted"}
+
+
+@dataclass
+class Tally:
+    """The statements that have written. `counts` has the rows or the definitions, by command."""
+
+    statements: int = 0
+    counts: Counter[str] = field(default_factory=Counter)
+
+    def note(self, tag: str) -> None:
+        verb, *rest = tag.split()
+        command, count = (verb, int(rest[-1])) if verb in _VERBS else (tag, 1)
+        if count:
+            self.statements += 1
+            self.counts[command] += count
+
+    def add(self, other: Tally) -> None:
+        self.statements += other.statements
+        self.counts += other.counts
+
+    def __str__(self) -> str:
+        return ", ".join(
+            f"{counted(count, 'row')} {_VERBS[command]}" if command in _VERBS else f"{count} {command}"
+            for command, count in self.counts.items()
+        )
+
+    def explain(self, refusal: Refusal) -> Refusal:
+        """An error of a transaction whose committed parts have this tally."""
+        if not self.statements:
+            return refusal
+        sqlstate = PARTLY_COMMITTED if refusal.sqlstate in _RETRIED else refusal.sqlstate
+        message = f"the transaction's first parts stay committed ({self}); the rest has failed: {refusal}"
+        return Refusal(sqlstate, message, **refusal.fields)
+
+
+def parts_of(insert: Statement) -> list[Statement]:
+    """An INSERT with more rows in VALUES than a transaction takes, as several. Empty for other statements."""
+    text, depth, is_in_values = insert.text, 0, False
+    starts, ends = list[int](), list[int]()
+    if text.count("(") <= PART_ROWS_MAX:
+        return []
+    for kind, value, at, end in spans(text):
+        word = value.lower() if kind in ("name", "mark") else ""
+        if word in _OF_QUERIES:
+            return []
+        depth += (word == "(") - (word == ")")
+        if is_in_values and (word, depth) == ("(", 1):
+            starts.append(at)
+        elif is_in_values and (word, depth) == (")", 0):
+            ends.append(end)
+        elif depth == 0 and kind != "space" and word != ",":
+            is_in_values = word == "values" and not starts
+    step = PART_ROWS_MAX
+    if len(starts) <= step or len(starts) != len(ends):
+        return []
+    head, tail = text[: starts[0]], text[ends[-1] :]
+    return [
+        _with_text(insert, head + text[starts[first] : ends[first : first + step][-1]] + tail)
+        for first in range(0, len(starts), step)
+    ]
+
+
+def _with_text(statement: Statement, text: str) -> Statement:
+    """A statement with only the parameters that the new text uses."""
+    numbers: dict[int, int] = {}
+    pieces = [
+        f"${numbers.setdefault(int(value[1:]) - 1, len(numbers) + 1)}"
+        if kind == "parameter"
+        else text[at:end]
+        for kind, value, at, end in spans(text)
+    ]
+    return statement._replace(
+        text="".join(pieces),
+        parameters=[statement.parameters[place] for place in numbers],
+        parameter_types=[statement.parameter_types[place] for place in numbers],
+    )

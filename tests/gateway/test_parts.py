@@ -1,0 +1,135 @@
+"""With stele.commit_in_parts, a transaction is committed in parts, and errors say what stays."""
+
+import psycopg
+import pytest
+
+from stele.client.queries.postgres import Statement
+from stele.gateway.parts import parts_of
+from tests.gateway.conftest import running_gateway
+
+pytestmark = pytest.mark.system
+
+SETTING = "stele.commit_in_parts"
+FILL = "INSERT INTO t SELECT n, repeat('x', %s) FROM generate_series(%s::int, %s::int) n"
+
+
+@pytest.fixture
+def other(database):
+    with psycopg.connect(database.dsn, autocommit=True) as connection:
+        connection.execute("CREATE TABLE t (id int PRIMARY KEY, v text)")
+        yield connection
+
+
+@pytest.fixture
+def parts(database, other):
+    connection = psycopg.connect(database.dsn, options=f"-c {SETTING}=on")
+    yield connection
+    connection.close()
+
+
+def count(connection):
+    return connection.execute("SELECT count(*) FROM t").fetchone()[0]
+
+
+def failure(call, *arguments):
+    with pytest.raises(psycopg.Error) as raised:
+        call(*arguments)
+    return raised.value.sqlstate, raised.value.diag.message_primary
+
+
+def values(first, last):
+    return "INSERT INTO t VALUES " + ", ".join(f"({n}, 'a), (b')" for n in range(first, last + 1))  # noqa: S608
+
+
+def test_without_the_setting_nothing_is_committed_and_the_refusal_names_it(other):
+    for sqlstate, statements in (
+        ("25001", f"{values(1, 1)}; CREATE TABLE u (id int)"),
+        ("25001", f"BEGIN; CREATE TABLE u (id int); {values(1, 1)}"),
+        ("54000", f"{values(1, 600)}; {values(601, 1200)}"),
+        ("54000", values(1, 1001)),
+    ):
+        found, message = failure(other.execute, statements)
+        other.execute("ROLLBACK")
+        assert (found, SETTING in message, count(other)) == (sqlstate, True, 0)
+
+
+def test_a_definition_commits_what_came_before_it(parts, other):
+    notices = []
+    parts.add_notice_handler(lambda notice: notices.append(notice.message_primary))
+    parts.execute(values(1, 2))
+    parts.execute("ALTER TABLE t ADD COLUMN w int")
+    parts.execute("INSERT INTO t (id, w) VALUES (3, 3)")
+    assert (count(parts), count(other), len(notices)) == (3, 2, 2)
+    sqlstate, message = failure(parts.rollback)
+    assert (sqlstate, "(2 rows inserted, 1 ALTER TABLE)" in message, count(parts)) == ("25000", True, 2)
+    parts.rollback()
+
+
+def test_a_wrong_definition_commits_nothing(parts, other):
+    parts.execute(values(1, 2))
+    assert failure(parts.execute, "ALTER TABLE nothing ADD COLUMN w int")[0] == "42P01"
+    parts.rollback()
+    assert count(other) == 0
+
+
+@pytest.mark.parametrize(("rows", "length"), [(600, 1), (3, 800_000)], ids=["rows", "bytes"])
+def test_a_write_that_does_not_fit_begins_the_next_part(parts, other, rows, length):
+    parts.execute(FILL, (length, 1, rows))
+    assert count(other) == 0
+    parts.execute(FILL, (length, rows + 1, 2 * rows))
+    assert (count(other), count(parts)) == (rows, 2 * rows)
+    parts.commit()
+    assert count(other) == 2 * rows
+
+
+def test_a_transaction_that_fits_stays_atomic(parts, other):
+    parts.execute(FILL, (1, 1, 1000))
+    parts.execute("UPDATE t SET v = 'y'")
+    parts.rollback()
+    assert count(other) == 0
+
+
+def test_a_long_insert_is_committed_in_order_up_to_its_bad_part(parts, other):
+    marks = ", ".join(["(%s, %s)"] * 1500)
+    given = [each for n in range(1500) for each in (n, f"v{n}")]
+    found = parts.execute(f"INSERT INTO t VALUES {marks} RETURNING id, v", given)  # noqa: S608
+    assert (found.rowcount, found.fetchall()) == (1500, [(n, f"v{n}") for n in range(1500)])
+    parts.commit()
+    sqlstate, message = failure(parts.execute, values(2001, 3100) + ", (1, 'twice')")
+    assert (sqlstate, "(1000 rows inserted)" in message.replace(",", "")) == ("23505", True)
+    assert failure(parts.commit)[0] == "25000"
+    assert count(other) == 2500
+
+
+def test_an_insert_whose_parts_would_read_each_other_is_not_split():
+    assert len(parts_of(Statement(values(1, 1001) + " ON CONFLICT (id) DO NOTHING"))) == 2
+    for rest in (", ((SELECT max(id) FROM t), '')", " LIMIT 5", " UNION VALUES (0, '')", " ORDER BY 1"):
+        assert parts_of(Statement(values(1, 1001) + rest)) == []
+
+
+def test_a_conflict_after_a_part_is_not_safe_to_retry(parts, other):
+    parts.execute("CREATE TABLE u (id int)")
+    parts.execute("INSERT INTO u SELECT count(*) FROM t")
+    other.execute(values(1, 1))
+    sqlstate, message = failure(parts.commit)
+    assert (sqlstate, "(1 CREATE TABLE)" in message) == ("25000", True)
+    assert "stay committed" not in failure(parts.execute, "SELECT nothing")[1]
+
+
+def test_a_savepoint_neither_undoes_a_part_nor_revives_a_lost_one(parts, other):
+    parts.execute("SAVEPOINT a; CREATE TABLE u (id int)")
+    assert failure(parts.execute, "ROLLBACK TO a")[0] == "0A000"
+    failure(parts.rollback)
+    parts.execute("INSERT INTO u SELECT count(*) FROM t; SAVEPOINT b")
+    other.execute(values(1, 1))
+    assert failure(parts.execute, "CREATE TABLE v (id int)")[0] == "40001"
+    assert failure(parts.execute, "ROLLBACK TO b")[0] == "3B001"
+
+
+def test_a_gateway_can_give_the_setting_to_all_connections(database):
+    with (
+        running_gateway(database.endpoint, "--commit-in-parts") as gateway,
+        psycopg.connect(gateway.database(database.name).dsn) as connection,
+    ):
+        connection.execute(f"SET {SETTING} = off; RESET ALL; CREATE TABLE t (id int, v text); {values(1, 1)}")
+        assert count(connection) == 1
