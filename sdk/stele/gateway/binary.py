@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 import uuid
 from collections.abc import Callable, Iterable, Iterator
-from datetime import date, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from functools import partial
 from typing import NamedTuple
 
@@ -22,6 +22,7 @@ TYPE_NAMES = {oid: name for name, oid in OIDS.items()}
 _INVALID = "22P03"
 _EPOCH = datetime(2000, 1, 1)
 _MICROSECOND = timedelta(microseconds=1)
+_FOUR_CENTURIES = timedelta(days=146_097)
 _NEGATIVE = 0x4000
 _NUMERIC_WORDS = {"NaN": 0xC000, "Infinity": 0xD000, "-Infinity": 0xF000}
 _NUMERIC_SCALE_MAX = 0x3FFF
@@ -99,9 +100,19 @@ def _moment(size_bytes: int, count_of: Callable[[str], int], text_at: Callable[[
 
 
 def _timestamp(zone: str) -> Codec:
+    epoch = _EPOCH.replace(tzinfo=UTC) if zone else _EPOCH
+
+    def since_epoch(text: str) -> timedelta:
+        """In a time zone, the years 1 to 9999 reach into their neighbours, which Python lacks."""
+        if text.endswith(" BC"):
+            return since_epoch("0400" + text[4:-3]) - _FOUR_CENTURIES
+        if text.startswith("10000"):
+            return since_epoch("9600" + text[5:]) + _FOUR_CENTURIES
+        return datetime.fromisoformat(text) - epoch
+
     return _moment(
         8,
-        lambda text: (datetime.fromisoformat(text.removesuffix(zone)) - _EPOCH) // _MICROSECOND,
+        lambda text: since_epoch(text) // _MICROSECOND,
         lambda count: (_EPOCH + count * _MICROSECOND).isoformat(" ") + zone,
     )
 

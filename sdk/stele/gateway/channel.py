@@ -12,6 +12,7 @@ from stele.gateway.errors import LIMIT_EXCEEDED, PROTOCOL_VIOLATION, Fatal, Refu
 
 _HEADER_SIZE_BYTES = 5
 _READ_SIZE_BYTES = 64 << 10
+_COPY_DATA_SIZE_BYTES_MAX = 1 << 30
 _LINGER_S = 1.0
 _ERROR_LENGTH_MAX = 4_096
 
@@ -93,6 +94,20 @@ class Channel:
     async def receive(self, size_bytes_max: int = limits.MESSAGE_SIZE_BYTES_MAX) -> tuple[str, bytes]:
         """The kind and content of a message."""
         return await self.next_kind(), await self._content(_HEADER_SIZE_BYTES, size_bytes_max)
+
+    async def receive_copy_data(self) -> bytes:
+        """The data of the next CopyData messages, as far as it has arrived. They may have any size."""
+        end = await self._size_bytes(_HEADER_SIZE_BYTES, _COPY_DATA_SIZE_BYTES_MAX)
+        await self._fill(min(end, _READ_SIZE_BYTES))
+        held, pieces, start = self._input, [], 0
+        if end > len(held):  # The rest becomes a message of its own, so that any reader can go on.
+            self._input = bytearray(b"d" + (end - len(held) + 4).to_bytes(4))
+            return bytes(held[_HEADER_SIZE_BYTES:])
+        while start + _HEADER_SIZE_BYTES <= end <= len(held) and held[start] == ord("d"):
+            pieces.append(held[start + _HEADER_SIZE_BYTES : end])
+            start, end = end, end + 1 + int.from_bytes(held[end + 1 : end + _HEADER_SIZE_BYTES])
+        del held[:start]
+        return b"".join(pieces)
 
     async def encrypt(self, context: ssl.SSLContext) -> None:
         """Accept an SSLRequest."""

@@ -8,10 +8,11 @@ from contextlib import AbstractAsyncContextManager
 
 from pygwire import messages as pg
 
-from stele.client import Unauthenticated
 from stele.gateway import binary
 from stele.gateway.catalogue import Catalogue
 from stele.gateway.channel import Channel
+from stele.gateway.copy import statement as copy
+from stele.gateway.copy.transfer import Transfer
 from stele.gateway.errors import (
     EXPECTED,
     INVALID_VALUE,
@@ -25,13 +26,15 @@ from stele.gateway.execution import Executor
 from stele.gateway.limits import SMALL_SIZE_BYTES
 from stele.gateway.messages import decode, text_of
 from stele.gateway.metrics import Metrics
-from stele.gateway.prepared import Columns, Portal, memory_bytes_of
+from stele.gateway.prepared import Columns, Portal, Prepared
 from stele.gateway.scanning import split
 from stele.gateway.session import Session
 from stele.wire.postgres import OUTCOME_UNKNOWN
 
 _COPYING = "dcf"
 """PostgreSQL ignores these messages outside COPY, because they can follow a refused one."""
+
+_UNAUTHENTICATED = "28P01"
 
 _MESSAGE_COPIES = 4
 """A message is held as bytes, as decoded values, as statements and as a request to a node."""
@@ -47,6 +50,7 @@ class Conversation:
     def __init__(self, channel: Channel, session: Session, catalogue: Catalogue, metrics: Metrics) -> None:
         self._channel, self._session, self._held, self._metrics = channel, session, session.held, metrics
         self._executor = Executor(session, catalogue)
+        self._transfer = Transfer(channel, session, self._executor, metrics, self._interruptible)
         self._offset = 0
         self._described: Portal | None = None
         """A portal whose Describe waits for the following Execute."""
@@ -69,9 +73,9 @@ class Conversation:
             except Fatal:
                 raise
             except EXPECTED as error:
-                refusal = refusal_of(error, self._offset)
-                if isinstance(error, Unauthenticated):  # A pool must replace the connection.
-                    raise Fatal(refusal.sqlstate, str(refusal)) from error
+                refusal = self._session.transactions.committed.explain(refusal_of(error, self._offset))
+                if refusal.sqlstate == _UNAUTHENTICATED:  # A pool must replace the connection.
+                    raise Fatal(refusal.sqlstate, str(refusal), **refusal.fields) from error
                 self._metrics.count_error(refusal.sqlstate)
                 self._described, skips = None, kind not in "QSF"
                 channel.send_error(refusal)
@@ -97,7 +101,9 @@ class Conversation:
     async def _receive_within_budget(self) -> tuple[str, bytes | Refusal]:
         """A message that does not fit is skipped, and has the refusal as its content."""
         channel = self._channel
-        kind, size_bytes = await channel.next_kind(), await channel.next_size_bytes()
+        if (kind := await channel.next_kind()) == "d":
+            return kind, await channel.receive_copy_data()
+        size_bytes = await channel.next_size_bytes()
         try:
             self._held.memory.hold(
                 channel, _MESSAGE_COPIES * size_bytes, must_fit=size_bytes > SMALL_SIZE_BYTES
@@ -150,6 +156,14 @@ class Conversation:
         timeout_s = self._session.settings.duration_s("statement_timeout")
         return self._session.cancellation.statement(timeout_s, self._channel.has_left)
 
+    def _prepare(self, text: str, parameter_oids: Sequence[int] = ()) -> Prepared:
+        if not copy.is_copy(text):
+            return self._executor.prepare(text, self._offset, parameter_oids)
+        copy.parse(text, self._offset)
+        prepared = Prepared(text, self._offset, [*parameter_oids], columns=())
+        self._executor.check_runnable(prepared)
+        return prepared
+
     async def _query(self, text: str) -> None:
         self._held.close_statement("")
         await self._held.close_portal("")
@@ -160,9 +174,9 @@ class Conversation:
         for offset, each in statements[1:]:  # The first one fails before anything has run.
             async with self._interruptible():
                 await asyncio.sleep(0)  # Other connections, and a CancelRequest, get a turn.
-                await self._executor.check_syntax(each, offset)
+                await (self._transfer if copy.is_copy(each) else self._executor).check_syntax(each, offset)
         for number, (self._offset, each) in enumerate(statements, 1):
-            prepared = self._executor.prepare(each, self._offset)
+            prepared = self._prepare(each)
             if prepared.parameter_oids:
                 raise Refusal("42P02", f"there is no parameter ${len(prepared.parameter_oids)}")
             portal, is_last = Portal(prepared), number == len(statements)
@@ -181,7 +195,7 @@ class Conversation:
         if len(statements) > 1:
             raise Refusal(SYNTAX_ERROR, "cannot insert multiple commands into a prepared statement")
         self._offset, text = statements[0] if statements else (0, "")
-        prepared = self._executor.prepare(text, self._offset, message.param_types)
+        prepared = self._prepare(text, message.param_types)
         if prepared.columns is None and (message.statement or await self._channel.next_kind() != "B"):
             async with self._interruptible():
                 await self._executor.describe(prepared)
@@ -276,6 +290,8 @@ class Conversation:
         """Send at most `rows_max` rows, unless that is 0. Returns the tag, or None if more may follow."""
         count = 0
         try:
+            if copy.is_copy(portal.statement.text):
+                return await self._transfer.run(portal, is_last=is_last)
             async with self._interruptible():
                 while True:
                     count += await self._send_arrived(
@@ -287,16 +303,12 @@ class Conversation:
                         return f"SELECT {count}" if portal.tag.startswith("SELECT") else portal.tag
                     if not is_last or portal.columns is not None:
                         await asyncio.sleep(0)  # Other connections, and a CancelRequest, get a turn.
-                    batch = await self._executor.fetch(portal, is_last=is_last)
-                    size_bytes = memory_bytes_of(batch.rows)
-                    self._held.memory.hold(portal.rows, size_bytes, must_fit=not portal.is_committed)
-                    if portal.columns is None:
+                    is_first = portal.columns is None
+                    await self._executor.fill(portal, is_last=is_last)
+                    if is_first:
                         self._metrics.statements.inc()
-                        portal.columns = batch.columns
-                        if portal.owes_description or (is_simple and batch.columns):
-                            self._send_description(batch.columns, portal.formats)
-                    portal.rows.extend(batch.rows)
-                    portal.tag = batch.tag
+                        if portal.owes_description or (is_simple and portal.columns):
+                            self._send_description(portal.columns or (), portal.formats)
         except Refusal as error:
             if portal.is_committed:
                 detail = f"the statement was committed, but its rows cannot be sent: {error}"

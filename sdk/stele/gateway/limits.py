@@ -27,7 +27,7 @@ HELD_SIZE_BYTES_MAX = 16 << 20
 """The texts and parameters of a connection's prepared statements and portals."""
 
 EARLY_ROWS_MEMORY_BYTES_MAX = 64 << 20
-"""The rows of a portal that is bound before a write, and executed after it."""
+"""The encoded rows that a cursor or portal reads before its client asks for them."""
 
 MEMORY_BYTES_MAX = 256 << 20
 """For all connections. The rest of the chart's 1 GiB is for the program, the catalogue and brief copies."""
@@ -37,6 +37,13 @@ RESERVED_MEMORY_BYTES = 512 << 10
 
 SMALL_SIZE_BYTES = 1 << 10
 """A message, unnamed statement or unnamed portal of this size always fits, so that ROLLBACK does."""
+
+COPY_ROW_SIZE_BYTES_MAX = 4 << 20
+COPY_BATCH_LENGTH_MAX = 512 << 10
+"""The characters in one statement of COPY FROM. A node takes a request of 2 MiB."""
+
+COPY_ATOMIC_LENGTH_MAX = 4 << 20
+"""A COPY FROM with more characters does not fit in a transaction."""
 
 SEND_SIZE_BYTES = 64 << 10
 """Output is sent when it reaches this size, or when the client waits for it."""

@@ -17,6 +17,7 @@ class Metrics(ServedMetrics):
         self.connections_max = Gauge("stele_gateway_connections_max", "Their limit.", registry=registry)
         self.statements = Counter("stele_gateway_statements", "Statements run.", registry=registry)
         self.rows = Counter("stele_gateway_rows", "Rows sent.", registry=registry)
+        self.rows_received = Counter("stele_gateway_copy_rows", "Rows that COPY received.", registry=registry)
         self._errors = Counter("stele_gateway_errors", "Errors sent.", ["sqlstate"], registry=registry)
 
     def count_error(self, sqlstate: str) -> None:

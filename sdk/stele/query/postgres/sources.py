@@ -4,11 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
+from itertools import zip_longest
 
 from stele.query.errors import suggestion
 from stele.query.postgres import casts, functions, mirrors, operators, syntax
 from stele.query.postgres.expressions import ExpressionAnalyzer, joined, shared
-from stele.query.postgres.scopes import Column, Namespace, Range, Relation, Scope, exact, only, read, renamed
+from stele.query.postgres.scopes import (
+    Column,
+    Namespace,
+    Range,
+    Relation,
+    Scope,
+    column_key,
+    exact,
+    only,
+    read,
+    renamed,
+)
 from stele.query.postgres.sqlstates import (
     INVALID_ARGUMENT,
     LIMIT_EXCEEDED,
@@ -29,6 +41,7 @@ from stele.query.postgres.types import (
     of_field,
 )
 from stele.query.syntax import tree
+from stele.query.values.model import Value
 from stele.query.values.names import fold
 from stele.query.values.routines import Routine
 from stele.rules.declaration import UNFIT, Declaration, Field
@@ -194,6 +207,8 @@ class SourceAnalyzer(ExpressionAnalyzer):
     def _function(self, node: syntax.FunctionTable, scope: Scope) -> tuple[From, Namespace]:
         name, given = node.call.name, self.each(node.call.arguments, scope)
         types = {each.type.name for each in given} - {UNKNOWN.name}
+        if name == "unnest" and len(given) > 1 and all(each.type.is_array for each in given):
+            return self._side_by_side(node, given)
         if name == "unnest" and len(given) == 1 and given[0].type.is_array:
             type_, rows = given[0].type.element.bare, Routine("unnest", lambda array: array or [], "all")
         elif name == "generate_series" and len(given) in (2, 3) and types - {"int2"} and types <= {*INTEGERS}:
@@ -206,6 +221,16 @@ class SourceAnalyzer(ExpressionAnalyzer):
         alias = node.alias or syntax.Alias(name)
         source = self.source(tree.Call(rows, tuple([each.node for each in given]), at=node.at), alias.name)
         return source, _entry(source, alias, [Column(alias.name, Typed(read(source), type_))])
+
+    def _side_by_side(self, node: syntax.FunctionTable, arrays: Sequence[Typed]) -> tuple[From, Namespace]:
+        """`unnest` of several arrays."""
+        alias, rows = node.alias or syntax.Alias("unnest"), Routine("unnest of several", _zipped, "all")
+        source = self.source(tree.Call(rows, tuple([each.node for each in arrays]), at=node.at), alias.name)
+        columns = [
+            Column("unnest", Typed(read(source, column_key(place)), each.type.element.bare))
+            for place, each in enumerate(arrays)
+        ]
+        return source, _entry(source, alias, columns)
 
     # Joins.
 
@@ -259,6 +284,11 @@ def _merged(node: syntax.Join, sides: Sequence[Typed]) -> Typed:
 def _of_revision(source: tree.Source, field: Field) -> Typed:
     found = casts.column(read(source, "data", field.name), of_field(field), may_be_older=True)
     return mirrors.column(found, field, read(source, "data", UNFIT)) if field.mirrors else found
+
+
+def _zipped(*arrays: list[Value] | None) -> list[Value]:
+    keys = [*map(column_key, range(len(arrays)))]
+    return [dict(zip(keys, row, strict=True)) for row in zip_longest(*[each or () for each in arrays])]
 
 
 def _series(start: int | None, stop: int | None, step: int | None = 1) -> list[int]:

@@ -1,0 +1,163 @@
+"""Writes the rows of COPY FROM as INSERT statements, and finds the line of a fault."""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_right
+from collections.abc import Sequence
+from itertools import accumulate
+from typing import NamedTuple
+
+from stele.client.errors import SteleError, counted
+from stele.client.queries.postgres import Statement, sqlstate_of
+from stele.gateway import binary, limits
+from stele.gateway.copy.statement import Copy, quoted
+from stele.gateway.errors import Refusal, refusal_of
+from stele.gateway.execution import Executor
+from stele.gateway.parts import PART_ROWS_MAX
+from stele.gateway.prepared import Row
+from stele.gateway.session import Session
+from stele.query.postgres import arrays
+from stele.query.postgres.constraints import FOREIGN_KEY_VIOLATION
+from stele.rules.declaration import Declaration
+from stele.wire.postgres import OUTCOME_UNKNOWN
+
+_OF_VALUES = ("22", "0A")
+_OF_ROWS = (*_OF_VALUES, "23", "54")
+"""Classes of SQLSTATEs. A statement that fails with one has written nothing."""
+
+_VALUE_OVERHEAD = 8
+_SHOWN_LENGTH_MAX = 100
+
+
+class _Line(NamedTuple):
+    number: int
+    values: Row
+
+
+class _Progress(NamedTuple):
+    rows: int = 0
+    line: int = 0
+
+
+class Loader:
+    """Methods raise the errors in EXPECTED. `length` estimates the rows that wait, in characters."""
+
+    def __init__(self, session: Session, executor: Executor, copy: Copy, declaration: Declaration) -> None:
+        self._session, self._executor, self._copy = session, executor, copy
+        self.names = copy.columns or tuple([each.name for each in declaration.fields]) or ("key", "data")
+        self.types: list[str] = []
+        has_identity = any(each.note("identity") for each in declaration.fields)
+        self._overriding = "OVERRIDING SYSTEM VALUE" if has_identity else ""  # Older nodes refuse it.
+        self._references_itself = any(each.table == copy.table for each in declaration.references)
+        self._waiting: list[_Line] = []
+        self._written = self._committed = _Progress()
+        self._last_line_sent = self._total_length = self.length = self.rows = 0
+
+    async def begin(self) -> None:
+        """Check the table, the columns and the right to write, and find the columns' types."""
+        parameters = [f"${place + 1}" for place in range(len(self.names))]
+        prepared = self._executor.prepare(self._with_values(parameters), 0)
+        await self._executor.describe(prepared)
+        self.types = [binary.TYPE_NAMES[each] for each in prepared.parameter_oids]
+        await self._executor.begin_write("COPY FROM")
+
+    def _head(self, width: int) -> str:
+        return f"INSERT INTO {self._copy.table_in_sql} ({quoted(self.names[:width])}) {self._overriding}"
+
+    def _with_values(self, expressions: Sequence[str]) -> str:
+        return f"{self._head(len(expressions))} VALUES ({', '.join(expressions)})"
+
+    def _insert(self, lines: Sequence[_Line]) -> Statement:
+        """Each column is an array of texts, because arrays cannot be the elements of another."""
+        places = range(1, len(self.names) + 1)
+        casts = ", ".join([f"c{place}::{name}" for place, name in zip(places, self.types, strict=True)])
+        parameters, names = (", ".join([f"{sign}{place}" for place in places]) for sign in "$c")
+        return Statement(
+            f"{self._head(len(places))} SELECT {casts} FROM unnest({parameters}) AS copied ({names})",  # noqa: S608
+            [*map(arrays.literal, zip(*[each.values for each in lines], strict=True))],
+            ["_text"] * len(places),
+            self._session.settings["TimeZone"],
+        )
+
+    async def add(self, line: int, values: Row) -> None:
+        length = sum(map(len, filter(None, values))) + _VALUE_OVERHEAD * len(values)
+        self.rows += 1
+        self._total_length += length
+        if len(self._waiting) == PART_ROWS_MAX or self.length + length > limits.COPY_BATCH_LENGTH_MAX:
+            await self.flush()
+        self._waiting.append(_Line(line, values))
+        self.length += length
+
+    async def flush(self) -> None:
+        lines, self._waiting, self.length = self._waiting, [], 0
+        if lines and (orphans := await self._write([], lines)):
+            await self._send(orphans)
+
+    async def _write(self, orphans: list[_Line], lines: list[_Line]) -> list[_Line]:
+        """Write both. After a fault, write the halves of `lines` in turn, down to its first bad row.
+
+        Returns unwritten rows that may reference later ones of the same table.
+        """
+        try:
+            await self._send(orphans + lines)
+        except SteleError as error:
+            if not sqlstate_of(error).startswith(_OF_ROWS):
+                raise
+            if self._references_itself and sqlstate_of(error) == FOREIGN_KEY_VIOLATION:
+                return orphans + lines
+            if len(lines) == 1:
+                raise await self.located(refusal_of(error), *lines[0]) from error
+        else:
+            return []
+        half = len(lines) // 2
+        return await self._write(await self._write(orphans, lines[:half]), lines[half:])
+
+    async def _send(self, lines: list[_Line]) -> None:
+        await asyncio.sleep(0)  # An interruption that has waited for the last commit gets its turn.
+        transactions, statement = self._session.transactions, self._insert(lines)
+        is_large = self.rows > PART_ROWS_MAX or self._total_length > limits.COPY_ATOMIC_LENGTH_MAX
+        is_part = is_large and self._session.settings.commits_in_parts
+        committed_before, self._last_line_sent = transactions.committed.statements, lines[-1].number
+        try:
+            await (transactions.write_part if is_part else transactions.write)(statement)
+        finally:
+            if transactions.committed.statements != committed_before:
+                self._committed = self._written
+        self._written = _Progress(self._written.rows + len(lines), lines[-1].number)
+        if is_part:
+            self._committed = self._written
+
+    async def located(self, refusal: Refusal, line: int, values: Row, column: str = "") -> Refusal:
+        """The error of a row, with its context. As in PostgreSQL, a bad value precedes other faults."""
+        place = len(values)
+        while place and (found := await self._bad_value(values[:place])):  # A node follows the table's order.
+            refusal, place = found
+            column = self.names[place]
+            if self._copy.options.format != "binary":
+                column += f': "{values[place]:.{_SHOWN_LENGTH_MAX}}"'
+        context = f"COPY {self._copy.table}{f', line {line}' if line else ''}"
+        refusal.fields["W"] = f"{context}, column {column}" if column else context
+        return refusal
+
+    async def _bad_value(self, values: Row) -> tuple[Refusal, int] | None:
+        """A node converts constants when it describes a statement, and tells the position of a bad one."""
+        constants = ["NULL" if each is None else "'" + each.replace("'", "''") + "'" for each in values]
+        text = self._with_values(constants)
+        try:
+            await self._session.statements.describe(text, time_zone=self._session.settings["TimeZone"])
+        except SteleError as error:
+            refusal = refusal_of(error)
+            if refusal.sqlstate.startswith(_OF_VALUES) and "P" in refusal.fields:
+                first = len(text) - len(", ".join(constants))
+                starts = [*accumulate([len(each) + len(", ") for each in constants], initial=first)]
+                return refusal, bisect_right(starts, int(refusal.fields["P"])) - 1
+        return None
+
+    def outcome(self, refusal: Refusal) -> str:
+        """Which lines are committed after an error."""
+        rows, line = self._committed
+        text = f"Lines 1 to {line} are committed, with {counted(rows, 'row')}. " if rows else ""
+        if refusal.sqlstate == OUTCOME_UNKNOWN and self._last_line_sent > line:
+            text += f"The outcome of lines {line + 1} to {self._last_line_sent} is unknown. "
+        return f"{text}No later line is committed." if text else "No line is committed."
