@@ -1,6 +1,8 @@
 """Random typed expressions in PostgreSQL's syntax, chosen without regard to what Stele supports."""
 
 import re
+from datetime import datetime, timedelta
+from zoneinfo import ZoneInfo
 
 
 def _split(text):
@@ -26,6 +28,8 @@ VALUES = {
     "uuid": "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11 ; 00000000-0000-0000-0000-000000000001",
     "jsonb": """{"a": 1, "b": "x"} ; {"b": "2026-01-31", "a": 2.50} ; {"aa": null, "c": {"a": [1, 2]}} ; {}
         [1, "a", null] ; {"a": "1", "b": true}""",
+    "json": """{"b":"x",  "a": 1.50} ; {"a": 1, "a": [2, {"a":3}]} ; {"c": {"a": [1e2 , null]}} ; {}
+        [1, "a",null]""",
     "bytea": r"\x00ff ; \x ; abc ; \xdeadbeef",
     "text[]": '{a,b} ; {} ; {b,a,ab} ; {1,10} ; {"a b",NULL} ; {2026-01-31}',
     "int4[]": "{1,2,3} ; {} ; {5} ; {2,NULL} ; {10,1}",
@@ -47,10 +51,35 @@ EDGES = {
     "uuid": "A0EEBC999C0B4EF8BB6D6BB9BD380A11",
     "jsonb": """null ; "a" ; 1.0 ; true ; {"a": 1, "a": 2} ; {"a": 1e2} ; {"a": 12345678901234567890.10}
         {"b": "é\\n"} ; {"a": "2026-01-31T12:30:00+02:00"}""",
+    "json": r"""null ; "a" ; -0 ; {"\u0061": "\u00e9\n"} ; {"c": {"a": [1]}, "c": 2} ; [1,] ; ["\u0000"]""",
     "bytea": r"a\\b ; \001",
     "text[]": r'{"","NULL"} ; {"a,b","\""}',
     "int4[]": "{-2147483648} ; { 1 , 2 }",
 }
+CHANGES = {
+    "UTC": "2026-03-29T01:00",
+    "America/New_York": "2026-03-08T02:00 2026-11-01T02:00 1883-11-18T12:00",
+    "Australia/Lord_Howe": "2026-04-05T02:00 2026-10-04T02:00",
+    "Asia/Kathmandu": "1986-01-01T00:00 1920-01-01T00:00",
+    "America/Sao_Paulo": "2018-11-04T00:00 2019-02-17T00:00",
+    "Pacific/Apia": "2011-12-30T00:00 2011-12-31T00:00 2012-04-01T04:00",
+    "GMT-05:30": "2026-01-01T00:00",
+}
+"""Sessions' zones, with local times at which their clocks change."""
+_MINUTES_FROM_CHANGE = (-1440, -1410, -60, -30, -15, -1, 0, 0, 10, 30, 60, 1410, 1470, -31 * 1440 + 30)
+
+
+def near_change(random, zone, kind):
+    """A time that is skipped or repeated, or that adding a day or a month makes so."""
+    change = datetime.fromisoformat(random.choice(CHANGES[zone].split()))
+    clock = change + timedelta(minutes=random.choice(_MINUTES_FROM_CHANGE))
+    if kind == "date":
+        return clock.date().isoformat()
+    if kind == "timestamp" or "/" not in zone:
+        return str(clock)
+    return random.choice([str(clock), f"{clock} {zone}", str(clock.replace(tzinfo=ZoneInfo(zone)))])
+
+
 VALUES = {kind: _split(text) for kind, text in VALUES.items()}
 EDGES = {kind: _split(text) for kind, text in EDGES.items()}
 EDGES["text"] += ["", " a ", " 12 ", "a\nb"]
@@ -59,7 +88,7 @@ _USUAL = """int4 int4 int4 int4 int8 int8 int2 numeric numeric numeric numeric f
     text bool
     bool date date timestamp timestamptz timestamptz"""
 SORTABLE = _USUAL.split()
-KINDS = [*SORTABLE, "interval", "uuid", "jsonb", "bytea", "text[]", "int4[]"]
+KINDS = [*SORTABLE, "interval", "uuid", "json", "jsonb", "bytea", "text[]", "int4[]"]
 _SPELLINGS = {
     "int2": ["smallint", "int2"],
     "int4": ["int", "integer"],
@@ -79,7 +108,7 @@ _FORMS = {
         <char_length|octet_length>(<text>) ; position(<text> in <text>) ; strpos(<text>, <text>)
         <numeric>::int ; CAST(<float8> AS integer) ; <bool>::int ; <int8>::int ; <date> - <date>
         <int4>::text::int ; <int4[]>[<0|1|2>] ; array_length(<text[]>, 1) ; cardinality(<int4[]>)
-        <int4> & <int4> ; extract(<year|month|day> from <date>)::int""",
+        json_array_length(<json>) ; <int4> & <int4> ; extract(<year|month|day> from <date>)::int""",
     "int8": """<int8> + <int4> ; <int8> - <int8> ; <int4> * <int8> ; <int8> / <int4> ; <int8> % 7
         abs(<int8>)
         <int4>::bigint ; <numeric>::bigint ; - <int8>""",
@@ -89,6 +118,7 @@ _FORMS = {
         <numeric>::numeric(<12,2|8,0|20,6>) ; <int4>::numeric ; <float8>::numeric ; round(<int4>, 2)
         extract(<year|month|day|dow|doy|quarter|week|epoch> from <date>) ; <numeric>::text::numeric
         extract(<year|hour|minute|second|epoch|isodow> from <timestamptz>) ; <numeric> * 1.19
+        extract(<timezone|timezone_hour|timezone_minute|day|dow> from <timestamptz>)
         extract(<epoch|day|hour> from <interval>) ; power(<numeric>, 2) ; <numeric> - <numeric>""",
     "float8": """<float8> + <float8> ; <float8> * <numeric> ; <float8> - <int4> ; <float8> / <3|0.7>
         - <float8>
@@ -105,6 +135,8 @@ _FORMS = {
         <text>::varchar(2) ; <jsonb> ->> '<a|b|c>' ; <jsonb> ->> <0|1> ; <jsonb> #>> '{c,a,0}'
         jsonb_typeof(<jsonb>) ; <text[]>[<1|2>] ; array_to_string(<text[]>, ',') ; encode(<bytea>, 'hex')
         to_char(<timestamptz>, '<YYYY-MM-DD|YYYY-MM|HH24:MI:SS|DD Mon YYYY>') ; to_char(<date>, 'YYYY-MM')
+        <json> ->> '<a|b|c>' ; <json> #>> '{c,a,0}' ; json_typeof(<json>)
+        format('<%s: %L|%2$I %1$s%%>', <T>, <text>) ; to_char(<timestamptz>, 'HH24:MI <TZ|OF|TZH:TZM>')
         substring(<text> from '<d.|[0-9]+>') ; regexp_replace(<text>, '[ab]', 'x'<|, 'g'>)""",
     "bool": r"""<S> = <S> ; <S> != <S> ; <S> < <S> ; <S> >= <S> ; <T> = <T> ; <S> > <S> ; <S> <= <S>
         <int4> = <numeric> ; <int8> > <float8> ; <date> <= <timestamptz> ; <timestamp> = <timestamptz>
@@ -115,21 +147,29 @@ _FORMS = {
         <text> <LIKE|NOT LIKE|ILIKE> '<a%|%b|_|a\_b|%a%|1%>'
         <text> LIKE <text> ; <text> <~|~*|!~> '<^a|b$|^[0-9]+$|\d>' ; starts_with(<text>, <text>)
         <jsonb> @> '{"a": 1}' ; <jsonb> ? '<a|b>' ; <text[]> && <text[]> ; (<S>, <int4>) < (<S>, <int4>)
-        <int4>::boolean""",
+        <timestamptz> >= <timestamp> ; <date> IN (<timestamptz>, <timestamp>) ; <int4>::boolean""",
     "date": """<date> + <int2> ; <date> - <1|30> ; <timestamptz>::date ; CAST(<timestamp> AS date)
-        <date>::text::date ; date(<timestamptz>) ; make_date(2026, <1|2>, <1|28>)""",
+        <date>::text::date ; date(<timestamptz>) ; make_date(2026, <1|2>, <1|28>)
+        to_date(<date>::text, 'YYYY-MM-DD') ; nullif(<date>, <timestamptz>)""",
     "timestamp": """<timestamp> + <interval> ; <date> + <interval> ; <date> - <interval> ; <date>::timestamp
         date_trunc('<year|month|week|day|hour>', <timestamp>) ; <timestamptz>::timestamp
-        <timestamptz> AT TIME ZONE '<UTC|UTC|Europe/Berlin>'""",
+        <timestamptz> AT TIME ZONE '<UTC|Europe/Berlin|america/new_york|PST|UTC+3>'
+        <timestamptz> AT TIME ZONE INTERVAL '<-08:00|05:45>'""",
     "timestamptz": """<timestamptz> + <interval> ; <timestamptz> - <interval> ; <date>::timestamptz
         date_trunc('<quarter|month|day|minute>', <timestamptz>) ; date_trunc('month', <date>)
-        <timestamp>::timestamptz ; <timestamp> AT TIME ZONE 'UTC' ; to_timestamp(<int4>)""",
+        <timestamp>::timestamptz ; to_timestamp(<int4>)
+        <timestamp> AT TIME ZONE '<UTC|America/New_York|Australia/Lord_Howe|CET|+05:30>'
+        date_trunc('<week|day|hour>', <timestamptz><|, 'America/Sao_Paulo'|, 'Asia/Kathmandu'>)
+        to_timestamp(to_char(<timestamp>, 'YYYYMMDDHH24MISS'), 'YYYYMMDDHH24MISS')""",
     "interval": """<timestamptz> - <timestamptz> ; <timestamp> - <timestamp> ; <interval> + <interval>
-        <int2> * <interval> ; - <interval> ; <interval> / 2 ; age(<timestamp>, <timestamp>)""",
+        <int2> * <interval> ; - <interval> ; <interval> / 2 ; age(<timestamp>, <timestamp>)
+        age(<timestamptz>, <timestamptz>)""",
     "uuid": "<uuid>::text::uuid",
     "jsonb": """<jsonb> -> '<a|b|c>' ; <jsonb> -> 0 ; to_jsonb(<S>)
         jsonb_build_object('k', <S>, 'a', <text>)
-        <jsonb> || <jsonb> ; <jsonb>::text::jsonb ; <jsonb> #> '{c,a}'""",
+        <jsonb> || <jsonb> ; <jsonb>::text::jsonb ; <json>::jsonb ; <jsonb> #> '{c,a}'""",
+    "json": """<json> -> '<a|b|c>' ; <json> -> <0|-1> ; <json> #> '{c,a}' ; to_json(<T>) ; <jsonb>::json
+        json_build_object('k', <T>, 'k', <text>) ; json_build_array(<T>, <S>)""",
     "bytea": "<bytea> || <bytea>",
     "text[]": "ARRAY[<text>, <text>] ; string_to_array(<text>, ',') ; array_append(<text[]>, <text>)",
     "int4[]": "ARRAY[<int4>, <int4>] ; <int4[]> || <int4>",
@@ -152,7 +192,8 @@ def quoted(text):
 class Expressions:
     """The expressions of one statement. `columns` are pairs of a name and a type."""
 
-    def __init__(self, random, *, with_parameters=False):
+    def __init__(self, random, *, with_parameters=False, zone="UTC"):
+        self.zone = zone
         self.random = random
         self.with_parameters = with_parameters
         self.parameters = []
@@ -161,6 +202,8 @@ class Expressions:
         return self.random.random() < share
 
     def value(self, kind, edges=0.08):
+        if kind in ("date", "timestamp", "timestamptz") and self.zone != "UTC" and self.chance(0.6):
+            return near_change(self.random, self.zone, kind)
         return self.random.choice((EDGES if self.chance(edges) else VALUES)[kind])
 
     def untyped(self, kind, edges=0.08):

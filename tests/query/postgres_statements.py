@@ -5,7 +5,7 @@
 from random import Random
 from typing import NamedTuple
 
-from tests.query.postgres_expressions import KINDS, SORTABLE, Expressions
+from tests.query.postgres_expressions import CHANGES, KINDS, SORTABLE, Expressions
 
 STATEMENTS_PER_SCRIPT = 200
 
@@ -28,7 +28,7 @@ _TABLES = {
         "rate": ("numeric", "numeric", "numeric(20,8)"),
         "score": ("float8", "double precision"),
         "note": ("text", "text", "varchar(12)", "varchar"),
-        "booked": ("timestamptz", "timestamptz", "timestamp with time zone"),
+        "booked": ("timestamptz", "timestamptz", "timestamp with time zone DEFAULT '2026-03-08 02:30'"),
         "due": ("timestamp", "timestamp", "timestamp(3)"),
     },
     "items": {
@@ -38,6 +38,7 @@ _TABLES = {
         "total": ("int8", "bigint"),
         "ref": ("uuid", "uuid"),
         "body": ("bytea", "bytea"),
+        "raw": ("json", "json", "json DEFAULT '{ }'"),
     },
 }
 _COLUMN_TYPES = {
@@ -112,24 +113,29 @@ class Statement(NamedTuple):
 def script(seed):
     """STATEMENTS_PER_SCRIPT statements for an empty database."""
     random, statements = Random(f"script {seed}"), []
+    zone = [*CHANGES][seed % len(CHANGES)]
+    statements.append(Statement(f"SET TIME ZONE '{zone}'"))
     tables = {
         table: [(name, each[0]) for name, each in columns.items()] for table, columns in _TABLES.items()
     }
     for table, columns in _TABLES.items():
         declared = ", ".join(f"{name} {random.choice(each[1:])}" for name, each in columns.items())
         statements.append(Statement(f"CREATE TABLE {table} ({declared})", table=table))
-        statements += [_Writer(random, tables).index(table) for _ in range(random.randrange(3))]
-        statements += [_Writer(random, tables).insert(table, number) for number in range(1, 9)]
+        statements += [_Writer(random, tables, zone).index(table) for _ in range(random.randrange(3))]
+        statements += [_Writer(random, tables, zone).insert(table, number) for number in range(1, 9)]
     while len(statements) < STATEMENTS_PER_SCRIPT:
-        statements += _Writer(random, tables).any(len(statements))
+        if random.random() < 0.005:  # Rows and defaults keep their instants.
+            zone = random.choice([*CHANGES])
+            statements.append(Statement(f"SET TIME ZONE '{zone}'"))
+        statements += _Writer(random, tables, zone).any(len(statements))
     return statements[:STATEMENTS_PER_SCRIPT]
 
 
 class _Writer(Expressions):
     """Writes one statement."""
 
-    def __init__(self, random, tables):
-        super().__init__(random, with_parameters=random.random() < 0.25)
+    def __init__(self, random, tables, zone):
+        super().__init__(random, with_parameters=random.random() < 0.25, zone=zone)
         self.tables = tables
         self.pick = random.choice
 
@@ -224,7 +230,12 @@ class _Writer(Expressions):
     def aggregate(self, columns):
         if self.chance(0.1):
             name = self.pick([name for name, kind in columns if kind in ("text", "int4")])
-            call = self.pick([f"string_agg({name}::text, ','", f"array_agg({name}", f"jsonb_agg({name}"])
+            call = self.pick(
+                [
+                    f"string_agg({name}::text, ','",
+                    *(f"{each}_agg({name}" for each in ("array", "json", "jsonb")),
+                ]
+            )
             return f"{call} ORDER BY {name}{self.direction()})"
         return self.filled(self.pick(_AGGREGATES), columns, self.pick([0, 0, 1]))
 
@@ -436,7 +447,7 @@ class _Writer(Expressions):
                 f"ADD COLUMN IF NOT EXISTS added {self.declaration()[1]}",
                 "DROP COLUMN IF EXISTS added",
                 f"ALTER COLUMN {name} {self.pick(['SET', 'DROP'])} NOT NULL",
-                f"ALTER COLUMN {name} SET DEFAULT {Expressions(self.random).constant(kind)}",
+                f"ALTER COLUMN {name} SET DEFAULT {Expressions(self.random, zone=self.zone).constant(kind)}",
                 f"ADD CHECK ({name} IS NOT NULL OR id IS NOT NULL)",
             ]
         )
@@ -447,7 +458,7 @@ class _Writer(Expressions):
         kinds, declared = zip(*(self.declaration() for _ in range(2)), strict=True)
         key = self.pick(["", ", PRIMARY KEY (a)", ", PRIMARY KEY (a, b)", ", UNIQUE (a, b)"])
         texts = [f"CREATE TABLE {table} (a {declared[0]}, b {declared[1]}{key})"]
-        plain = Expressions(self.random)
+        plain = Expressions(self.random, zone=self.zone)
         for _ in range(3):
             values = ", ".join(plain.untyped(kind, 0.3) for kind in kinds)
             texts.append(f"INSERT INTO {table} VALUES ({values}) RETURNING *")

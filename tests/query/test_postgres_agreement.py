@@ -31,7 +31,7 @@ def judged(stele_endpoint):
         def run(scripts):
             verdict = Verdict()
             for name, statements in scripts:
-                postgres.run("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
+                postgres.run("DROP SCHEMA public CASCADE; CREATE SCHEMA public; RESET TIME ZONE")
                 with empty_ledger() as stele:
                     compare(statements, stele, postgres, verdict, name)
             print(

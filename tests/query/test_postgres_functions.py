@@ -52,6 +52,10 @@ EDGES = {
         'null|1.50|"a"|true|[]|{}|[1,"a",null,[2],{"a":1}]'
         '|{"b":1e2,"a":null,"aa":{"a":[1,"é\\n\\u007f"]}}|[1]|{"a":1}|1'
     ),
+    "json": (
+        ' null |1.50|"a"|true|[ ]|{}|[1,"a" , null,[2 ],{"a":1}]'
+        '|{"aa":{"a":[1,"é\\n"]}, "aa":1e2,"\\u0061":null}|{"a":"\\ud83d"}|["\\u0000"]'
+    ),
     "uuid": "A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11|{00000000000000000000000000000001}",
     "_text": '{}|{a}|{aa,a,-1}|{ a b ,"",NULL,"null","\\"\\\\"}|{4,a}|{0}',
     "bytea": "|abc|\\x00 fF|é\\\\\\001|\\x0|a\\b|" + "x" * 57 + "|" + "y" * 60,
@@ -65,18 +69,18 @@ WRONG = (
 UNITS = (
     "microseconds|MS|second|minute|hour|day|week|month"
     "|quarter|year|decade|century|millennium|dow|isodow|doy|isoyear"
-    "|epoch|timezone|eon"
+    "|epoch|timezone|timezone_hour|timezone_minute|eon"
 )
 PATTERNS = "|a|^a.b|b$|^$|[^a-z]|^\\d{4}-\\d{2}|\\s\\w|z?e(br)*a|[A-Z]{1,2}e|\\W\\S|(a*)*c|ö|[,_-]|a\\\\|()"
 SPECIAL = {
     **dict.fromkeys(("extract", "date_part", "date_trunc"), (0, UNITS)),
-    "timezone": (0, "UTC"),
+    "timezone": (0, "UTC|europe/dublin|Asia/Kathmandu|CET|pdt|UTC+3|-03:30|5|Mars/Olympus"),
     "encode": (1, "hex|BASE64"),
     "decode": (1, "hex"),
     "to_char": (
         1,
         '|YYYY-MM-DD"T"HH24:MI:SS.US|Day, FMDD FMMonth yyyy|dy MON YY HH12 am PM'
-        "|IYYY IW ID Q DDD D MS|FMHH FMMS FMUS FMYY FMMI",
+        "|IYYY IW ID Q DDD D MS|FMHH FMMS FMUS FMYY FMMI|TZ tz OF TZH:TZM",
     ),
 }
 MODIFIED = [
@@ -146,7 +150,11 @@ def of_lists():
     for name, signatures in [*operators.OPERATORS.items(), *functions.FUNCTIONS.items()]:
         for each in signatures:
             choices = [edges(parameter.name) for parameter in each.parameters]
-            if name in SPECIAL:
+            if name in ("to_date", "to_timestamp") and len(choices) == 2:
+                continue
+            if len(choices) == 3 and name == "date_trunc":
+                choices[2] = [constant("text", text) for text in SPECIAL["timezone"][1].split("|")]
+            if name in SPECIAL and each.parameters[SPECIAL[name][0]] == TEXT:
                 place, texts = SPECIAL[name]
                 choices[place] = [constant("text", text) for text in texts.split("|")]
             if name == "regexp_replace" or (each.parameters == (TEXT, TEXT) and name == "substring"):

@@ -985,6 +985,7 @@ var AnswerReceipt = struct({
   parameters: values,
   types: optional(object),
   parameter_types: optional(list(nullable(text))),
+  time_zone: optional(text),
   strict: optional(flag),
   as_of: optional(text),
   read_seq: count,

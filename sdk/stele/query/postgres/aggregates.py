@@ -11,9 +11,9 @@ from dataclasses import dataclass, replace
 from functools import partial, reduce
 from typing import Any
 
-from stele.query.postgres import floats, intervals, jsonb, numeric, texts
-from stele.query.postgres.casts import NUMBERS, TIMES, applied, coerce, settled, sortable, unified
-from stele.query.postgres.functions import to_jsonb
+from stele.query.postgres import floats, intervals, json_texts, jsonb, numeric, texts
+from stele.query.postgres.casts import NUMBERS, TIMES, applied, coerce, groupable, settled, sortable, unified
+from stele.query.postgres.functions import to_json, to_jsonb
 from stele.query.postgres.operators import bounded_array, operator
 from stele.query.postgres.signatures import chosen, signature, undefined
 from stele.query.postgres.sqlstates import Invalid, unsupported
@@ -25,6 +25,7 @@ from stele.query.postgres.types import (
     INT4,
     INT8,
     INTERVAL,
+    JSON,
     JSONB,
     NUMERIC,
     TEXT,
@@ -42,7 +43,7 @@ Order = Sequence[tuple[Typed, bool, bool]]
 
 _TRUTHS = {"bool_and": "EVERY", "every": "EVERY", "bool_or": "ANY"}
 _SPREADS = ("variance", "var_samp", "var_pop", "stddev", "stddev_samp", "stddev_pop")
-_COLLECTING = ("string_agg", "array_agg", "jsonb_agg")
+_COLLECTING = ("string_agg", "array_agg", "json_agg", "jsonb_agg")
 _RANKS = {"row_number": INT8, "rank": INT8, "dense_rank": INT8, "percent_rank": FLOAT8, "cume_dist": FLOAT8}
 
 AGGREGATES = frozenset(("count", "sum", "avg", "min", "max", *_TRUTHS, *_SPREADS, *_COLLECTING))
@@ -144,7 +145,8 @@ def aggregate(
         return Typed(replace(over, function=name.upper(), arguments=nodes, at=at), result)
     call = _Call(at, distinct, order, where, over)
     if name == "count" and len(arguments) <= 1:
-        return call.native("COUNT", settled(arguments[0]) if arguments else None, INT8)
+        counted = groupable if distinct else settled
+        return call.native("COUNT", counted(arguments[0]) if arguments else None, INT8)
     if len(arguments) != 1 + (name == "string_agg") or name not in AGGREGATES:
         raise undefined(name, arguments, at)
     if name in _COLLECTING:
@@ -202,11 +204,18 @@ def _collected(name: str, arguments: Sequence[Typed], call: _Call) -> Typed:
     if name == "array_agg":
         result = (value.type if value.type.name == "bpchar" else value.type.bare).array
         return call.of_rows(name, lambda rows: bounded_array([each[0] for each in rows]), [value], result)
-    convert = to_jsonb(value.type)
+    convert = (to_json if name == "json_agg" else to_jsonb)(value.type)
+
+    def as_json(rows: list[list[Value]]) -> Value:
+        first, *rest = [None if each[0] is None else convert(each[0]) for each in rows]
+        before = "\n " * value.type.is_array
+        return json_texts.array([first, *[each and before + each for each in rest]])
 
     def as_jsonb(rows: list[list[Value]]) -> Value:
         return jsonb.checked([None if each[0] is None else convert(each[0]) for each in rows])
 
+    if name == "json_agg":
+        return call.of_rows(name, as_json, [value], JSON)
     return call.of_rows(name, as_jsonb, [value], JSONB)
 
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
+from datetime import UTC
 from functools import partial
 from itertools import permutations
 from typing import Literal
 
-from stele.query.postgres import floats, jsonb, numeric, text_forms, texts, times
+from stele.query.postgres import floats, jsonb, numeric, text_forms, texts, times, zones
 from stele.query.postgres.sqlstates import (
     NOT_SUPPORTED,
     WRONG_TYPE,
@@ -23,6 +24,7 @@ from stele.query.postgres.types import (
     INT4,
     INT8,
     INTEGERS,
+    JSON,
     NUMERIC,
     SECOND_DIGITS,
     TEXT,
@@ -107,9 +109,21 @@ def _widening(names: Sequence[str], source: str, target: str) -> Context:
 
 
 def _of_time(source: str, target: str) -> Convert:
-    if "date" not in (source, target):
+    zone = zones.session() if "timestamptz" in (source, target) else UTC
+    if target == "date":
+        return partial(times.to_day, zone)
+    if zone is UTC and source != "date":
         return same
-    return then(times.clock_of, times.day if target == "date" else times.timestamp)
+    return partial(times.to_local if source == "timestamptz" else times.to_instant, zone)
+
+
+def is_local(type_: Type, other: Type) -> bool:
+    """Whether a date or timestamp must become an instant to be compared with the other type."""
+    return type_.name in TIMES[:2] and other.name == "timestamptz" and zones.session() is not UTC
+
+
+def for_comparing(type_: Type, other: Type) -> Convert:
+    return _of_time(type_.name, other.name) if is_local(type_, other) else same
 
 
 def _with_netmask(address: str) -> str:
@@ -118,7 +132,6 @@ def _with_netmask(address: str) -> str:
 
 _CASTS: dict[tuple[str, str], tuple[Context, Convert]] = {
     **{pair: (_widening(NUMBERS, *pair), _of_number(*pair)) for pair in permutations(NUMBERS, 2)},
-    **{pair: (_widening(TIMES, *pair), _of_time(*pair)) for pair in permutations(TIMES, 2)},
     **{
         (source, target): ("implicit", text_forms.reader(Type(target)) if target == "bpchar" else same)
         for source, target in permutations(("text", "varchar", "bpchar"), 2)
@@ -135,6 +148,7 @@ _CASTS: dict[tuple[str, str], tuple[Context, Convert]] = {
     ("int4", "bool"): ("explicit", bool),
     ("bool", "int4"): ("explicit", int),
     ("json", "jsonb"): ("assignment", jsonb.read),
+    ("jsonb", "json"): ("assignment", jsonb.write),
     ("money", "numeric"): ("assignment", same),
     ("oid", "int8"): ("assignment", same),
     **{("inet", name): ("assignment", _with_netmask) for name in ("text", "varchar", "bpchar")},
@@ -148,14 +162,17 @@ def _cast(source: Type, target: Type, context: Context) -> Convert | None:
     if source.is_array and target.is_array:
         found = _cast(source.element, target.element, context)
         return found and for_each(found)
-    if (listed := _CASTS.get((source.name, target.name))) is not None:
+    listed = _CASTS.get((source.name, target.name))
+    if source.name in TIMES and target.name in TIMES:
+        listed = _widening(TIMES, source.name, target.name), _of_time(source.name, target.name)
+    if listed is not None:
         return listed[1] if _CONTEXTS.index(listed[0]) <= _CONTEXTS.index(context) else None
     # The cast of xml keeps a declaration that its output omits.
     if target.category == "S" and context != "implicit" and source.name != "xml":
         return text_forms.writer(source)
     if source.category != "S" or context != "explicit":
         return None
-    has_padding = source.name == "bpchar" and target.name in ("bytea", "uuid")  # Other types skip spaces.
+    has_padding = source.name == "bpchar" and target.name in ("bytea", "uuid", "json")  # Others skip spaces.
     return then(text_forms.writer(source) if has_padding else same, text_forms.reader(target))
 
 
@@ -209,6 +226,20 @@ def check_transparent(type_: Type, at: int) -> None:
     if type_.is_opaque:
         message = "a mirrored column of this type can only be selected, tested for null, and cast to text"
         raise Invalid(NOT_SUPPORTED, message, at)
+
+
+def check_equality(type_: Type, at: int) -> None:
+    """Raise Invalid unless values of a type can be grouped."""
+    check_transparent(type_, at)
+    if type_.element == JSON:
+        raise Invalid(
+            "42883", f"could not identify an equality operator for type {type_}: cast it to jsonb", at
+        )
+
+
+def groupable(value: Typed) -> Typed:
+    check_equality(value.type, value.node.at)
+    return settled(value)
 
 
 def common_type(types: Sequence[Type], construct: str, at: int = 0) -> Type:
@@ -277,7 +308,7 @@ def stored(value: Typed) -> Node:
 
 def sortable(value: Typed) -> Node:
     """A key for ORDER BY. Raises Invalid for a type that the engine would sort differently."""
-    check_transparent(value.type, value.node.at)
+    check_equality(value.type, value.node.at)
     if value.type.element.name in ("jsonb", ENUM.name):
         raise unsupported(f"the order of {value.type.element} values", value.node.at)
     return settled(value).node

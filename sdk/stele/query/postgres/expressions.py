@@ -313,7 +313,7 @@ class ExpressionAnalyzer:
     def window(self, node: syntax.Window, scope: Scope) -> tree.Window:
         """The window without a function."""
         node = with_base(node, scope)
-        partition = [casts.settled(each).node for each in self.each(node.partition, scope)]
+        partition = [casts.groupable(each).node for each in self.each(node.partition, scope)]
         keys = [casts.settled(self.expression(each.expression, scope)) for each in node.order]
         order = [sort_by(key, each) for key, each in zip(keys, node.order, strict=True)]
         frame = None

@@ -3,29 +3,37 @@
 from __future__ import annotations
 
 import hashlib
+import json
 import math
+import re
 import uuid
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from datetime import UTC
 from decimal import ROUND_CEILING, ROUND_DOWN, ROUND_FLOOR, ROUND_HALF_UP, Decimal
 from functools import partial
 
 from stele.query.postgres import (
     bytea,
     floats,
+    json_texts,
     jsonb,
     numeric,
+    quoting,
     regex,
     text_forms,
     texts,
     time_fields,
+    time_patterns,
     times,
+    zones,
 )
 from stele.query.postgres.casts import (
     TIMES,
     Convert,
     applied,
     coerce,
+    for_comparing,
     for_each,
     same,
     settled,
@@ -35,13 +43,20 @@ from stele.query.postgres.casts import (
 )
 from stele.query.postgres.operators import OPERATORS, array_of, compared_types, concatenated, padded
 from stele.query.postgres.session import SESSION_FUNCTIONS
-from stele.query.postgres.signatures import Signature, resolved, signature, undefined
-from stele.query.postgres.sqlstates import INVALID_ARGUMENT, WRONG_TYPE, Failed, Invalid, unsupported
+from stele.query.postgres.signatures import Compute, Signature, Zoned, resolved, signature, undefined, zoned
+from stele.query.postgres.sqlstates import (
+    INVALID_ARGUMENT,
+    NOT_SUPPORTED,
+    WRONG_TYPE,
+    Failed,
+    Invalid,
+)
 from stele.query.postgres.types import (
     DATE,
     FLOATS,
     INT4,
     INTEGERS,
+    JSON,
     JSONB,
     TEXT,
     TIMESTAMP,
@@ -57,10 +72,11 @@ from stele.query.values.order import order_key
 from stele.query.values.routines import Routine
 from stele.rules.declaration import folded
 
-_Entry = tuple[str, str, Callable[..., Value] | None]
+_Entry = tuple[str, str, Compute]
 """The names, the types and the computation of a function."""
 
 _ARGUMENTS_MAX = 100
+_WHOLE_HOURS = re.compile(r"T[0-9:.]+[+-][0-9]{2}(?!:)")
 _CLOCKS = {
     "now": TIMESTAMPTZ,
     "current_timestamp": TIMESTAMPTZ,
@@ -163,21 +179,27 @@ def _of_bytes() -> Iterator[_Entry]:
 
 def _of_times_and_jsonb() -> Iterator[_Entry]:
     for each in (*TIMES, "interval"):
-        yield "extract", f"text {each} -> numeric", partial(time_fields.extract, each)
-        yield "date_part", f"text {each} -> float8", partial(time_fields.date_part, each)
+        yield "extract", f"text {each} -> numeric", zoned(each, partial(time_fields.extract, each))
+        yield "date_part", f"text {each} -> float8", zoned(each, partial(time_fields.date_part, each))
     for each, other in (("timestamp", "timestamptz"), ("timestamptz", "timestamp")):
-        yield "date_trunc", f"text {each} -> {each}", time_fields.truncated
-        yield "to_char", f"{each} text -> text", time_fields.to_char
-        yield "age", f"{each} {each} -> interval", times.age
-        yield "timezone", f"text {each} -> {other}", times.at_zone
-        yield "date", f"{each} -> date", then(times.clock_of, times.day)
+        yield "date_trunc", f"text {each} -> {each}", zoned(each, time_fields.truncated)
+        yield "to_char", f"{each} text -> text", zoned(each, partial(time_fields.to_char, each))
+        yield "age", f"{each} {each} -> interval", zoned(each, times.age)
+        for zone in ("text", "interval"):
+            yield "timezone", f"{zone} {each} -> {other}", partial(times.at_zone, each)
+        yield "date", f"{each} -> date", zoned(each, times.to_day)
+    yield "date_trunc", "text timestamptz text -> timestamptz", time_fields.truncated_in
     yield "date_trunc", "text interval -> interval", None
     for each in ("interval", "numeric", "float8"):
         yield "to_char", f"{each} text -> text", None
     yield "to_timestamp", "float8 -> timestamptz", times.of_epoch
+    yield "to_timestamp", "text text -> timestamptz", Zoned(time_patterns.to_timestamp)
+    yield "to_date", "text text -> date", time_patterns.to_date
     yield "make_date", "int4 int4 int4 -> date", then(times.midnight, times.day)
     yield "jsonb_typeof", "jsonb -> text", jsonb.kind
     yield "jsonb_array_length", "jsonb -> int4", jsonb.array_length
+    yield "json_typeof", "json -> text", json_texts.kind
+    yield "json_array_length", "json -> int4", json_texts.array_length
 
 
 FUNCTIONS: dict[str, list[Signature]] = defaultdict(
@@ -218,10 +240,11 @@ def _null_if(name: str, arguments: Sequence[Typed], at: int) -> Typed:
         each if each.type.name == type_.name else coerce(each, type_)
         for each, type_ in zip(arguments, types, strict=True)
     )
+    first, second = for_comparing(left.type, right.type), for_comparing(right.type, left.type)
 
     def compute(value: Value, other: Value) -> Value:
         is_known = value is not None and other is not None
-        return None if is_known and order_key(value) == order_key(other) else value
+        return None if is_known and order_key(first(value)) == order_key(second(other)) else value
 
     return applied(name, compute, (left, right), left.type, at, "all")
 
@@ -241,41 +264,73 @@ def _concat(name: str, arguments: Sequence[Typed], at: int) -> Typed:
     return applied(name, compute, (separator, *parts), TEXT, at, "all")
 
 
+def _format(name: str, arguments: Sequence[Typed], at: int) -> Typed:
+    pattern, parts = coerce(arguments[0], TEXT), [*map(settled, arguments[1:])]
+    writers = [text_forms.writer(each.type) for each in parts]
+
+    def compute(text: str | None, *values: Value) -> str | None:
+        found = [write(each) for write, each in zip(writers, values, strict=True)]
+        return None if text is None else quoting.formatted(text, found)
+
+    return applied(name, compute, (pattern, *parts), TEXT, at, "all")
+
+
 def to_jsonb(type_: Type) -> Convert:
     """Converts a known value for a JSON array or object."""
     if type_.is_array:
         return for_each(to_jsonb(type_.element))
     if type_.name in ("jsonb", "bool"):
         return jsonb.inner
+    if type_ == JSON:
+        return then(jsonb.read, jsonb.inner)
     write = text_forms.writer(type_)
     if type_.category == "N":
         return then(then(write, numeric.read_numeric), Decimal)
     if type_.category == "D":
-        return then(write, lambda text: text.replace(" ", "T").replace("+00", "+00:00"))
+        return then(write, lambda text: _WHOLE_HOURS.sub(r"\g<0>:00", text.replace(" ", "T", 1)))
     return write
 
 
+def to_json(type_: Type) -> Convert:
+    """Gives the text of a known value in JSON."""
+    if type_.is_array:
+        return then(for_each(to_json(type_.element)), partial(json_texts.array, between=","))
+    if type_ in (JSON, JSONB) or type_.category == "N":
+        return text_forms.writer(type_)
+    return then(to_jsonb(type_), partial(json.dumps, ensure_ascii=False))
+
+
+def _to_key(type_: Type, result: Type, at: int) -> Convert:
+    if type_.is_array or type_ in (JSON, JSONB):
+        raise Invalid(INVALID_ARGUMENT, "key value must be scalar, not array, composite, or json", at)
+    return then(then(to_json(type_), json_texts.as_text), to_json(TEXT) if result == JSON else same)
+
+
 def _built(name: str, arguments: Sequence[Typed], at: int) -> Typed:
-    """to_jsonb, jsonb_build_array and jsonb_build_object."""
-    if name == "to_jsonb":
-        type_ = _typed(arguments[0], at).type
-        return applied(name, same if type_ == JSONB else to_jsonb(type_), arguments, JSONB, at)
+    """to_jsonb, jsonb_build_array and jsonb_build_object, and the same of json."""
+    result, converter = (JSONB, to_jsonb) if "jsonb" in name else (JSON, to_json)
+    if name.startswith("to_"):
+        if (type_ := _typed(arguments[0], at).type) in (JSON, JSONB):
+            return coerce(arguments[0], result, "explicit")
+        return applied(name, converter(type_), arguments, result, at)
     arguments = [*map(settled, arguments)]
-    converters = [to_jsonb(each.type) for each in arguments]
-    if name == "jsonb_build_object" and any(each.type.category != "S" for each in arguments[::2]):
-        raise unsupported("a key that is not a text", at)
+    converters = [converter(each.type) for each in arguments]
+    if name.endswith("object"):
+        converters[::2] = [_to_key(each.type, result, at) for each in arguments[::2]]
 
     def compute(*values: Value) -> Value:
         items = [
             None if each is None else convert(each) for convert, each in zip(converters, values, strict=True)
         ]
-        if name == "jsonb_build_array":
-            return jsonb.checked(items)
+        if name.endswith("array"):
+            return jsonb.checked(items) if result == JSONB else json_texts.array(items)
         if len(items) % 2 or None in items[::2]:
             raise Failed(INVALID_ARGUMENT, f"{name} takes pairs of a key, which is not null, and a value")
+        if result == JSON:
+            return json_texts.of_pairs(items[::2], items[1::2])
         return jsonb.checked(dict(zip(items[::2], items[1::2], strict=True)))
 
-    return applied(name, compute, arguments, JSONB, at, "all")
+    return applied(name, compute, arguments, result, at, "all")
 
 
 def _typed(value: Typed, at: int) -> Typed:
@@ -315,7 +370,9 @@ GENERIC: dict[str, tuple[int, int, Callable[[str, Sequence[Typed], int], Typed]]
     "nullif": (2, 2, _null_if),
     "concat": (1, _ARGUMENTS_MAX, _concat),
     "concat_ws": (2, _ARGUMENTS_MAX, _concat),
-    "to_jsonb": (1, 1, _built),
+    "format": (1, _ARGUMENTS_MAX, _format),
+    **dict.fromkeys(("to_json", "to_jsonb"), (1, 1, _built)),
+    **dict.fromkeys(("json_build_array", "json_build_object"), (0, _ARGUMENTS_MAX, _built)),
     **dict.fromkeys(("jsonb_build_array", "jsonb_build_object"), (0, _ARGUMENTS_MAX, _built)),
     "cardinality": (1, 1, _of_array),
     **dict.fromkeys(
@@ -330,12 +387,18 @@ def call(name: str, arguments: Sequence[Typed], at: int = 0) -> Typed:
     """Resolve a function. Raises Invalid."""
     if name in _CLOCKS and not arguments:
         now = Typed(Call("UTCNOW", (), at=at), TIMESTAMPTZ)
-        convert = then(times.clock_of, times.day if _CLOCKS[name] == DATE else times.timestamp)
+        zone = UTC if _CLOCKS[name] == TIMESTAMPTZ else zones.session()
+        convert = partial(times.to_day if _CLOCKS[name] == DATE else times.to_local, zone)
         return applied("now", convert, [now], _CLOCKS[name], at)
     if name in SESSION_FUNCTIONS and not arguments:
         return Typed(Call(Routine(name, SESSION_FUNCTIONS[name], "context"), (), at=at), TEXT)
     if name in GENERIC and GENERIC[name][0] <= len(arguments) <= GENERIC[name][1]:
         return GENERIC[name][2](name, arguments, at)
+    if name in ("nextval", "currval", "lastval", "setval"):
+        advice = (
+            "read a new row's number with RETURNING, and move a counter with ALTER SEQUENCE … RESTART WITH"
+        )
+        raise Invalid(NOT_SUPPORTED, f"{name} is not supported: {advice}", at)
     if name == "octet_length":
         arguments = [*map(padded, arguments)]
     if name == "trunc" and [each.type for each in arguments] == [UNKNOWN]:  # It also takes MAC addresses.

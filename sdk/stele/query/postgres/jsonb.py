@@ -137,11 +137,15 @@ def at_path(value: Value, path: Sequence[str | None]) -> Value:
         if type(value) is not list:
             value = member(value, step)
             continue
-        signed = step.lstrip(" \t\n\r\v\f")
-        digits = signed[1:] if signed[:1] in ("+", "-") else signed
-        is_place = digits.isascii() and digits.isdigit() and len(digits) < 100
-        value = element(value, int(signed)) if is_place else None
+        value = None if (place := place_of(step)) is None else element(value, place)
     return value
+
+
+def place_of(step: str) -> int | None:
+    """The place in an array that a step of a path names."""
+    signed = step.lstrip(" \t\n\r\v\f")
+    digits = signed[1:] if signed[:1] in ("+", "-") else signed
+    return int(signed) if digits.isascii() and digits.isdigit() and len(digits) < 100 else None
 
 
 def has(value: Value, name: str) -> bool:

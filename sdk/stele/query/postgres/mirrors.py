@@ -9,7 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 
-from stele.query.postgres import text_forms
+from stele.query.postgres import text_forms, zones
 from stele.query.postgres.casts import Convert, for_each, same, then
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, Failed
 from stele.query.postgres.types import INTEGERS, TEXT, Type, Typed, mirroring_field, of_column, of_field
@@ -48,7 +48,8 @@ def _set_aside(field: Field, unfit: Value) -> Value:
 def column(stored: Typed, field: Field, unfit: Node) -> Typed:
     """A mirrored column, from its field and the member UNFIT of the same document."""
     type_ = of_column(field)
-    convert, read = _conversion(stored.type, type_), text_forms.reader(type_)
+    with zones.planning_in("UTC"):  # The zone of a source's session.
+        convert, read = _conversion(stored.type, type_), text_forms.reader(type_)
 
     def compute(value: Value, unfit: Value = None) -> Value:
         if value is not None:

@@ -8,23 +8,49 @@ from functools import partial, reduce
 from itertools import product
 from operator import add, and_, eq, ge, gt, invert, le, lt, mul, ne, neg, not_, or_, sub, truediv, xor
 
-from stele.query.postgres import bytea, floats, intervals, jsonb, numeric, regex, text_forms, texts, times
+from stele.query.postgres import (
+    bytea,
+    floats,
+    intervals,
+    json_texts,
+    jsonb,
+    numeric,
+    regex,
+    text_forms,
+    texts,
+    times,
+)
 from stele.query.postgres.casts import (
     NUMBERS,
     TIMES,
     applied,
     can_coerce,
+    check_equality,
     coerce,
     common_type,
+    is_local,
     same,
     settled,
     sortable,
     then,
     unified,
 )
-from stele.query.postgres.signatures import Signature, chosen, resolved, signature, undefined
+from stele.query.postgres.signatures import Compute, Signature, chosen, resolved, signature, undefined, zoned
 from stele.query.postgres.sqlstates import LIMIT_EXCEEDED, WRONG_TYPE, Failed, Invalid, unsupported
-from stele.query.postgres.types import BOOL, BYTEA, FLOATS, INT4, INTEGERS, JSONB, TEXT, UNKNOWN, Type, Typed
+from stele.query.postgres.types import (
+    BOOL,
+    BYTEA,
+    FLOATS,
+    INT4,
+    INTEGERS,
+    JSONB,
+    TEXT,
+    TIMESTAMP,
+    TIMESTAMPTZ,
+    UNKNOWN,
+    Type,
+    Typed,
+)
 from stele.query.syntax.tree import (
     Call,
     Collection,
@@ -35,10 +61,11 @@ from stele.query.syntax.tree import (
     Name,
     Operation,
     Path,
+    has_query,
     names_in,
 )
 from stele.query.values.model import Binary, Value
-from stele.query.values.order import order_key
+from stele.query.values.order import MIRRORED, order_key
 from stele.query.values.routines import Routine
 
 ARRAY_LENGTH_MAX = 1_000_000
@@ -99,12 +126,16 @@ def _of_numbers() -> Iterator[tuple[str, str, Callable[..., Value] | None]]:
     yield "^", "float8 float8 -> float8", floats.power
 
 
-def _of_times() -> Iterator[tuple[str, str, Callable[..., Value] | None]]:
+def _of_times() -> Iterator[tuple[str, str, Compute]]:
     for each in TIMES:
         result = "timestamp" if each == "date" else each
-        yield "+", f"{each} interval -> {result}", times.plus
-        yield "+", f"interval {each} -> {result}", _swapped(times.plus)
-        yield "-", f"{each} interval -> {result}", lambda at, span: times.plus(at, intervals.negated(span))
+        yield "+", f"{each} interval -> {result}", zoned(each, times.plus)
+        yield (
+            "+",
+            f"interval {each} -> {result}",
+            zoned(each, lambda zone, span, at: times.plus(zone, at, span)),
+        )
+        yield "-", f"{each} interval -> {result}", zoned(each, times.minus)
         if each != "date":
             yield "-", f"{each} {each} -> interval", times.difference
     yield "+", "date int4 -> date", times.plus_days
@@ -132,13 +163,14 @@ def _of_texts_and_jsonb() -> Iterator[tuple[str, str, Callable[..., Value] | Non
     yield "||", "bytea bytea -> bytea", lambda left, right: texts.bounded(left + bytea.encoded(right, "hex"))
     yield "~", "text text -> bool", partial(regex.matches, False)
     yield "~*", "text text -> bool", partial(regex.matches, True)
-    for name, step, find in (
-        ("->", "text", jsonb.member),
-        ("->", "int4", jsonb.element),
-        ("#>", "_text", jsonb.at_path),
-    ):
-        yield name, f"jsonb {step} -> jsonb", find
-        yield f"{name}>", f"jsonb {step} -> text", then(find, jsonb.as_text)
+    for each, module in (("jsonb", jsonb), ("json", json_texts)):
+        for name, step, find in (
+            ("->", "text", module.member),
+            ("->", "int4", module.element),
+            ("#>", "_text", module.at_path),
+        ):
+            yield name, f"{each} {step} -> {each}", find
+            yield f"{name}>", f"{each} {step} -> text", then(find, module.as_text)
     yield "||", "jsonb jsonb -> jsonb", jsonb.joined
     yield "-", "jsonb text -> jsonb", jsonb.without
     yield "?", "jsonb text -> bool", jsonb.has
@@ -216,19 +248,22 @@ def compared_types(left: Typed, right: Typed, at: int, name: str = "=") -> tuple
     types = {left.type.bare, right.type.bare} - {UNKNOWN}
     if len(types) > 1:
         raise undefined(name, (left, right), at)
-    return (*types, *types)
+    (found,) = types
+    check_equality(found, at)
+    return found, found
 
 
 def comparable(left: Typed, right: Typed, at: int = 0, name: str = "=") -> tuple[Typed, Typed]:
     """Both sides as values that the engine compares as PostgreSQL does."""
     first, second = compared_types(left, right, at, name)
-    return _for_comparison(left, first), _for_comparison(right, second)
+    return _for_comparison(left, first, second), _for_comparison(right, second, first)
 
 
-def _for_comparison(value: Typed, type_: Type) -> Typed:
+def _for_comparison(value: Typed, type_: Type, other: Type) -> Typed:
     """The engine compares integers with decimals, and a cast would keep it from using an index."""
     is_exact = value.type.name in INTEGERS and type_.name == "numeric"
-    return value if is_exact else coerce(value, type_)
+    found = value if is_exact else coerce(value, type_)
+    return coerce(found, TIMESTAMPTZ) if is_local(type_, other) else found
 
 
 def _compare(name: str) -> Binary:
@@ -241,13 +276,28 @@ def _is_scalar(type_: Type) -> bool:
     return not type_.is_array and type_.name not in ("interval", "jsonb")
 
 
+def _local_bounds(name: str, column: Typed, moment: Typed) -> Iterator[Operation]:
+    """Conditions that follow from comparing a date or timestamp with an instant, and suit an index."""
+    if name not in _COMPARISONS or name == "<>" or not is_local(column.type, moment.type):
+        return
+    node = column.node
+    is_column = isinstance(node, Path) or (isinstance(node, Call) and node.function.startswith("mirrored("))
+    if is_column and not any(names_in(moment.node)) and not has_query(moment.node):
+        for test, side in (("<=", 1), (">=", -1)):
+            if name[0] in test:
+                bound = applied(f"bound {test}", partial(times.beyond_offsets, side), [moment], TIMESTAMP)
+                yield Operation(test, (node, bound.node), at=node.at)
+
+
 def _comparison(name: str, left: Typed, right: Typed, at: int) -> Typed:
+    bounds = [*_local_bounds(name, left, right), *_local_bounds(MIRRORED.get(name, name), right, left)]
     left, right = comparable(left, right, at, "=" if name == _DISTINCT else name)
     if name not in ("=", "<>", _DISTINCT):
         sortable(left)
     is_constant = isinstance(left.node, Literal_) and isinstance(right.node, Literal_)
     if _is_scalar(left.type) and not is_constant:
-        return Typed(Operation(name, (left.node, right.node), at=at), BOOL)
+        found = Operation(name, (left.node, right.node), at=at)
+        return Typed(reduce(lambda *both: Operation("AND", both, at=at), bounds, found), BOOL)
     return applied(name, _compare(name), (left, right), BOOL, at, "all" if name == _DISTINCT else "known")
 
 

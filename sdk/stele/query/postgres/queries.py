@@ -96,7 +96,7 @@ class QueryAnalyzer(SourceAnalyzer):
         ]
         distinct_by = [self._key(each, columns, scope, "DISTINCT ON") for each in node.distinct_on]
         for each in (*grouped_by, *distinct_by, *[each.value for each in columns if node.distinct]):
-            casts.check_transparent(each.type, node.at)
+            casts.check_equality(each.type, node.at)
         distinct_on = [each.node for each in distinct_by]
         offset, limit = self._count(query.offset, "OFFSET", scope), self._count(query.limit, "LIMIT", scope)
         if node.distinct or not keeps_unknown:
@@ -193,6 +193,9 @@ class QueryAnalyzer(SourceAnalyzer):
             raise Invalid("42601", f"each {word} query must have the same number of columns", node.right.at)
         (first, lefts), (second, rights) = self.opened(left), self.opened(right)
         pairs = [casts.unified(each, word) for each in zip(lefts, rights, strict=True)]
+        if node.operator != "union" or not node.keep_all:
+            for each, _ in pairs:
+                casts.check_equality(each.type, node.at)
         found = tree.SetOperation(
             node.operator,
             self.projected(first, [each for each, _ in pairs]),

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from datetime import UTC
+from functools import partial
 from typing import NamedTuple
 
+from stele.query.postgres import zones
 from stele.query.postgres.casts import PREFERRED, applied, can_coerce, coerce
 from stele.query.postgres.sqlstates import Invalid, unsupported
 from stele.query.postgres.types import UNKNOWN, Type, Typed
@@ -12,16 +15,30 @@ from stele.query.values.model import Value
 from stele.query.values.routines import Passing
 
 
+class Zoned(NamedTuple):
+    """A computation whose first argument is the session's time zone."""
+
+    compute: Callable[..., Value]
+
+
+Compute = Callable[..., Value] | Zoned | None
+
+
+def zoned(type_name: str, compute: Callable[..., Value]) -> Compute:
+    """Give a computation the zone of a type: only timestamptz has that of the session."""
+    return Zoned(compute) if type_name == "timestamptz" else partial(compute, UTC)
+
+
 class Signature(NamedTuple):
     """Without `compute`, it is refused. It is listed so that no other signature is chosen in its place."""
 
     parameters: tuple[Type, ...]
     result: Type
-    compute: Callable[..., Value] | None
+    compute: Compute
     passing: Passing = "known"
 
 
-def signature(text: str, compute: Callable[..., Value] | None, passing: Passing = "known") -> Signature:
+def signature(text: str, compute: Compute, passing: Passing = "known") -> Signature:
     """`text` is like `text int4 -> text`."""
     *parameters, _, result = map(Type, text.split())
     return Signature(tuple(parameters), result, compute, passing)
@@ -92,4 +109,7 @@ def resolved(name: str, signatures: Sequence[Signature], arguments: Sequence[Typ
     if found.compute is None:
         raise unsupported(described(name, arguments), at)
     coerced = [*map(coerce, arguments, found.parameters)]
-    return applied(name, found.compute, coerced, found.result, at, found.passing)
+    compute = (
+        partial(found.compute.compute, zones.session()) if isinstance(found.compute, Zoned) else found.compute
+    )
+    return applied(name, compute, coerced, found.result, at, found.passing)

@@ -7,7 +7,18 @@ from collections.abc import Callable
 from decimal import Decimal
 from functools import partial
 
-from stele.query.postgres import arrays, bytea, floats, intervals, jsonb, numeric, texts, times
+from stele.query.postgres import (
+    arrays,
+    bytea,
+    floats,
+    intervals,
+    json_texts,
+    jsonb,
+    numeric,
+    texts,
+    times,
+    zones,
+)
 from stele.query.postgres.numeric import SPACES
 from stele.query.postgres.sqlstates import WRONG_TYPE, Failed, invalid_text, unsupported, unsupported_value
 from stele.query.postgres.types import FLOATS, INTEGERS, Type
@@ -16,8 +27,8 @@ from stele.query.values.model import MISSING, Value, kind_of
 from stele.query.values.timestamps import Timestamp
 
 _TIMES = ("date", "timestamp", "timestamptz")
-_TEXTS = ("text", "varchar", "bpchar", "uuid", "bytea", "unknown", "anyenum")
-_OPAQUE_TEXTS = ("json", "xml", "inet", "record", "other")
+_TEXTS = ("text", "varchar", "bpchar", "uuid", "bytea", "unknown", "anyenum", "json")
+_OPAQUE_TEXTS = ("xml", "inet", "record", "other")
 _TRUTHS = {
     word[:length]: truth
     for words, truth in ((("true", "yes", "on", "1"), True), (("false", "no", "off", "0"), False))
@@ -63,11 +74,11 @@ _READERS: dict[str, Callable[[str], Value]] = {
     **dict.fromkeys(_TEXTS, _read_text),
     **{name: partial(numeric.read_integer, name) for name in INTEGERS},
     **{name: partial(floats.read, name) for name in FLOATS},
-    **{name: partial(times.read, name) for name in _TIMES},
     "bpchar": lambda text: _read_text(text).rstrip(" "),
     "bool": _read_bool,
     "numeric": numeric.read_numeric,
     "interval": intervals.read,
+    "json": json_texts.read,
     "jsonb": jsonb.read,
     "uuid": _read_uuid,
     "bytea": bytea.read,
@@ -75,7 +86,6 @@ _READERS: dict[str, Callable[[str], Value]] = {
 _WRITERS: dict[str, Callable[[Value], str]] = {
     **dict.fromkeys((*_TEXTS, *_OPAQUE_TEXTS, *INTEGERS, "oid"), str),
     **{name: partial(floats.write, name) for name in FLOATS},
-    **{name: partial(times.write, name) for name in _TIMES},
     "bool": lambda value: "t" if value else "f",
     "numeric": decimal_text,
     "interval": intervals.write,
@@ -102,7 +112,12 @@ def checked(type_: Type, value: Value) -> Value:
 
 def reader(type_: Type) -> Callable[[str], Value]:
     """The parser of a type, which ignores the modifier and raises Failed."""
-    read = _read_opaque if type_.is_opaque else _READERS[type_.element.name]
+    name = type_.element.name
+    read: Callable[[str], Value]
+    if name in _TIMES:
+        read = partial(times.read, name, zones.session())
+    else:
+        read = _read_opaque if type_.is_opaque else _READERS[name]
     return partial(_read_array, read) if type_.is_array else read
 
 
@@ -111,6 +126,8 @@ def writer(type_: Type) -> Callable[[Value], str | None]:
     write: Callable[[Value], str]
     if type_.is_array:
         write = partial(_write_array, writer(type_.element))
+    elif type_.name in _TIMES:
+        write = partial(times.write, type_.name, zones.session())
     elif type_.name != "bpchar":
         write = _WRITERS[type_.name]
     elif type_.arguments:

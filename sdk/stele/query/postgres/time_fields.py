@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from datetime import datetime
+from datetime import UTC, datetime, tzinfo
 from decimal import Decimal
 
 from stele.query.errors import EvaluationFailed
@@ -23,7 +23,18 @@ from stele.query.postgres.intervals import (
 )
 from stele.query.postgres.numeric import EXACT, numeric
 from stele.query.postgres.sqlstates import INVALID_ARGUMENT, Failed, unsupported_value
-from stele.query.postgres.times import EPOCH, MICROSECOND, clock_of, timestamp
+from stele.query.postgres.times import (
+    EPOCH,
+    MICROSECOND,
+    clock_of,
+    east_s,
+    local,
+    moved,
+    shown,
+    timestamp,
+    to_instant,
+)
+from stele.query.postgres.zones import in_expression, offset_text
 from stele.query.values import truncation
 from stele.query.values.timestamps import Timestamp
 from stele.rules.declaration import folded
@@ -43,7 +54,11 @@ _OF_DAYS: dict[str, _Field] = {
     "doy": lambda at: at.timetuple().tm_yday,
     "isoyear": lambda at: at.isocalendar().year,
 }
-_OF_ZONES = ("timezone", "timezone_hour", "timezone_minute")
+_OF_ZONES: dict[str, Callable[[int], int]] = {
+    "timezone": lambda offset_s: offset_s,
+    "timezone_hour": lambda offset_s: split(offset_s, 3600)[0],
+    "timezone_minute": lambda offset_s: split(split(offset_s, 3600)[1], 60)[0],
+}
 _DECIMALS = {"microsecond": 0, "millisecond": 3, "second": 6}
 _YEAR_S = 31_557_600
 _PATTERN_LENGTH_MAX = 1000
@@ -80,10 +95,11 @@ def _of_interval(text: str, value: Interval) -> Decimal | int:
     return split(value.months, UNIT_MONTHS[unit])[0]
 
 
-def extract(type_name: str, text: str, value: Timestamp | Interval) -> Decimal:
+def extract(type_name: str, zone: tzinfo, text: str, value: Timestamp | Interval) -> Decimal:
     if isinstance(value, Interval):
         return numeric(_of_interval(text, value))
-    unit, clock = _unit(text), clock_of(value)
+    unit = _unit(text)
+    clock = clock_of(value) if unit == "epoch" else local(zone, value)
     since_us = (clock - EPOCH) // MICROSECOND
     if unit in _OF_DAYS:
         return numeric(_OF_DAYS[unit](clock))
@@ -92,13 +108,13 @@ def extract(type_name: str, text: str, value: Timestamp | Interval) -> Decimal:
     if unit in UNIT_US and type_name != "date":
         return numeric(_of_time(unit, since_us % DAY_US))
     if unit in _OF_ZONES and type_name == "timestamptz":
-        return numeric(0)
+        return numeric(_OF_ZONES[unit](east_s(shown(zone, clock_of(value)))))
     raise _wrong_unit(text)
 
 
-def date_part(type_name: str, text: str, value: Timestamp | Interval) -> float:
+def date_part(type_name: str, zone: tzinfo, text: str, value: Timestamp | Interval) -> float:
     """As `extract`, but with the rounding errors of PostgreSQL's floats."""
-    unit, exact = _unit(text), extract("timestamp" if type_name == "date" else type_name, text, value)
+    unit, exact = _unit(text), extract("timestamp" if type_name == "date" else type_name, zone, text, value)
     if unit in _DECIMALS:
         seconds, fraction_us = split(int(exact.scaleb(_DECIMALS[unit], EXACT)), SECOND_US)
         return seconds * (SECOND_US / UNIT_US[unit]) + fraction_us / UNIT_US[unit]
@@ -112,14 +128,24 @@ def date_part(type_name: str, text: str, value: Timestamp | Interval) -> float:
     )
 
 
-def truncated(text: str, value: Timestamp) -> Timestamp:
-    unit, moment = _unit(text), timestamp(clock_of(value))
+def truncated(zone: tzinfo, text: str, value: Timestamp) -> Timestamp:
+    """Units below a day keep the value's offset."""
+    unit, clock = _unit(text), local(zone, value)
     if unit not in truncation.UNITS.values():
         raise _wrong_unit(text)
     try:
-        return truncation.truncated(unit, moment)
+        found = truncation.truncated(unit, timestamp(clock))
     except EvaluationFailed:
         raise unsupported_value("a time before the year 1") from None
+    if zone is UTC:
+        return found
+    if unit in UNIT_US:
+        return timestamp(moved(clock_of(value), (clock_of(found) - clock) // MICROSECOND))
+    return to_instant(zone, found)
+
+
+def truncated_in(text: str, value: Timestamp, zone: str) -> Timestamp:
+    return truncated(in_expression(zone), text, value)
 
 
 _NUMBERS: dict[str, tuple[int, _Field]] = {
@@ -151,17 +177,24 @@ _NAMES: dict[str, tuple[int, Callable[[datetime], str]]] = {
     "AM": (2, lambda at: "AM" if at.hour < 12 else "PM"),
     "PM": (2, lambda at: "AM" if at.hour < 12 else "PM"),
 }
-_KEYWORDS = [*_NUMBERS, *_NAMES, "SSSS", "IDDD"]
+_ZONES: dict[str, Callable[[datetime], str]] = {
+    "TZ": lambda at: at.tzname() or "",
+    "tz": lambda at: (at.tzname() or "").lower(),
+    "TZH": lambda at: offset_text(east_s(at))[:3],
+    "TZM": lambda at: offset_text(east_s(at))[4:6] or "00",
+    "OF": lambda at: offset_text(east_s(at))[:6],
+}
+_KEYWORDS = [*_NUMBERS, *_NAMES, *_ZONES, "SSSS", "IDDD"]
 _SPELLINGS = [*_KEYWORDS, *map(str.lower, _KEYWORDS), "Month", "Mon", "Day", "Dy"]
 _PART = re.compile(
     rf'"([^"\\]*)"|(FM|fm)?({"|".join(sorted(_SPELLINGS, key=len, reverse=True))})|[A-Za-z"\\]'
 )
 
 
-def to_char(value: Timestamp, pattern: str) -> str | None:
+def to_char(type_name: str, zone: tzinfo, value: Timestamp, pattern: str) -> str | None:
     if len(pattern) > _PATTERN_LENGTH_MAX:
         raise unsupported_value(f"a pattern of more than {_PATTERN_LENGTH_MAX} characters")
-    clock = clock_of(value)
+    clock = shown(zone, clock_of(value)) if type_name == "timestamptz" else clock_of(value)
 
     def filled(part: re.Match[str]) -> str:
         quoted, is_compact, word = part[1], part[2], part[3] or ""
@@ -170,6 +203,8 @@ def to_char(value: Timestamp, pattern: str) -> str | None:
         if word.upper() in _NUMBERS:
             width, field = _NUMBERS[word.upper()]
             return str(field(clock)).zfill(0 if is_compact and word.upper() not in ("MS", "US") else width)
+        if word in _ZONES and not is_compact:
+            return _ZONES[word](clock)
         if word.upper() not in _NAMES:
             raise unsupported_value(f'"{part[0]}" in a pattern of to_char')
         width, name_of = _NAMES[word.upper()]

@@ -1,11 +1,15 @@
-"""PostgreSQL's dates and timestamps, in UTC and in the years 1 to 9999."""
+"""PostgreSQL's dates and timestamps, in the years 1 to 9999.
+
+A timestamptz holds its time in UTC. Dates and timestamps have no zone, so their functions are given UTC.
+"""
 
 from __future__ import annotations
 
 import re
 from calendar import monthrange
-from datetime import date, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta, tzinfo
 
+from stele.query.postgres import zones
 from stele.query.postgres.intervals import (
     DAY_US,
     SECOND_US,
@@ -31,10 +35,13 @@ _POSTGRES_EPOCH = datetime(2000, 1, 1)
 MICROSECOND = timedelta(microseconds=1)
 _BEYOND = "a time outside of the years 1 to 9999"
 _OFFSET_HOURS_MAX = 15
+_CYCLE_YEARS = 400
+"""The calendar repeats after so many years."""
 
 _iso = re.compile(
     r"(\d{4})-(\d\d?)-(\d\d?)(?:(?: +|T)(\d\d?):(\d\d?)(?::(\d\d?)(\.\d+)?)?|(?= |$))"
-    r" *(?:Z|UTC|GMT|([+-])(\d\d?)(?::([0-5]\d)(?::([0-5]\d))?|(?<=\d\d)([0-5]\d))?)?",
+    r" *(?:([+-])(\d\d?)(?::([0-5]\d)(?::([0-5]\d))?|(?<=\d\d)([0-5]\d))?"
+    r"|([A-Z]+(?:/[\w/+-]+)?))?",
     re.ASCII | re.IGNORECASE,
 ).fullmatch
 _COMPACT = re.compile(r"\A(\d{4})(\d\d)(\d\d)\Z")
@@ -64,6 +71,57 @@ def day(clock: datetime) -> Timestamp:
     return Timestamp.declared(clock.date().isoformat())
 
 
+def local(zone: tzinfo, value: Timestamp) -> datetime:
+    """The time that the clocks of a zone show."""
+    if zone is UTC:
+        return clock_of(value)
+    return shown(zone, clock_of(value)).replace(tzinfo=None, fold=0)
+
+
+def shown(zone: tzinfo, clock: datetime) -> datetime:
+    """A time in UTC as an aware time of a zone."""
+    try:
+        return zone.fromutc(clock.replace(tzinfo=zone))
+    except OverflowError:
+        raise unsupported_value(_BEYOND) from None
+
+
+def east_s(aware: datetime) -> int:
+    return int((aware.utcoffset() or timedelta()).total_seconds())
+
+
+def _east_us(zone: tzinfo, clock: datetime) -> int:
+    """The offset of a local time. One that is skipped or repeated means the later of its two instants."""
+    if zone is UTC:
+        return 0
+    return min(east_s(clock.replace(tzinfo=zone, fold=fold)) for fold in (0, 1)) * SECOND_US
+
+
+def instant(zone: tzinfo, clock: datetime) -> Timestamp:
+    """The inverse of `local`."""
+    return timestamp(clock if zone is UTC else moved(clock, -_east_us(zone, clock)))
+
+
+def to_local(zone: tzinfo, value: Timestamp) -> Timestamp:
+    return timestamp(local(zone, value))
+
+
+def to_day(zone: tzinfo, value: Timestamp) -> Timestamp:
+    return day(local(zone, value))
+
+
+def to_instant(zone: tzinfo, value: Timestamp) -> Timestamp:
+    return instant(zone, clock_of(value))
+
+
+def beyond_offsets(side: int, value: Timestamp) -> Timestamp:
+    """A bound of the local times of an instant in all zones: the lower for -1, and the upper for 1."""
+    clock, span = clock_of(value), timedelta(days=1)
+    return timestamp(
+        min(clock, datetime.max - span) + span if side > 0 else max(clock, datetime.min + span) - span
+    )
+
+
 def midnight(year: int, month: int, day_of_month: int) -> datetime:
     if year < 0 or year > date.max.year:
         raise unsupported_value(_BEYOND)
@@ -74,16 +132,19 @@ def midnight(year: int, month: int, day_of_month: int) -> datetime:
         raise Failed(TIME_OUT_OF_RANGE, message) from None
 
 
-def read(name: str, text: str) -> Timestamp:
-    """Parse ISO 8601. Only timestamptz heeds an offset."""
+def read(name: str, zone: tzinfo, text: str) -> Timestamp:
+    """Parse ISO 8601. Only timestamptz heeds the text's offset or zone, or else `zone`."""
+    if text.strip(SPACES).lower() == "epoch":
+        return day(EPOCH) if name == "date" else timestamp(EPOCH)
     found = _iso(_COMPACT.sub(r"\1-\2-\3", text.strip(SPACES))) if len(text) <= TEXT_LENGTH_MAX else None
-    if found is None:
+    if found is None or (found[13] and not zones.is_known(found[13])):
         if _may_be_time(text):
             raise unsupported_value(f'the time "{text:.80}", which is not like 2026-12-31 23:59:59+01,')
         raise invalid_text(str(Type(name)), text, INVALID_TIME)
     year, month, day_of_month, hour, minute, second = (int(each or 0) for each in found.groups()[:6])
     clock = midnight(year, month, day_of_month)
-    time_us = (hour * 3600 + minute * 60 + second) * SECOND_US + round(float(found[7] or 0) * SECOND_US)
+    whole_us = (hour * 3600 + minute * 60 + second) * SECOND_US
+    time_us = whole_us + round(float(found[7] or 0) * SECOND_US)
     if minute > 59 or second > 60 or time_us > DAY_US:
         raise Failed(TIME_OUT_OF_RANGE, f'date/time field value out of range: "{text}"')
     if int(found[9] or 0) > _OFFSET_HOURS_MAX:
@@ -93,16 +154,28 @@ def read(name: str, text: str) -> Timestamp:
     if name == "timestamptz" and found[8]:
         offset_s = int(found[9]) * 3600 + int(found[10] or found[12] or 0) * 60 + int(found[11] or 0)
         time_us -= int(f"{found[8]}1") * offset_s * SECOND_US
+    elif name == "timestamptz" and (found[13] or zone is not UTC):
+        time_us -= _east_us(zones.in_expression(found[13]) if found[13] else zone, moved(clock, whole_us))
     return timestamp(moved(clock, time_us))
 
 
-def write(name: str, value: Timestamp) -> str:
+def write(name: str, zone: tzinfo, value: Timestamp) -> str:
     clock = clock_of(value)
     if name == "date":
         return clock.date().isoformat()
+    if name == "timestamptz" and zone is not UTC:
+        return _with_offset(zone, clock)
     return (
         clock.isoformat(" ", "seconds") + fraction_text(clock.microsecond) + "+00" * (name == "timestamptz")
     )
+
+
+def _with_offset(zone: tzinfo, clock: datetime) -> str:
+    """The first and last instants, which often stand for "always", can be in the local years 0 and 10000."""
+    years = {1: _CYCLE_YEARS, date.max.year: -_CYCLE_YEARS}.get(clock.year, 0)
+    aware = shown(zone, clock.replace(clock.year + years))
+    rest = f"{aware:%m-%d %H:%M:%S}{fraction_text(aware.microsecond)}{zones.offset_text(east_s(aware))}"
+    return f"0001-{rest} BC" if aware.year == years else f"{aware.year - years:04}-{rest}"
 
 
 def with_digits(digits: int, value: Timestamp) -> Timestamp:
@@ -116,26 +189,39 @@ def plus_days(value: Timestamp, days: int) -> Timestamp:
     return day(moved(clock_of(value), days * DAY_US))
 
 
-def plus(value: Timestamp, span: Interval) -> Timestamp:
-    """Add the months first. A day beyond the end of the month becomes its last day."""
-    clock = clock_of(value)
+def plus(zone: tzinfo, value: Timestamp, span: Interval) -> Timestamp:
+    """Add the months, then the days, each to the local time, and then the rest to the instant."""
+    if zone is UTC:
+        return timestamp(_plus(clock_of(value), span))
+    for part in (Interval(span.months, 0, 0), Interval(0, span.days, 0)):
+        if part.months or part.days:
+            value = instant(zone, _plus(local(zone, value), part))
+    return timestamp(moved(clock_of(value), span.time_us))
+
+
+def minus(zone: tzinfo, value: Timestamp, span: Interval) -> Timestamp:
+    return plus(zone, value, negated(span))
+
+
+def _plus(clock: datetime, span: Interval) -> datetime:
+    """A day beyond the end of the month becomes its last day."""
     if span.months:
         year, month = divmod(clock.year * 12 + clock.month - 1 + span.months, 12)
         if not 1 <= year <= date.max.year:
             raise unsupported_value(_BEYOND)
         clock = clock.replace(year, month + 1, min(clock.day, monthrange(year, month + 1)[1]))
-    return timestamp(moved(clock, span.days * DAY_US + span.time_us))
+    return moved(clock, span.days * DAY_US + span.time_us)
 
 
 def difference(left: Timestamp, right: Timestamp) -> Interval:
     return Interval(0, *split((clock_of(left) - clock_of(right)) // MICROSECOND, DAY_US))
 
 
-def age(left: Timestamp, right: Timestamp) -> Interval:
+def age(zone: tzinfo, left: Timestamp, right: Timestamp) -> Interval:
     """The difference in years, months and days. Days are borrowed from the month of the earlier time."""
-    late, early = clock_of(left), clock_of(right)
-    if late < early:
-        return negated(age(right, left))
+    if clock_of(left) < clock_of(right):
+        return negated(age(zone, right, left))
+    late, early = local(zone, left), local(zone, right)
     months = (late.year - early.year) * 12 + late.month - early.month
     in_month = late.replace(2000, 1) - early.replace(2000, 1)
     days, time_us = divmod(in_month // MICROSECOND, DAY_US)
@@ -151,7 +237,7 @@ def of_epoch(seconds: float) -> Timestamp:
     return timestamp(moved(_POSTGRES_EPOCH, round(since_s * SECOND_US)))
 
 
-def at_zone(zone: str, value: Timestamp) -> Timestamp:
-    if zone.lower() not in ("utc", "gmt", "etc/utc"):
-        raise unsupported_value("a time zone other than UTC")
-    return value
+def at_zone(name: str, given: str | Interval, value: Timestamp) -> Timestamp:
+    """AT TIME ZONE of a value of the type `name`."""
+    zone = zones.of_interval(given) if isinstance(given, Interval) else zones.in_expression(given)
+    return to_local(zone, value) if name == "timestamptz" else to_instant(zone, value)

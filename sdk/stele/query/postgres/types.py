@@ -1,7 +1,8 @@
 """PostgreSQL's types: their names, OIDs and modifiers, and their declared and mirrored fields.
 
 In the engine, integers are int, floats are float, numeric is DeclaredDecimal, and dates and times are
-Timestamp. A bpchar is a str without its padding, an array is a list, and jsonb is described in `jsonb`.
+Timestamp. A bpchar is a str without its padding, json is its text, and an array is a list. The module `jsonb`
+describes jsonb.
 """
 
 from __future__ import annotations
@@ -33,6 +34,7 @@ LISTED: Final = {
     "timestamp": (1114, 1115, "timestamp without time zone", "D", 8),
     "timestamptz": (1184, 1185, "timestamp with time zone", "D", 8),
     "interval": (1186, 1187, "interval", "T", 16),
+    "json": (114, 199, "json", "U", -1),
     "jsonb": (3802, 3807, "jsonb", "U", -1),
     "uuid": (2950, 2951, "uuid", "U", 16),
     "bytea": (17, 1001, "bytea", "U", -1),
@@ -44,7 +46,7 @@ OIDS: Final = {name: each[0] for name, each in LISTED.items()} | {
 """By the name in pg_type."""
 
 _ONLY_MIRRORED = {
-    "oid": 26, "json": 114, "xml": 142, "money": 790, "inet": 869, "record": 2249, "anyenum": 3500, "other": 0
+    "oid": 26, "xml": 142, "money": 790, "inet": 869, "record": 2249, "anyenum": 3500, "other": 0
 }  # fmt: skip
 """Types that statements cannot name. `other` stands for all that the map lacks."""
 _NAMES = {oid: name for name, oid in (OIDS | _ONLY_MIRRORED).items() if name[0] != "_"}
@@ -107,7 +109,7 @@ class Type(NamedTuple):
     @property
     def described(self) -> Type:
         """The type that clients are told. Gateways have no binary format for most mirrored types."""
-        if self.name in OIDS or self.element.name in ("oid", "json"):
+        if self.name in OIDS or self.element.name == "oid":
             return self
         return TEXT.array if self.is_array else TEXT
 
@@ -145,6 +147,7 @@ DATE: Final = Type("date")
 TIMESTAMP: Final = Type("timestamp")
 TIMESTAMPTZ: Final = Type("timestamptz")
 INTERVAL: Final = Type("interval")
+JSON: Final = Type("json")
 JSONB: Final = Type("jsonb")
 UUID: Final = Type("uuid")
 BYTEA: Final = Type("bytea")
@@ -223,6 +226,8 @@ def of_field(field: Field) -> Type:
         return type_named("numeric", (field.precision, field.scale))
     if field.items is not None and field.items.type not in ("OBJECT", "ARRAY"):
         return of_field(field.items).array
+    if field.type == "STRING" and field.note("type") == JSON.name:
+        return JSON
     return _OF_FIELDS.get(field.type, JSONB)
 
 
@@ -230,6 +235,8 @@ def field_of(type_: Type, at: int) -> Field:
     """The field for which `of_field` gives this type. Raises Invalid if there is none."""
     found = _FIELDS.get(type_.element.name)
     match type_.name, type_.arguments:
+        case "json", _:
+            return Field("STRING").with_note("type", JSON.name)
         case _ if found is None or type_.name == "_jsonb":
             pass
         case _ if type_.is_array:

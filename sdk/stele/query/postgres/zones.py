@@ -26,6 +26,13 @@ _posix = re.compile(
     r"(?:<([\w:+-]*)>|([A-Z]*))([+-]?)(\d{1,3})(?::([0-5]?\d)(?::([0-5]?\d))?)?([A-Z<].*)?", _FLAGS
 ).fullmatch
 
+_ABBREVIATIONS = {
+    **dict.fromkeys(("z", "zulu", "utc", "uct", "gmt", "wet"), 0),
+    **{"bst": 1, "cet": 1, "met": 1, "cest": 2, "eet": 2, "eest": 3, "jst": 9, "hst": -10},
+    **{"est": -5, "edt": -4, "cst": -6, "cdt": -5, "mst": -7, "mdt": -6, "pst": -8, "pdt": -7},
+}
+"""Hours east, as in PostgreSQL's default set. It has every abbreviation that is also the name of a zone."""
+
 _SESSION: ContextVar[tzinfo] = ContextVar("time_zone", default=UTC)
 
 
@@ -37,7 +44,7 @@ def session() -> tzinfo:
 @contextmanager
 def planning_in(name: str) -> Iterator[None]:
     """Set the session's zone. Raises Invalid."""
-    token = _SESSION.set(UTC if name == "UTC" else _named(zone_name(name)))
+    token = _SESSION.set(UTC if name == "UTC" else named(zone_name(name)))
     try:
         yield
     finally:
@@ -59,11 +66,26 @@ def zone_name(text: str) -> str:
         elif span := _interval(text):
             zone = of_interval(intervals.read(span[1]))
         else:
-            return text.upper() if isinstance(zone := _named(text), timezone) else str(zone)
+            return text.upper() if isinstance(zone := named(text), timezone) else str(zone)
     except Failed as error:
         raise Invalid(error.sqlstate, str(error)) from None
     east_s = zone.utcoffset(None) // timedelta(seconds=1)
     return f"<{offset_text(east_s)}>{offset_text(-east_s)}" if east_s else "UTC"
+
+
+def in_expression(text: str) -> tzinfo:
+    """The zone of AT TIME ZONE or of a literal. Unlike in the setting, CET has no daylight saving time."""
+    if len(text) > NAME_LENGTH_MAX:
+        raise _unknown(text)
+    if (hours := _ABBREVIATIONS.get(text.lower())) is not None:
+        return _fixed(hours * 3600) if hours else UTC
+    if text.isalpha() and not is_known(text):
+        raise unsupported_value(f'the time zone "{text}", which is not a name such as Europe/Berlin,')
+    return named(text)
+
+
+def is_known(text: str) -> bool:
+    return text.lower() in _ABBREVIATIONS or text.lower() in _listed()
 
 
 def offset_text(east_s: int) -> str:
@@ -81,7 +103,7 @@ def of_interval(east: Interval) -> timezone:
 
 def _fixed(east_s: int, abbreviation: str | None = None) -> timezone:
     if abs(east_s) >= DAY_S:
-        raise Failed(INVALID_ARGUMENT, "the offset of a time zone must be below 24 hours")
+        raise unsupported_value("a time zone with an offset of 24 hours or more")
     return timezone(timedelta(seconds=east_s), offset_text(east_s) if abbreviation is None else abbreviation)
 
 
@@ -92,13 +114,15 @@ def _listed() -> dict[str, str]:
 
 
 @lru_cache(maxsize=1024)
-def _named(text: str) -> tzinfo:
+def named(text: str) -> tzinfo:
     """A zone of the database, or a POSIX offset. Only listed names reach the file system."""
     if text == "UTC":
         return UTC
     if text.isascii() and text.lower() in _listed():
         return ZoneInfo(_listed()[text.lower()])
     if (found := _posix(text.upper()) if text.isascii() else None) is None:
+        if re.search("[0-9]", text) and "/" not in text:  # PostgreSQL takes almost any name before an offset.
+            raise unsupported_value(f'the time zone "{text:.80}", which is not like UTC+3 or <+03>-03,')
         raise _unknown(text)
     quoted, plain, sign, hours, minutes, seconds, summer = found.groups("")
     if summer:

@@ -19,6 +19,7 @@ const Proof = struct({ checkpoint: text, signatures: text });
 /**
  * The answer as of block `read_seq`, whose time is `at`. `types` belong to the parameters.
  * The dialect "postgres" has `parameter_types` and `column_types` instead, and its rows are arrays of texts.
+ * Its `time_zone` is omitted for UTC.
  */
 export type AnswerReceipt = ReturnType<typeof AnswerReceipt>;
 const AnswerReceipt = struct({
@@ -31,6 +32,7 @@ const AnswerReceipt = struct({
   parameters: values,
   types: optional(object),
   parameter_types: optional(list(nullable(text))),
+  time_zone: optional(text),
   strict: optional(flag),
   as_of: optional(text),
   read_seq: count,

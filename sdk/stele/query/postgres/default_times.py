@@ -1,0 +1,48 @@
+"""The literal of a timestamptz in a DEFAULT means one instant, whichever session applies it."""
+
+from __future__ import annotations
+
+from datetime import UTC
+from typing import cast
+
+from stele.query.postgres import casts, syntax, text_forms, zones
+from stele.query.postgres.expression_parser import ExpressionParser
+from stele.query.postgres.types import TIMESTAMPTZ, UNKNOWN, Typed, of_field, type_named
+from stele.query.syntax.tree import Literal_
+from stele.rules.declaration import Field
+
+
+def as_defined(field: Field) -> Field:
+    """A field whose DEFAULT the session has just given, in the form to store. Raises Invalid."""
+    return field if zones.session() is UTC else _with_offset(field)
+
+
+def as_applied(field: Field) -> Field:
+    """A stored field for the session. A literal without an offset was defined in UTC. Raises Invalid."""
+    return field if zones.session() is UTC else _restated(field, "UTC")
+
+
+def as_shown(field: Field, zone_name: str) -> Field:
+    """A stored field as the catalogue prints it in a time zone. Raises Invalid."""
+    return field if zone_name == "UTC" else _restated(field, zone_name)
+
+
+def _restated(field: Field, zone_name: str) -> Field:
+    with zones.planning_in("UTC"):
+        return _with_offset(field, zone_name)
+
+
+def _with_offset(field: Field, zone_name: str = "UTC") -> Field:
+    """Read the literal in the session's zone, and write it in another."""
+    parser = ExpressionParser(field.plain_default or "NULL")
+    node, type_ = parser.expression(), of_field(field).bare
+    while isinstance(node, syntax.Cast):
+        named = type_named(node.type.name, at=node.at)
+        node, type_ = node.operand, named.array if node.type.is_array else named
+    if type_.element != TIMESTAMPTZ or not isinstance(node, syntax.Constant) or type(node.value) is not str:
+        return field
+    value = cast("Literal_", casts.coerce(Typed(Literal_(node.value), UNKNOWN), type_).node).value
+    with zones.planning_in(zone_name):
+        literal = text_forms.writer(type_)(value)
+    end = next(each.at for each in parser.tokens if each.at > node.at)
+    return field.with_default(f"{parser.text[: node.at]}'{literal}' {parser.text[end:]}".strip())
