@@ -19,6 +19,11 @@ from stele.rules.declaration import Declaration, Field, Reference
 from stele.wire.ledgers import TableInfo
 
 NAMES = "SELECT tablename FROM pg_tables ORDER BY 1"
+RIGHTS = """
+SELECT format('%s %s%s%s %s', tablename, has_table_privilege(tablename, 'select'),
+    has_table_privilege(tablename, 'update'), has_any_column_privilege(tablename, 'references'),
+    has_schema_privilege(schemaname, 'create')) FROM pg_tables ORDER BY 1
+"""
 ENDLESS = "WITH RECURSIVE r(n) AS (SELECT 1 UNION ALL SELECT n FROM r) SELECT count(*) FROM r, pg_am"
 
 
@@ -92,6 +97,16 @@ def test_a_mix_is_refused(rest):
         ("SELECT 1 FROM pg_type WHERE typsend = 2437", "0A000"),
         ("SELECT typsend FROM pg_type UNION SELECT 0", "0A000"),
         ("SELECT '23'::oidvector::regtype[]", "0A000"),
+        ("SELECT format('%s %s', 1)", "22023"),
+        ("SELECT format('%5s', 1)", "0A000"),
+        ("SELECT format('%I', NULL)", "0A000"),
+        ("SELECT pg_get_serial_sequence('pg_am', 'nothing')", "0A000"),
+        ("SELECT indkey[0:0][1] FROM pg_index", "0A000"),
+        ("SELECT ' '::char", "0A000"),
+        ("SELECT has_table_privilege('hidden', 'select')", "42P01"),
+        ("SELECT has_table_privilege('pg_am', 'read')", "22023"),
+        ("SELECT has_table_privilege('ben', 'pg_am', 'select')", "0A000"),
+        ("SELECT has_database_privilege('other', 'connect')", "0A000"),
         ("SELECT parse_ident('a b')", "22023"),
         ("SELECT parse_ident('a.')", "22023"),
         ("SELECT 1 / 0 FROM pg_am", "0A000"),
@@ -178,15 +193,15 @@ def test_the_next_query_is_answered_after_a_limit_or_a_cancellation():
 
 
 @pytest.mark.system
-def test_only_active_tables_that_the_principal_may_read_are_listed(stele_start):
+def test_only_active_tables_that_the_principal_may_read_are_listed_with_its_rights(stele_start):
     cluster = stele_start(access_control=True)
 
     async def run():
         catalogue = Catalogue()
 
-        async def listed(token):
+        async def listed(token, statement=NAMES):
             async with Client(cluster.endpoints, token=token) as client:
-                answer = await catalogue.run(Scope(client.ledger("bank"), "bank", "anybody"), NAMES)
+                answer = await catalogue.run(Scope(client.ledger("bank"), "bank", "anybody"), statement)
                 return [name for (name,) in answer.rows]
 
         try:
@@ -201,6 +216,13 @@ def test_only_active_tables_that_the_principal_may_read_are_listed(stele_start):
                 assert await listed(token) == []
                 await admin.add_grant("ann", "reader", ledger="bank", table="open")
                 assert await listed(token) == ["open"]
+                assert await listed(token, RIGHTS) == ["open tff f"]
+                await admin.add_grant("ann", "reader", ledger="bank", table="inbox")
+                assert await listed(token, RIGHTS) == ["inbox ttf f", "open tff f"]
+                await admin.add_grant("ann", "admin", ledger="other")
+                await admin.add_grant("ann", "writer", ledger="bank")
+                assert await listed(token, RIGHTS) == ["inbox ttf f", "open ttf f"]
+                assert (await listed(cluster.token, RIGHTS))[-1] == "secret ttt t"
         finally:
             await catalogue.close()
 

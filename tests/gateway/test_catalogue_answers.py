@@ -94,6 +94,47 @@ WRITTEN = [
         "SELECT proname, coalesce(proallargtypes::regtype[], proargtypes::regtype[])::text[] FROM pg_proc "
         "WHERE pronamespace = 2200 AND prorettype::regtype <> 'trigger'::regtype"
     ],
+    ["SELECT * FROM information_schema.referential_constraints"],
+    ["SELECT * FROM information_schema.constraint_column_usage WHERE table_schema = current_schema()"],
+    ["SELECT * FROM pg_stat_user_tables"],
+    [
+        "SELECT bool_or(attidentity = 'a'::char), max(attname::char) FROM pg_attribute WHERE attrelid = <transfers> AND attnum > 0"
+    ],
+    *(
+        [f"SELECT * FROM {name}"]
+        for name in ("pg_default_acl", "pg_event_trigger", "pg_foreign_data_wrapper", "pg_policies")
+    ),
+    ["SELECT * FROM pg_trigger WHERE NOT tgisinternal"],
+    ["SELECT attmissingval FROM pg_attribute WHERE attrelid = <transfers> AND attnum > 0"],
+    [
+        "SELECT pg_my_temp_schema(), pg_tablespace_location(1663), pg_get_ruledef(7), pg_get_triggerdef(7) FROM pg_am WHERE oid = 2"
+    ],
+    [
+        f"SELECT format('%s: %I, %L, 100%% %1$s {{}}', relkind, relname, relname), format('%s|%L', NULL, reloptions[1]), "
+        f"concat(relhasindex, NULL, oid::regclass, relnatts), quote_literal(relname || '\\'), format(NULL) {PUBLIC}"
+    ],
+    [
+        f"SELECT format('%I.%I', 'public', relname)::regclass, format('\"public\".\"%s\"', relname)::regclass {PUBLIC}"
+    ],
+    [f"SELECT relname::char, relkind = 'right'::char, CAST(relnatts AS character) || 'x' {PUBLIC}"],
+    [
+        "WITH a AS NOT MATERIALIZED (SELECT 1 AS select, 2 AS from, amname AS table, 4 AS all FROM pg_am WHERE oid = 2) "
+        "SELECT a.select, a.table AS order, a.* FROM a"
+    ],
+    [
+        "SELECT indkey::varchar, indkey[0:0], indkey[1:], indkey[:-2], indkey[-1:9], indkey[NULL:1], indkey[-1], "
+        "(ARRAY[4, 5, 6])[indnatts:2], ''::int2vector::text FROM pg_index WHERE indrelid = <transfers>"
+    ],
+    [
+        "SELECT has_table_privilege(oid, 'SELECT'), has_table_privilege(current_user, oid::regclass::text, 'trigger , Delete'), "
+        f"has_any_column_privilege(10::oid, oid, 'insert'), has_table_privilege(oid, NULL) {PUBLIC} AND relkind = 'r'"
+    ],
+    ["SELECT has_table_privilege($1, $2, $3)", "postgres", "PUBLIC.accounts", "update"],
+    [
+        "SELECT has_schema_privilege('public', 'create'), has_schema_privilege(user, 11, 'usage'), "
+        "has_database_privilege(current_database(), 'connect'), has_table_privilege(NULL, 'select')"
+    ],
+    [f"SELECT pg_get_serial_sequence(oid::regclass::text, 'n') {PUBLIC} AND relname = 'transfers'"],
 ]
 # Only their columns are compared: they list sizes, or PostgreSQL's own databases, roles, types or keywords.
 OF_THE_SERVER = re.compile(
@@ -138,6 +179,8 @@ CONTENTS = Contents(
         ),
         table("Free's", [], [("by_city", ["city"], False)]),
     ],
+    writable=frozenset(["accounts", "transfers", "Free's"]),
+    may_define=True,
 )
 
 
@@ -157,8 +200,8 @@ def in_postgres(connection, statement, parameters):
     )
 
 
-def in_stele(worker, statement, parameters):
-    reply = worker.reply(Request(CONTENTS, statement, [], parameters))
+def in_stele(worker, statement, parameters, contents=CONTENTS):
+    reply = worker.reply(Request(contents, statement, [], parameters))
     assert reply.answer, reply.message
     columns = [(each.name, each.oid) for each in reply.answer.columns]
     return reply.answer.parameter_oids, columns, reply.answer.rows
@@ -181,9 +224,11 @@ def askers(postgres_server):  # noqa: F811
 
         return ask
 
-    postgres_server.sql(SCHEMA)
+    postgres_server.sql(f"SET track_counts = off; {SCHEMA}")
     postgres_server.sql("ALTER SCHEMA public OWNER TO postgres")
-    with psycopg.connect(postgres_server.dsn, autocommit=True, options="-c jit=off") as connection:
+    with psycopg.connect(
+        postgres_server.dsn, autocommit=True, options="-c jit=off -c track_counts=off"
+    ) as connection:
         yield asker(in_stele, Worker()), asker(in_postgres, connection)
 
 
@@ -195,3 +240,16 @@ def test_a_query_gets_the_answer_of_postgres(askers, query):
     if not OF_THE_SERVER.search(query[0]):
         order = list if ORDERED.search(query[0]) else lambda rows: sorted(rows, key=repr)
         assert order(ours[2]) == order(theirs[2])
+
+
+@pytest.mark.parametrize("schemas", [(), ("pg_catalog",), ("public", "pg_catalog")])
+def test_names_follow_the_search_path(askers, postgres_server, schemas):  # noqa: F811
+    statements = [
+        "SELECT current_schema, current_schemas(true), current_schemas(false), to_regclass('accounts')",
+        f"SELECT oid::regclass, pg_table_is_visible(oid), pg_get_indexdef(oid, 0, true) {PUBLIC} ORDER BY relname",
+        "SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE contype = 'f'",
+    ]
+    worker, contents = Worker(), replace(CONTENTS, schemas=schemas)
+    with psycopg.connect(postgres_server.dsn, options=f"-c search_path={','.join(schemas)}") as connection:
+        for each in statements:
+            assert in_stele(worker, each, [], contents) == in_postgres(connection, each, [])

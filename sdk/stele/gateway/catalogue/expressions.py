@@ -29,6 +29,7 @@ from stele.gateway.catalogue.system_types import (
 from stele.gateway.catalogue.values import (
     UNKNOWN,
     Value,
+    as_character,
     common_type,
     converted,
     is_function_and_oid,
@@ -174,6 +175,9 @@ class Expressions(ABC):
                 return untyped(node.name)
             case exp.Parameter() if re.fullmatch("[1-9][0-9]{0,4}", node.name):
                 return self._parameter(int(node.name) - 1)
+            case exp.Cast() if node.to.args["kind"] in ("char", "character"):
+                text = converted(self.rows, self.value(node.this, names), "text", explicit=True)
+                return as_character(f"left({text.sql}, 1)")
             case exp.Cast():
                 if (kind := type_named(node.to.args["kind"])) is None:
                     raise unsupported(f"the type {node.to.args['kind']}")
@@ -187,12 +191,8 @@ class Expressions(ABC):
                 return Value(f"({sql})", kind)
             case exp.Array():
                 return self._array([self.value(each, names) for each in node.expressions])
-            case exp.Bracket() if len(node.expressions) == 1:
-                array, place = self.value(node.this, names), self.typed(node.expressions[0], names, "int4")
-                if (element := element_of(array.type)) is None:
-                    raise CatalogueError("42804", f"cannot subscript type {array.type}")
-                place = f"{place} + {int(array.type in VECTORS)}"
-                return Value(f"list_extract({array.sql}, greatest({place}, 0))", element)
+            case exp.Bracket() if len(node.expressions) == 1 and not isinstance(node.this, exp.Bracket):
+                return self._subscripted(self.value(node.this, names), node.expressions[0], names)
             case exp.Dot(this=exp.Paren()) if (part := name_of(node.expression)) in ("x", "n"):
                 if (pair := self.value(node.this, names)).type.startswith(RECORD):
                     kind = pair.type.removeprefix(RECORD) if part == "x" else "int4"
@@ -241,6 +241,22 @@ class Expressions(ABC):
         if not items or stored_as(f"_{kind}") is None:
             raise unsupported("an empty or nested ARRAY")
         return Value(f"[{', '.join(converted(self.rows, each, kind).sql for each in items)}]", f"_{kind}")
+
+    def _subscripted(self, array: Value, node: exp.Expr, names: Names) -> Value:
+        if (element := element_of(array.type)) is None:
+            raise CatalogueError("42804", f"cannot subscript type {array.type}")
+
+        def place(bound: exp.Expr) -> str:
+            """From 1, and never negative, which DuckDB would count from the end."""
+            number = f"{self.typed(bound, names, 'int4')} + {int(array.type in VECTORS)}"
+            return f"if({number} < 0, 0, {number})"
+
+        if not isinstance(node, exp.Slice):
+            return Value(f"list_extract({array.sql}, {place(node)})", element)
+        only(node, "this", "expression")
+        first = place(node.this) if node.this else "1"
+        last = place(node.expression) if node.expression else f"len({array.sql})"
+        return Value(f"list_slice({array.sql}, {first}, {last})", f"_{element}")
 
     def _case(self, node: exp.Case, names: Names) -> Value:
         branches = node.args["ifs"]

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from stele.gateway.catalogue.messages import CatalogueError
-from stele.gateway.catalogue.names import KEYWORDS, PLAIN, is_qualified_name, name_parts
+from stele.gateway.catalogue.names import is_qualified_name, name_parts
+from stele.gateway.catalogue.privileges import PRIVILEGES, has_privilege
 from stele.gateway.catalogue.rows import NO_MODIFIER, Rows
 from stele.gateway.catalogue.system_types import (
     INTEGERS,
@@ -20,6 +21,7 @@ from stele.gateway.catalogue.values import (
     UNKNOWN,
     Value,
     common_type,
+    constant_text,
     converted,
     lookup,
     oid_named,
@@ -27,6 +29,7 @@ from stele.gateway.catalogue.values import (
     unsupported,
     untyped,
 )
+from stele.query.postgres.quoting import KEYWORDS, PLACE, PLAIN
 
 _MODIFIER = f"CASE WHEN {{1}} IS NULL THEN {NO_MODIFIER} ELSE greatest({{1}}, -1) END"
 _FORMAT_TYPE = (
@@ -38,6 +41,14 @@ _QUOTE_IDENT = (
     f"CASE WHEN regexp_full_match({{0}}, '{PLAIN}') AND NOT list_contains({sorted(KEYWORDS)}, {{0}}) "
     """THEN {0} ELSE '"' || replace({0}, '"', '""') || '"' END"""
 )
+_QUOTE_LITERAL = (
+    r"if(contains({0}, '\'), 'E', '') || '''' || replace(replace({0}, '\', '\\'), '''', '''''') || ''''"
+)
+_SPECIFIERS = {
+    "s": "{0}",
+    "I": f"CASE WHEN {{0}} IS NULL THEN error('null is not an identifier') ELSE {_QUOTE_IDENT} END",
+    "L": f"coalesce({_QUOTE_LITERAL}, 'NULL')",
+}
 _NO_SIZE = "error('sizes are not known')"
 # As in PostgreSQL, an unknown OID has the size null. So has an index, which tools list along with its size.
 _RELATION_SIZE = (
@@ -45,16 +56,17 @@ _RELATION_SIZE = (
     f"THEN {_NO_SIZE} END"
 )
 _NOTHING = (
-    # No object has a comment, a sequence or partitions, and there are no such objects as the others.
+    # No object has a comment or partitions, and there are no such objects as the others.
     "col_description(oid int4) text",
     "obj_description(oid) text",
     "obj_description(oid name) text",
     "shobj_description(oid name) text",
-    "pg_get_serial_sequence(text text) text",
     "pg_get_partkeydef(oid) text",
     "pg_get_function_arguments(oid) text",
     "pg_get_function_result(oid) text",
     "pg_get_statisticsobjdef_columns(oid) text",
+    "pg_get_ruledef(oid) text",
+    "pg_get_triggerdef(oid) text",
     "pg_get_triggerdef(oid bool) text",
     "pg_get_viewdef(oid) text",
     "pg_get_viewdef(oid bool) text",
@@ -63,8 +75,11 @@ _TEMPLATES = dict.fromkeys(_NOTHING, "NULL") | {
     "current_catalog() name": "{database}",
     "current_database() name": "{database}",
     "current_role() name": "{user}",
-    "current_schema() name": "'public'",
-    "current_schemas(bool) _name": "CASE WHEN {0} THEN ['pg_catalog', 'public'] ELSE ['public'] END",
+    "current_schema() name": "({schemas})[1]",
+    "current_schemas(bool) _name": (
+        "CASE {0} AND NOT list_contains({schemas}, 'pg_catalog') "
+        "WHEN true THEN ['pg_catalog'] || {schemas} WHEN false THEN {schemas} END"
+    ),
     "current_user() name": "{user}",
     "session_user() name": "{user}",
     "version() text": "{version}",
@@ -81,12 +96,14 @@ _TEMPLATES = dict.fromkeys(_NOTHING, "NULL") | {
     "pg_get_indexdef(oid int4 bool) text": lookup("index", "{0}", "if({1} = 0 AND {2}, -1, {1})"),
     "pg_get_userbyid(oid) name": "CASE {0} WHEN 10 THEN {user} ELSE 'unknown (OID=' || {0} || ')' END",
     "pg_is_in_recovery() bool": "false",
+    "pg_my_temp_schema() oid": "0",
     "pg_relation_is_publishable(regclass) bool": "false",
     "pg_relation_size(regclass) int8": _RELATION_SIZE,
     "pg_size_pretty(int8) text": f"CASE WHEN {{0}} IS NOT NULL THEN {_NO_SIZE} END",
     "pg_stat_get_numscans(oid) int8": "0 * {0}",  # As in PostgreSQL with track_counts off.
     "pg_table_is_visible(oid) bool": lookup("visible", "{0}"),
     "pg_table_size(regclass) int8": _RELATION_SIZE,
+    "pg_tablespace_location(oid) text": "CASE WHEN {0} IS NOT NULL THEN '' END",
     "pg_total_relation_size(regclass) int8": _RELATION_SIZE,
     "pg_type_is_visible(oid) bool": "true",
     "btrim(text) text": "trim({0}, ' ')",
@@ -101,6 +118,7 @@ _TEMPLATES = dict.fromkeys(_NOTHING, "NULL") | {
     "lower(text) text": "translate({0}, 'ABCDEFGHIJKLMNOPQRSTUVWXYZ', 'abcdefghijklmnopqrstuvwxyz')",
     "upper(text) text": "translate({0}, 'abcdefghijklmnopqrstuvwxyz', 'ABCDEFGHIJKLMNOPQRSTUVWXYZ')",
     "quote_ident(text) text": _QUOTE_IDENT,
+    "quote_literal(text) text": _QUOTE_LITERAL,
     "replace(text text text) text": "replace({0}, {1}, {2})",
     "string_to_array(text text) _text": (
         "CASE WHEN {0} = '' THEN [] WHEN {1} = '' AND {0} IS NOT NULL THEN [{0}] "
@@ -157,15 +175,23 @@ def call(rows: Rows, name: str, arguments: Sequence[Value]) -> Value:
             return Value(
                 f"nullif({converted(rows, first, kind).sql}, {converted(rows, second, kind).sql})", result
             )
+        case "concat", [_, *_]:
+            return Value(f"concat({', '.join(_output(rows, each) for each in arguments)})", "text")
+        case "format", [pattern, *values]:
+            return _formatted(rows, constant_text(rows, name, pattern), values)
+        case _, [_, _] | [_, _, _] if name in PRIVILEGES:
+            return has_privilege(rows, name, arguments)
+        case "pg_get_serial_sequence", [table, column]:
+            return _serial_sequence(rows, converted(rows, table, "text"), converted(rows, column, "text").sql)
         case "json_build_object", _ if arguments and len(arguments) % 2 == 0:
             return _json_object(rows, arguments)
         case "to_regclass" | "to_regtype" | "to_regnamespace", [text] if text.type in (UNKNOWN, *STRINGS):
-            given = _text_of(rows, name, text)
+            given = constant_text(rows, name, text)
             return Value(f"{oid_named(rows, name[3:], given or '') or 'NULL'}::BIGINT", name[3:])
         case "current_setting", [text, *rest] if [each.sql for each in rest] in ([], ["true"], ["false"]):
-            return _setting(rows, _text_of(rows, name, text), [each.sql for each in rest] == ["true"])
+            return _setting(rows, constant_text(rows, name, text), [each.sql for each in rest] == ["true"])
         case "parse_ident", [text]:
-            return _parsed_name(_text_of(rows, name, text))
+            return _parsed_name(constant_text(rows, name, text))
         case "unnest", [array] if element := element_of(array.type):
             return Value(f"unnest({array.sql})", element)
         case "_pg_expandarray", [array] if element := element_of(array.type):
@@ -180,6 +206,7 @@ def call(rows: Rows, name: str, arguments: Sequence[Value]) -> Value:
         *texts,
         first=int(not arguments or arguments[0].type not in VECTORS),
         database=quoted(contents.database),
+        schemas=f"{list(contents.schemas)}::VARCHAR[]",
         user=quoted(contents.user),
         version=quoted(f"PostgreSQL {contents.settings.get('server_version', '15.0')}"),
     )
@@ -196,6 +223,8 @@ def aggregate(rows: Rows, name: str, arguments: Sequence[Value], distinct: str, 
             result = "int8"
         case "bool_and" | "bool_or", ["bool"]:
             result = "bool"
+        case "min" | "max", ["bpchar"]:
+            result = "bpchar"
         case "min" | "max", [kind] if kind in (*INTEGERS, *STRINGS):
             result = "text" if kind in STRINGS else "oid" if kind in REFERENCES else kind
         case "array_agg", [kind] if stored_as(f"_{kind}"):
@@ -215,10 +244,38 @@ def _argument(rows: Rows, value: Value, kind: str) -> str:
     return value.sql
 
 
-def _text_of(rows: Rows, function: str, value: Value) -> str | None:
-    if not value.is_constant and not value.sql.startswith("CAST(NULL "):
-        raise unsupported(f"{function} of anything but a constant")
-    return converted(rows, value, "text").text
+def _output(rows: Rows, value: Value) -> str:
+    """The value as it is sent, which differs from a cast to text for a boolean."""
+    if value.type == "bool":
+        return f"CASE {value.sql} WHEN true THEN 't' WHEN false THEN 'f' END"
+    return converted(rows, value, "text", explicit=True).sql
+
+
+def _formatted(rows: Rows, pattern: str | None, values: Sequence[Value]) -> Value:
+    if pattern is None:
+        return converted(rows, untyped(None), "text")
+    texts = [_output(rows, each) for each in values]
+    parts, end, number = [], 0, 0
+    for place in PLACE.finditer(pattern):
+        parts.append(quoted(pattern[end : place.start()]))
+        end = place.end()
+        if place[0] == "%%":
+            parts.append("'%'")
+            continue
+        if place[2] is None:
+            raise unsupported("a specifier of format() other than %s, %I and %L, or with a width,")
+        number = int(place[1][:-1]) if place[1] else number + 1
+        if number > len(texts):
+            raise CatalogueError("22023", "too few arguments for format()")
+        parts.append(_SPECIFIERS[place[2]].format(texts[number - 1]))
+    return Value(f"concat({', '.join([*parts, quoted(pattern[end:])])})", "text")
+
+
+def _serial_sequence(rows: Rows, table: Value, column: str) -> Value:
+    oid = converted(rows, table, "regclass", explicit=True).sql
+    found = f"(SELECT text FROM texts WHERE function = 'sequence of ' || {column} AND oid = {oid})"  # noqa: S608
+    refusal = f"CASE WHEN {table.sql} || {column} IS NOT NULL THEN error('the table has no such column') END"
+    return Value(f"nullif(coalesce({found}, {refusal}), '')", "text")
 
 
 def _setting(rows: Rows, name: str | None, may_lack: bool) -> Value:

@@ -36,12 +36,17 @@ class Answer(Struct, frozen=True):
 
 
 class Contents(Struct, frozen=True):
-    """Everything that one connection's catalogue shows."""
+    """Everything that one connection's catalogue shows. `tables` are those that the principal may read."""
 
     database: str
     user: str
     settings: dict[str, str]
     tables: list[TableInfo]
+    schemas: tuple[str, ...] = ("public",)
+    """Those of search_path that exist."""
+    writable: frozenset[str] = frozenset()
+    """The names of the tables in which the principal may also write."""
+    may_define: bool = False
 
 
 class Request(Struct, frozen=True):

@@ -45,7 +45,7 @@ def parsed(statement: str) -> exp.Expr:
     """The tree of one statement. Raises CatalogueError."""
     dialect = _Dialect()
     try:
-        trees = _Parser(dialect=dialect).parse(_unqualified(dialect.tokenize(statement)), statement)
+        trees = _Parser(dialect=dialect).parse(_prepared(dialect.tokenize(statement)), statement)
     except SqlglotError as error:
         near = (
             f" near {error.errors[0]['highlight']!r}"
@@ -61,8 +61,13 @@ def parsed(statement: str) -> exp.Expr:
     return found[0]
 
 
-def _unqualified(tokens: list[Token]) -> list[Token]:
-    """Without `pg_catalog.`, which is first in the search path, and with `OPERATOR(~)` as `~`."""
+def _is_keyword(token: Token) -> bool:
+    """NOT is left out for `AS NOT MATERIALIZED`."""
+    return _Dialect.tokenizer_class.KEYWORDS.get(token.text.upper()) == token.token_type != TokenType.NOT
+
+
+def _prepared(tokens: list[Token]) -> list[Token]:
+    """Without `pg_catalog.`, with `OPERATOR(~)` as `~`, and with a keyword after AS or a dot as a name."""
     found: list[Token] = []
     for token in tokens:
         if token.token_type == TokenType.DOT and found and found[-1].text.lower() == "pg_catalog":
@@ -73,5 +78,7 @@ def _unqualified(tokens: list[Token]) -> list[Token]:
         ]:
             del found[-3:-1]
         else:
+            if found and found[-1].token_type in (TokenType.ALIAS, TokenType.DOT) and _is_keyword(token):
+                token.token_type = TokenType.VAR
             found.append(token)
     return found

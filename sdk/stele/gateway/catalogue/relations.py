@@ -12,7 +12,7 @@ pg_attrdef=2604 oid:oid adrelid adnum:int2 adbin:pg_node_tree
 pg_attribute=1249 attrelid:oid attname:name atttypid:oid attstattarget:int4 attlen:int2 attnum attndims:int4
   attcacheoff atttypmod attbyval:bool attalign:char attstorage attcompression attnotnull:bool atthasdef
   atthasmissing attidentity:char attgenerated attisdropped:bool attislocal attinhcount:int4 attcollation:oid
-  attacl:_aclitem attoptions:_text attfdwoptions
+  attacl:_aclitem attoptions:_text attfdwoptions attmissingval:anyarray
 pg_auth_members=1261 roleid:oid member grantor admin_option:bool
 pg_class=1259 oid:oid relname:name relnamespace:oid reltype reloftype relowner relam relfilenode reltablespace
   relpages:int4 reltuples:float4 relallvisible:int4 reltoastrelid:oid relhasindex:bool relisshared
@@ -28,11 +28,15 @@ pg_constraint=2606 oid:oid conname:name connamespace:oid contype:char condeferra
 pg_database=1262 oid:oid datname:name datdba:oid encoding:int4 datlocprovider:char datistemplate:bool
   datallowconn datconnlimit:int4 datfrozenxid:xid datminmxid dattablespace:oid datcollate:text datctype
   daticulocale datcollversion datacl:_aclitem
+pg_default_acl=826 oid:oid defaclrole defaclnamespace defaclobjtype:char defaclacl:_aclitem
 pg_depend=2608 classid:oid objid objsubid:int4 refclassid:oid refobjid refobjsubid:int4 deptype:char
 pg_description=2609 objoid:oid classoid objsubid:int4 description:text
 pg_enum=3501 oid:oid enumtypid enumsortorder:float4 enumlabel:name
+pg_event_trigger=3466 oid:oid evtname:name evtevent evtowner:oid evtfoid evtenabled:char evttags:_text
 pg_extension=3079 oid:oid extname:name extowner:oid extnamespace extrelocatable:bool extversion:text
   extconfig:_oid extcondition:_text
+pg_foreign_data_wrapper=2328 oid:oid fdwname:name fdwowner:oid fdwhandler fdwvalidator fdwacl:_aclitem
+  fdwoptions:_text
 pg_foreign_server=1417 oid:oid srvname:name srvowner:oid srvfdw srvtype:text srvversion srvacl:_aclitem
   srvoptions:_text
 pg_foreign_table=3118 ftrelid:oid ftserver ftoptions:_text
@@ -49,6 +53,7 @@ pg_matviews=12038 schemaname:name matviewname matviewowner tablespace hasindexes
 pg_namespace=2615 oid:oid nspname:name nspowner:oid nspacl:_aclitem
 pg_opclass=2616 oid:oid opcmethod opcname:name opcnamespace:oid opcowner opcfamily opcintype opcdefault:bool
   opckeytype:oid
+pg_policies=12018 schemaname:name tablename policyname permissive:text roles:_name cmd:text qual with_check
 pg_policy=3256 oid:oid polname:name polrelid:oid polcmd:char polpermissive:bool polroles:_oid
   polqual:pg_node_tree polwithcheck
 pg_proc=1255 oid:oid proname:name pronamespace:oid proowner prolang procost:float4 prorows provariadic:oid
@@ -69,6 +74,10 @@ pg_sequence=2224 seqrelid:oid seqtypid seqstart:int8 seqincrement seqmax seqmin 
 pg_settings=12104 name:text setting unit category short_desc extra_desc context vartype source min_val max_val
   enumvals:_text boot_val:text reset_val sourcefile sourceline:int4 pending_restart:bool
 pg_shdescription=2396 objoid:oid classoid description:text
+pg_stat_user_tables=12161 relid:oid schemaname:name relname seq_scan:int8 seq_tup_read idx_scan idx_tup_fetch
+  n_tup_ins n_tup_upd n_tup_del n_tup_hot_upd n_live_tup n_dead_tup n_mod_since_analyze n_ins_since_vacuum
+  last_vacuum:timestamptz last_autovacuum last_analyze last_autoanalyze vacuum_count:int8 autovacuum_count
+  analyze_count autoanalyze_count
 pg_statistic_ext=3381 oid:oid stxrelid stxname:name stxnamespace:oid stxowner stxstattarget:int4
   stxkeys:int2vector stxkind:_char stxexprs:pg_node_tree
 pg_tables=12033 schemaname:name tablename tableowner tablespace hasindexes:bool hasrules hastriggers
@@ -76,7 +85,7 @@ pg_tables=12033 schemaname:name tablename tableowner tablespace hasindexes:bool 
 pg_tablespace=1213 oid:oid spcname:name spcowner:oid spcacl:_aclitem spcoptions:_text
 pg_trigger=2620 oid:oid tgrelid tgparentid tgname:name tgfoid:oid tgtype:int2 tgenabled:char tgisinternal:bool
   tgconstrrelid:oid tgconstrindid tgconstraint tgdeferrable:bool tginitdeferred tgnargs:int2 tgattr:int2vector
-  tgqual:pg_node_tree tgoldtable:name tgnewtable
+  tgargs:bytea tgqual:pg_node_tree tgoldtable:name tgnewtable
 pg_type=1247 oid:oid typname:name typnamespace:oid typowner typlen:int2 typbyval:bool typtype:char typcategory
   typispreferred:bool typisdefined typdelim:char typrelid:oid typsubscript:regproc typelem:oid typarray
   typinput:regproc typoutput typreceive typsend typmodin typmodout typanalyze typalign:char typstorage
@@ -93,8 +102,13 @@ columns=13295 table_catalog:name table_schema table_name column_name ordinal_pos
   scope_catalog scope_schema scope_name maximum_cardinality:int4 dtd_identifier:name
   is_self_referencing:varchar is_identity identity_generation identity_start identity_increment
   identity_maximum identity_minimum identity_cycle is_generated generation_expression is_updatable
+constraint_column_usage=13300 table_catalog:name table_schema table_name column_name constraint_catalog
+  constraint_schema constraint_name
 key_column_usage=13329 constraint_catalog:name constraint_schema constraint_name table_catalog table_schema
   table_name column_name ordinal_position:int4 position_in_unique_constraint
+referential_constraints=13339 constraint_catalog:name constraint_schema constraint_name
+  unique_constraint_catalog unique_constraint_schema unique_constraint_name match_option:varchar update_rule
+  delete_rule
 schemata=13382 catalog_name:name schema_name schema_owner default_character_set_catalog
   default_character_set_schema default_character_set_name sql_path:varchar
 table_constraints=13411 constraint_catalog:name constraint_schema constraint_name table_catalog table_schema

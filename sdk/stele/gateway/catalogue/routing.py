@@ -22,12 +22,17 @@ _FUNCTIONS = frozenset(
         "current_schemas",
         "current_setting",
         "format_type",
+        "has_any_column_privilege",
+        "has_database_privilege",
+        "has_schema_privilege",
+        "has_table_privilege",
         "obj_description",
         "parse_ident",
         "pg_encoding_to_char",
         "pg_get_constraintdef",
         "pg_get_indexdef",
         "pg_get_keywords",
+        "pg_get_serial_sequence",
         "pg_get_userbyid",
         "pg_is_in_recovery",
         "pg_table_is_visible",
@@ -58,7 +63,7 @@ _QUERIES = ("select", "with", "table", "values")
 
 _may_concern = re.compile(
     r"pg_|information_schema|current_(?:cat|data|role|sch|set|user)|session_user|version\s*\(|reg[ctn]|format_type|_description"
-    r"|parse_ident",
+    r"|parse_ident|_privilege",
     re.IGNORECASE,
 ).search
 _writes = re.compile(r"\s*(?:insert|update|delete)\b", re.IGNORECASE).match

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from stele.child_process import module_command, module_environment
 from stele.client.errors import Forbidden
+from stele.client.journal.blocks import has_role
 from stele.gateway.catalogue.messages import Answer, CatalogueError, Contents, Reply, Request
 from stele.wire.ledgers import TableInfo
 
@@ -35,6 +36,7 @@ class Scope:
     database: str
     user: str
     settings: Mapping[str, str] = field(default_factory=dict)
+    search_path: Sequence[str] = ("public",)
 
 
 class Catalogue:
@@ -53,8 +55,7 @@ class Catalogue:
         self, scope: Scope, statement: str, parameter_types: Sequence[str | int | None] = ()
     ) -> Answer:
         """The types of the parameters and columns."""
-        contents = Contents(scope.database, scope.user, dict(scope.settings), await _readable(scope.ledger))
-        return await self.answer(Request(contents, statement, list(parameter_types), None))
+        return await self.answer(Request(await _contents(scope), statement, list(parameter_types), None))
 
     async def run(
         self,
@@ -64,7 +65,7 @@ class Catalogue:
         parameters: Sequence[str | None] = (),
     ) -> Answer:
         """The description and all rows."""
-        contents = Contents(scope.database, scope.user, dict(scope.settings), await _readable(scope.ledger))
+        contents = await _contents(scope)
         return await self.answer(Request(contents, statement, list(parameter_types), list(parameters)))
 
     async def answer(self, request: Request) -> Answer:
@@ -116,6 +117,14 @@ class Catalogue:
 async def _received(worker: asyncio.subprocess.Process) -> bytes:
     output = cast("asyncio.StreamReader", worker.stdout)
     return await output.readexactly(int.from_bytes(await output.readexactly(4)))
+
+
+async def _contents(scope: Scope) -> Contents:
+    tables, who, name = await _readable(scope.ledger), await scope.ledger._whoami(), scope.ledger.name
+    writable = frozenset(each.name for each in tables if has_role(who, ("writer", "admin"), name, each.name))
+    may_define = has_role(who, ("admin",), name)
+    schemas = tuple(dict.fromkeys(each for each in scope.search_path if each in ("public", "pg_catalog")))
+    return Contents(scope.database, scope.user, dict(scope.settings), tables, schemas, writable, may_define)
 
 
 async def _readable(ledger: Ledger) -> list[TableInfo]:

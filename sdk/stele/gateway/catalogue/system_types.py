@@ -16,7 +16,6 @@ class SystemType(NamedTuple):
 
 
 _OF_CATALOGUE = {
-    "bytea": SystemType(17, 1001, "U"),
     "char": SystemType(18, 1002, "Z", 1),
     "name": SystemType(19, 1003, "S", 64),
     "int2vector": SystemType(22, 1006, "A"),
@@ -24,11 +23,11 @@ _OF_CATALOGUE = {
     "oid": SystemType(26, 1028, "N", 4),
     "xid": SystemType(28, 1011, "U", 4),
     "oidvector": SystemType(30, 1013, "A"),
-    "json": SystemType(114, 199, "U"),
     "pg_node_tree": SystemType(194, 0, "Z"),
     "aclitem": SystemType(1033, 1034, "U", 12),
     "regclass": SystemType(2205, 2210, "N", 4),
     "regtype": SystemType(2206, 2211, "N", 4),
+    "anyarray": SystemType(2277, 0, "P"),
     "trigger": SystemType(2279, 0, "P", 4),
     "regnamespace": SystemType(4089, 4090, "N", 4),
     "regrole": SystemType(4096, 4097, "N", 4),
@@ -44,7 +43,7 @@ REFERENCES = ("regclass", "regtype", "regnamespace", "regrole")
 INTEGERS = ("int2", "int4", "int8", "xid", "oid", *REFERENCES)
 """Two of these have the later one as their common type."""
 NUMBERS = (*INTEGERS, "float4", "float8")
-STRINGS = ("char", "regproc", "pg_node_tree", "aclitem", "name", "varchar", "text")
+STRINGS = ("char", "regproc", "pg_node_tree", "aclitem", "bpchar", "name", "varchar", "text")
 VECTORS = {"int2vector": "int2", "oidvector": "oid"}
 """Arrays whose subscripts start at 0."""
 RECORD = "record of "
@@ -52,11 +51,13 @@ RECORD = "record of "
 NO_FUNCTION = "-"
 """The regproc with the OID 0."""
 
-_WITH_UNDERSCORE = words("date interval json jsonb numeric pg_node_tree timestamp timestamptz trigger uuid")
+_WITH_UNDERSCORE = words(
+    "anyarray date interval json jsonb numeric pg_node_tree timestamp timestamptz trigger uuid"
+)
 _STORED = (
     {"bool": "BOOLEAN", "int2": "SMALLINT", "int4": "INTEGER", "float4": "FLOAT", "float8": "DOUBLE"}
     | dict.fromkeys(INTEGERS[2:], "BIGINT")
-    | dict.fromkeys((*STRINGS, "json", "timestamptz", "unknown"), "VARCHAR")
+    | dict.fromkeys((*STRINGS, "anyarray", "bytea", "json", "timestamptz", "unknown"), "VARCHAR")
 )
 
 
@@ -71,7 +72,7 @@ def input_and_output(kind: str) -> dict[str, str]:
     found = {"typinput": f"{prefix}in", "typoutput": f"{prefix}out"}
     if kind not in ("aclitem", "trigger"):
         found |= {"typreceive": f"{prefix}recv", "typsend": f"{prefix}send"}
-    return found | {"typtype": "p" if kind in ("trigger", "unknown") else "b"}
+    return found | {"typtype": "p" if kind in ("anyarray", "trigger", "unknown") else "b"}
 
 
 def stored_as(kind: str) -> str | None:

@@ -78,7 +78,8 @@ def oid_named(rows: Rows, kind: str, text: str) -> int | None:
         return None if found is None else TYPES[found].oid
     match kind, name_parts(text):
         case "regclass", (name,):
-            return rows.relations.get(("pg_catalog", name)) or rows.relations.get(("public", name))
+            places = [(schema, name) for schema in ("pg_catalog", *rows.contents.schemas)]
+            return next((rows.relations[each] for each in places if each in rows.relations), None)
         case "regclass", (schema, name):
             return rows.relations.get((schema, name))
         case "regnamespace", (name,):
@@ -100,11 +101,19 @@ def common_type(values: Sequence[Value]) -> str:
         return kinds[0] if kinds else "text"
     if all(each in NUMBERS for each in kinds):
         return max(kinds, key=NUMBERS.index)
+    if set(kinds) == {"char", "bpchar"}:
+        return "text"
     if all(each in STRINGS for each in kinds):
         return next((each for each in kinds if TYPES[each].category == "S"), "text")
     if is_function_and_oid(values):
         raise unsupported("the OID of a function")
     raise CatalogueError("42804", f"the types {' and '.join(kinds)} cannot be matched")
+
+
+def as_character(text: str) -> Value:
+    """A text as `character`. Without padding, that type behaves like `text`."""
+    refusal = "error('a value of the type character cannot be blank or padded')"
+    return Value(f"CASE WHEN {text} = '' OR suffix({text}, ' ') THEN {refusal} ELSE {text} END", "bpchar")
 
 
 def converted(rows: Rows, value: Value, kind: str, *, explicit: bool = False) -> Value:
@@ -114,6 +123,11 @@ def converted(rows: Rows, value: Value, kind: str, *, explicit: bool = False) ->
         return value
     if stored is None:
         raise unsupported(f"the type {kind}")
+    if kind == "bpchar":
+        text = converted(rows, value._replace(settle=None), "text", explicit=explicit)
+        if value.settle is not None:
+            value.settle(kind)
+        return as_character(text.sql)
     if source == UNKNOWN or (explicit and value.text is not None):
         if value.settle is not None:
             value.settle(kind)
@@ -128,7 +142,8 @@ def converted(rows: Rows, value: Value, kind: str, *, explicit: bool = False) ->
             f"coalesce({lookup(source, sql)}, CASE {sql} WHEN 0 THEN '-' ELSE {sql}::VARCHAR END)", kind
         )
     if explicit and source in STRINGS and kind in REFERENCES:
-        found = f"(SELECT min(oid) FROM texts WHERE function = '{kind}' AND text = {sql})"
+        names = "'regclass', 'spelling'" if kind == "regclass" else f"'{kind}'"
+        found = f"(SELECT min(oid) FROM texts WHERE function IN ({names}) AND text = {sql})"
         return Value(f"coalesce({found}, CASE WHEN {sql} IS NOT NULL THEN error('unknown {kind}') END)", kind)
     is_plain = (source in INTEGERS and kind in NUMBERS) or (source, kind) == ("float4", "float8")
     is_plain |= explicit and source in INTEGERS and kind in ("name", "varchar", "text")
@@ -136,6 +151,8 @@ def converted(rows: Rows, value: Value, kind: str, *, explicit: bool = False) ->
     is_plain |= explicit and (source, kind) == ("float4", "int8")
     if is_plain:
         return Value(f"CAST({sql} AS {stored})", kind)
+    if explicit and source in VECTORS and kind in ("varchar", "text"):
+        return Value(f"array_to_string({sql}, ' ')", kind)
     if explicit and source in VECTORS and kind == f"_{VECTORS[source]}":
         return value  # Its subscripts still start at 0.
     if explicit and (source, kind) == ("oidvector", "_regtype"):
@@ -153,6 +170,13 @@ def converted(rows: Rows, value: Value, kind: str, *, explicit: bool = False) ->
     ):
         return Value(sql, kind)
     raise unsupported(f"a conversion from {source} to {kind}")
+
+
+def constant_text(rows: Rows, function: str, value: Value) -> str | None:
+    """An argument that must be a constant or a parameter. Raises CatalogueError."""
+    if not value.is_constant and not value.sql.startswith("CAST(NULL "):
+        raise unsupported(f"{function} of anything but a constant")
+    return converted(rows, value, "text").text
 
 
 def _constant(rows: Rows, text: str, kind: str) -> str:

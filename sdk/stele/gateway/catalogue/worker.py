@@ -15,6 +15,7 @@ from typing import Any
 import duckdb
 import msgspec
 
+from stele.gateway.catalogue.derived import add_derived
 from stele.gateway.catalogue.expressions import Names, Query
 from stele.gateway.catalogue.messages import NOT_SUPPORTED, Answer, CatalogueError, Column, Reply, Request
 from stele.gateway.catalogue.parsing import parsed
@@ -47,6 +48,7 @@ class Database:
 
     def __init__(self, rows: Rows) -> None:
         self.rows = rows
+        add_derived(rows)
         self.connection = duckdb.connect(":memory:", config=_CONFIG)
         self.connection.execute("SET enable_external_access = false; SET lock_configuration = true")
         self._loaded: set[str] = set()

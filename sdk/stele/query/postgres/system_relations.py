@@ -7,9 +7,8 @@ from stele.query.values.names import words
 _STATISTICS = ("pg_stat_", "pg_statio_")
 _OTHERS = words(
     "aggregate amop amproc authid available_extension_versions available_extensions backend_memory_contexts "
-    "cast config conversion cursors db_role_setting default_acl event_trigger file_settings "
-    "foreign_data_wrapper group hba_file_rules ident_file_mappings init_privs largeobject "
-    "largeobject_metadata locks operator opfamily parameter_acl partitioned_table policies "
+    "cast config conversion cursors db_role_setting file_settings group hba_file_rules ident_file_mappings "
+    "init_privs largeobject largeobject_metadata locks operator opfamily parameter_acl partitioned_table "
     "prepared_statements prepared_xacts publication_tables replication_origin replication_origin_status "
     "replication_slots rules seclabel seclabels sequences shadow shdepend shmem_allocations shseclabel "
     "statistic statistic_ext_data stats stats_ext stats_ext_exprs subscription subscription_rel "

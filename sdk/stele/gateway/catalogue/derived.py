@@ -1,0 +1,66 @@
+"""Views and results of functions that follow from the other rows of the catalogue."""
+
+from __future__ import annotations
+
+from stele.gateway.catalogue.rows import SCHEMAS, Rows
+from stele.query.postgres.quoting import quote_ident
+
+_PUBLIC = SCHEMAS["public"]
+
+
+def add_derived(rows: Rows) -> None:
+    _add_spellings(rows)
+    _add_statistics(rows)
+    _add_constraint_views(rows)
+    _add_sequences(rows)
+
+
+def _add_spellings(rows: Rows) -> None:
+    """The names under which a computed text, such as `format('%I.%I', …)`, finds a relation."""
+
+    def forms(name: str) -> list[str]:
+        return [quote_ident(name), '"' + name.replace('"', '""') + '"']
+
+    for (schema, name), oid in rows.relations.items():
+        prefixes = [f"{each}." for each in forms(schema)] + [""] * (rows.texts["visible", oid, 0] == "True")
+        spellings = dict.fromkeys(prefix + each for prefix in prefixes for each in forms(name))
+        rows.texts |= {("spelling", oid, number): each for number, each in enumerate(spellings)}
+
+
+def _add_statistics(rows: Rows) -> None:
+    """All counts are 0, as in PostgreSQL with track_counts off."""
+    for each in rows.of["pg_class"]:
+        if each["relnamespace"] == _PUBLIC and each["relkind"] == "r":
+            row = {"relid": each["oid"], "schemaname": "public", "relname": each["relname"]}
+            if not each["relhasindex"]:
+                row |= {"idx_scan": None, "idx_tup_fetch": None}
+            rows.of["pg_stat_user_tables"].append(row)
+
+
+def _add_constraint_views(rows: Rows) -> None:
+    database = rows.contents.database
+    names = {each["oid"]: each["relname"] for each in rows.of["pg_class"]}
+    columns = {(each["attrelid"], each["attnum"]): each["attname"] for each in rows.of["pg_attribute"]}
+
+    def named(kind: str, name: str) -> dict[str, str]:
+        return {f"{kind}_catalog": database, f"{kind}_schema": "public", f"{kind}_name": name}
+
+    for each in rows.of["pg_constraint"]:
+        constraint, table, numbers = named("constraint", each["conname"]), each["conrelid"], each["conkey"]
+        if each["contype"] == "f":
+            table, numbers = each["confrelid"], each["confkey"]
+            rules = {"match_option": "NONE", "update_rule": "NO ACTION", "delete_rule": "NO ACTION"}
+            key = named("unique_constraint", names[each["conindid"]])
+            rows.of["referential_constraints"].append(constraint | key | rules)
+        rows.of["constraint_column_usage"] += [
+            constraint | named("table", names[table]) | {"column_name": columns[table, number]}
+            for number in numbers
+            if number
+        ]
+
+
+def _add_sequences(rows: Rows) -> None:
+    """The results of pg_get_serial_sequence, under the function "sequence of COLUMN". Most are empty."""
+    for each in rows.of["pg_attribute"]:
+        name = rows.texts.get(("sequence", each["attrelid"], each["attnum"]), "")
+        rows.texts[f"sequence of {each['attname']}", each["attrelid"], 0] = name
