@@ -11,6 +11,7 @@ from typing import NamedTuple
 from stele.client.errors import SteleError, counted
 from stele.client.queries.postgres import Statement, sqlstate_of
 from stele.gateway import binary, limits
+from stele.gateway.copy.next_part import NextPart
 from stele.gateway.copy.statement import Copy, quoted
 from stele.gateway.errors import Refusal, refusal_of
 from stele.gateway.execution import Executor
@@ -39,6 +40,9 @@ class _Progress(NamedTuple):
     rows: int = 0
     line: int = 0
 
+    def after(self, lines: Sequence[_Line]) -> _Progress:
+        return _Progress(self.rows + len(lines), lines[-1].number)
+
 
 class Loader:
     """Methods raise the errors in EXPECTED. `length` estimates the rows that wait, in characters."""
@@ -51,6 +55,7 @@ class Loader:
         self._overriding = "OVERRIDING SYSTEM VALUE" if has_identity else ""  # Older nodes refuse it.
         self._references_itself = any(each.table == copy.table for each in declaration.references)
         self._waiting: list[_Line] = []
+        self._parts: list[tuple[NextPart, list[_Line]]] = []
         self._written = self._committed = _Progress()
         self._last_line_sent = self._total_length = self.length = self.rows = 0
 
@@ -85,12 +90,44 @@ class Loader:
         self.rows += 1
         self._total_length += length
         if len(self._waiting) == PART_ROWS_MAX or self.length + length > limits.COPY_BATCH_LENGTH_MAX:
-            await self.flush()
+            await self._write_waiting()
         self._waiting.append(_Line(line, values))
         self.length += length
 
     async def flush(self) -> None:
+        await self._write_waiting()
+        await self._advance([])
+
+    async def close(self) -> None:
+        """Abort the parts that are not committed."""
+        while self._parts:
+            await self._parts.pop()[0].abort()
+
+    async def _write_waiting(self) -> None:
         lines, self._waiting, self.length = self._waiting, [], 0
+        is_in_parts = self._committed.rows > 0 and self._committed == self._written
+        await (self._advance(lines) if is_in_parts else self._write_all(lines))
+
+    async def _advance(self, lines: list[_Line]) -> None:
+        """Commit the part that has begun, while a node evaluates `lines` as the next one."""
+        if self._parts:
+            part, earlier = self._parts[0]
+            if await part.is_valid():
+                self._begin_part(lines)
+                self._last_line_sent = earlier[-1].number
+                if await part.commit():
+                    del self._parts[0]
+                    self._written = self._committed = self._written.after(earlier)
+                    return
+            await self.close()
+            await self._write_all(earlier)
+        self._begin_part(lines)
+
+    def _begin_part(self, lines: list[_Line]) -> None:
+        if lines:
+            self._parts.append((NextPart(self._session, self._insert(lines)), lines))
+
+    async def _write_all(self, lines: list[_Line]) -> None:
         if lines and (orphans := await self._write([], lines)):
             await self._send(orphans)
 
@@ -124,7 +161,7 @@ class Loader:
         finally:
             if transactions.committed.statements != committed_before:
                 self._committed = self._written
-        self._written = _Progress(self._written.rows + len(lines), lines[-1].number)
+        self._written = self._written.after(lines)
         if is_part:
             self._committed = self._written
 

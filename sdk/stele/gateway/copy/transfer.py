@@ -22,8 +22,8 @@ from stele.query.postgres.tokens import may_change
 from stele.rules.declaration import Declaration
 from stele.wire.postgres import QUERY_CANCELED
 
-_MEMORY_BYTES_PER_CHARACTER = 8
-"""A value is held as a text, in an array's literal, and in a request to a node."""
+_MEMORY_BYTES_PER_CHARACTER = 16
+"""Two batches are held as texts, as arrays' literals, and as requests to a node."""
 
 
 @dataclass
@@ -119,6 +119,8 @@ class Transfer:
             raise _detached(refusal) from None
         finally:
             self.session.held.memory.release(self)
+            if loader is not None:
+                await loader.close()
 
     async def _load(self, decoder: BinaryDecoder | TextDecoder, loader: Loader) -> None:
         is_last, row_size_bytes = False, 0
