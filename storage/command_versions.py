@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 
 from stele.format.deprecation import moved
+from stele.rules.system import is_counters_name
 from storage.commands import (
     BuildIndex,
     ChangeApprovals,
@@ -54,7 +55,7 @@ from storage.commands import (
     UndropWithIndexes,
     Updating,
 )
-from storage.legacy import version_of_block
+from storage.legacy import COUNTERS_VERSION, version_of_block
 
 COMMAND_VERSIONS: dict[type[Command], int] = {
     CreateLedger: 3,
@@ -126,6 +127,8 @@ def _version_of_fields(command: Command) -> int:
             )
         case UndropWithIndexes():
             return 0 if command.checked_seq is None else 13
+        case CreateSystemTable() if is_counters_name(command.table):
+            return COUNTERS_VERSION
         case CreateTable():
             is_later = _FORMER_NAME.fullmatch(command.table) is None
         case Transact() if command.system:

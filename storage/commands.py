@@ -345,7 +345,7 @@ class Transact(msgspec.Struct, array_like=True, frozen=True, tag="transact"):
     only these tables, not others that have their names now. `information`: further members of
     the block's information (stele.format.block.information_bytes). `signed`: one for each operation,
     if any is signed. `system`: puts of new documents in system tables, which `operations` cannot write;
-    they come last in the block.
+    they come last in the block. Only a counter may exist already.
     """
 
     ledger: str

@@ -14,7 +14,7 @@ from stele.format.errors import FormatError
 from stele.format.names import make_table_id
 from stele.format.state_map import key_hash_prefix
 from stele.rules.references import References
-from stele.rules.system import ROOTS_TABLE
+from stele.rules.system import COUNTERS_TABLE, ROOTS_TABLE
 from stele.rules.table import IndexDefinition, Retention, Table, TableEntry
 from storage import keys, limits, rows
 from storage.approval_requests import Pending
@@ -234,10 +234,18 @@ class LedgerState:
     @property
     def roots_name(self) -> str:
         """The name that the table with the roots of provable indexes has, or would get."""
-        name, number = ROOTS_TABLE, 1
+        return self._system_name(ROOTS_TABLE)
+
+    @property
+    def counters_name(self) -> str:
+        """The name that the table with the counters of columns has, or would get."""
+        return self._system_name(COUNTERS_TABLE)
+
+    def _system_name(self, stem: str) -> str:
+        name, number = stem, 1
         while name in self.tables and not self.tables[name].entry.system:
             number += 1
-            name = f"{ROOTS_TABLE}_{number}"
+            name = f"{stem}_{number}"
         return name
 
     @property

@@ -25,6 +25,7 @@ WHOLE_RECORD_VERSION = 13
 TAKEN_KEY_VERSION = 14
 LAST_WRITE_VERSION = 14
 SOURCE_CONTEXT_VERSION = 14
+COUNTERS_VERSION = 14
 
 _IMPORTED_BEFORE = {
     Waiver.ERASURE_ON_HOLD: STRICT_VERSION,
@@ -137,13 +138,16 @@ def version_of_block(block: ImportedBlock) -> int:
     """6 for a block with `CatalogueEntry.released_in`, 5 with `released_by` or `Signed.nonce`, or else 0.
 
     Also 6 if it lacks contents: earlier versions do not check that a later block has erased them. 12 for a
-    system table, or one with a declaration. 13 for concealed holds, keys, references or products.
+    system table, or one with a declaration. 13 for concealed holds, keys, references or products. 14 for
+    the table of counters.
     """
     nonce, found = b'"nonce":', 0
     if nonce in block.information:
         found = 5
     for each in block.revisions:
         is_entry = b'"table":"$tables@0"' in each.leaf
+        if is_entry and b'"counters":' in each.payload:
+            return COUNTERS_VERSION
         if is_entry and any(member in each.payload for member in _MEMBERS_OF_WHOLE_RECORDS):
             return WHOLE_RECORD_VERSION
         if is_entry and any(member in each.payload for member in _MEMBERS_OF_SHARED_RULES):

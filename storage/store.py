@@ -300,6 +300,10 @@ class Store:
         found = None if state is None else state.tables.get(table)
         return found is not None and found.entry.system
 
+    def counters_name(self, ledger: str) -> str:
+        """The name that an existing ledger's table of counters has, or would get."""
+        return self.machine.ledgers[ledger].counters_name
+
     def indexes_at_drop(self, ledger: str, table: str) -> tuple[IndexDefinition, ...]:
         """The indexes that the newest table with this name had when it was last active."""
         stem = keys.revisions_of_table(self._state(ledger).number, CATALOGUE_NUMBER) + table.encode() + b"\0"

@@ -8,7 +8,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from chaos.lab.clock import Clock
-from chaos.lifecycle import checks, expiry
+from chaos.lifecycle import checks, expiry, numbering
 from chaos.lifecycle.alterations import ALTERATIONS, refer
 from chaos.lifecycle.operations import CHORES, OPERATIONS
 from chaos.lifecycle.outcome import Outcome
@@ -44,6 +44,7 @@ def _play(world: World) -> None:
         add_reference(world)
         expiry.set_expiry(world)
         expiry.set_expiry(world)
+    numbering.insert(world)
     world.live.remember()
     for _ in range(ROUNDS):
         for _ in range(STEPS_PER_ROUND):
@@ -51,6 +52,7 @@ def _play(world: World) -> None:
         _take_one(world, OPERATIONS)
         world.say("check")
         checks.run(world, world.live, checks.CHECKS)
+        numbering.insert(world)
         world.live.remember()
     with suppress(Impossible):
         expiry.resume_expiry(world)

@@ -104,6 +104,8 @@ class State:
     types: dict[str, FieldTypes] = field(default_factory=dict)
     """By table id."""
     answers: list[Answers] = field(default_factory=list)
+    last_number: int = 0
+    """The newest that the serial column has given in this copy, or before the copy was made."""
 
     def documents(self) -> list[tuple[Table, str]]:
         return [(table, key) for table in self.ledger.tables for key in table.documents]

@@ -99,6 +99,10 @@ class Transaction:
         """`queues`: it takes turns, and its snapshot may advance while all that it has read is unchanged."""
         self.waiter = Waiter() if queues else None
         self.key = key
+        self.replayed_seq = None if key is None else key.committed_seq
+        """The block whose writes it repeats."""
+        self.replayed_numbers: dict[tuple[str, str], list[int]] = {}
+        """By table and column, the numbers of that block which it has not taken yet."""
         self.step = -1
         """The number that the client gave its last request, if it numbers them."""
         self.postgres_now_us: int | None = None

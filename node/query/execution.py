@@ -227,6 +227,7 @@ def execute(
     try:
         if planned.changes is not None:
             context.as_stored = partial(_as_stored, tables, values)
+            context.numbers = partial(_numbers, read_pages)
             changed = _changed(planned.changed(readers, parameters, context), ask, values)
             if isinstance(changed, Refusal):
                 return changed
@@ -234,6 +235,7 @@ def execute(
                 returned = changed.lines if postgres.description.columns else b""
                 rows_changed = changed.lines.count(b"\n")
                 changed = replace(changed, lines=found.take() + returned, tag=tag(rows_changed))
+                changed = replace(changed, sources=planned.sources(parameters, context) or None)
             return replace(
                 changed, documents_read=context.rows, statement=shown, warnings=tuple(context.warnings)
             )
@@ -396,6 +398,10 @@ def _changed(changes: Iterator[Change], ask: Ask, values: Codec) -> Answer | Ref
         lines[place] = lines[place].replace(writes[place].key.encode(), key.encode())
         writes[place] = replace(writes[place], key=key)
     return Answer(b"".join(lines), writes)
+
+
+def _numbers(read_pages: ReadPages, table: str, column: str, count: int) -> Sequence[int]:
+    return read_pages([Wanted(table, rows=count, numbered=column)])[0].numbers
 
 
 def _as_stored(tables: Sequence[Table], values: Codec, table: str, key: str | None, value: Value) -> Value:

@@ -168,7 +168,7 @@ class Answer(msgspec.Struct, frozen=True, tag=True):
     """If the plan is cheap (cost_limits.py): the names in the statement, which may be those of tables."""
 
     sources: tuple[Past, ...] | None = None
-    """The tables of a query; None for a statement that writes."""
+    """The tables that it reads. A statement that writes has them only in PostgreSQL's dialect."""
 
     tag: str = ""
     """The command tag of a statement in PostgreSQL's dialect."""

@@ -56,6 +56,8 @@ class Wanted(msgspec.Struct, frozen=True):
     weighed: tuple[tuple[bytes, bytes], ...] = ()
     members: frozenset[str] | None = None
     version: int | None = None
+    numbered: str | None = None
+    """Asks only for `rows` numbers from the counter of this column."""
 
 
 def history_after(key: str, seq: int = INTEGER_MAX, leaf_index: int = 0) -> str:
@@ -87,6 +89,7 @@ class Page(msgspec.Struct, frozen=True):
     """Addends of groups: encoded values, count and sum. None if the documents must be read after all."""
     has_key: bool = False
     prefers_scan: bool = False
+    numbers: Sequence[int] = ()
 
     @property
     def count(self) -> int:

@@ -80,7 +80,7 @@ class Declaring:
             command = DeclareTable(
                 ledger, table, *origin, info.id, wanted, is_write_once, info.declaration, None
             )
-            if wanted == info.declaration:
+            if _without_defaults(tested or wanted) == _without_defaults(info.declaration):
                 outcome = await self.writer.committer.submit(command)
             else:
                 with _explained(sender, ledger, table):
@@ -145,6 +145,13 @@ class Declaring:
         self._unfinished[subject] = validation
         if len(self._unfinished) > VALIDATIONS_KEPT_MAX:
             del self._unfinished[next(iter(self._unfinished))]
+
+
+def _without_defaults(declaration: Declaration | None) -> Declaration | None:
+    """The part of a declaration that documents must obey."""
+    if declaration is None:
+        return None
+    return replace(declaration, fields=tuple([replace(each, default="") for each in declaration.fields]))
 
 
 def _unique_numbers(view: View, table: str) -> tuple[int, ...]:

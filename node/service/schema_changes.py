@@ -13,6 +13,7 @@ from msgspec.json import encode
 from node import limits
 from node.access.roles import require
 from node.problems import Problem
+from node.service.counters import Counters
 from node.service.declaring import Declaring
 from node.service.sender import Sender
 from node.service.views import Views
@@ -27,7 +28,7 @@ from node.service.writer import (
 )
 from stele.format.errors import InvalidName
 from stele.format.names import check_table_name, is_table_id, table_name
-from stele.query.postgres.schema_steps import Redeclare, SchemaSteps
+from stele.query.postgres.schema_steps import Redeclare, Restart, SchemaSteps
 from stele.query.syntax.declarations import altered
 from stele.query.syntax.schema import (
     AlterTable,
@@ -60,6 +61,7 @@ class SchemaChanges:
     views: Views
     writer: Writer
     declaring: Declaring
+    counters: Counters
 
     async def _define_all(self, sender: Sender, read: View, ledger_id: bytes, change: SchemaSteps) -> Defined:
         """Execute the steps of a statement in PostgreSQL's dialect. Raises Problem."""
@@ -68,8 +70,13 @@ class SchemaChanges:
             require(sender.principal, "define", read.ledger, step.table)
             if isinstance(step, CreateIndex):
                 check_name(check_index, step.name, step.fields)
+        if change.needs_counters:  # Refused until all nodes know counters.
+            await self.counters.prepare(read)
         for step in change.steps:
-            if isinstance(step, Redeclare):
+            if isinstance(step, Restart):
+                await self.counters.restart(read, step.table, step.column, step.number)
+                seq = self.views.store.view(read.ledger).seq
+            elif isinstance(step, Redeclare):
                 seq = await self._redeclare(sender, read.ledger, ledger_id, step)
             elif isinstance(step, CreateIndex):
                 origin = self.writer.origin(*self.writer.new_stamp(), sender.principal.name, ledger_id)

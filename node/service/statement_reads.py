@@ -18,6 +18,7 @@ from node.problems import Problem
 from node.query.messages import Ask
 from node.query.pages import Page, Wanted, history_after
 from node.query.revisions import MEMBERS
+from node.service.counters import Counters
 from node.service.query_workers import ReadPage
 from node.service.revision_texts import RevisionTexts
 from node.service.scan_choice import prefers_scan
@@ -61,6 +62,8 @@ class StatementReads:
     views: Views
     view: View
     transaction: Transaction | None = None
+    counters: Counters | None = None
+    """Only for a statement that may write in `transaction`."""
     names: set[str] = field(default_factory=set, init=False)
     """The tables that the statement has read."""
     _former: dict[Moment, View] = field(default_factory=dict, init=False)
@@ -132,6 +135,11 @@ class StatementReads:
         return msgspec.structs.replace(page, documents=candidates)
 
     async def _page(self, wanted: Wanted) -> Page:
+        if wanted.numbered is not None:
+            if self.counters is None or self.transaction is None:
+                raise Problem("query-invalid", "a statement that only reads cannot number new rows")
+            numbers = await self.counters.take(self.transaction, wanted.table, wanted.numbered, wanted.rows)
+            return Page([], numbers=numbers)
         past = wanted.past
         if wanted.is_declaration and past is not None:
             return Page([], declarations=[await self._declaration(wanted.table, past)])

@@ -19,6 +19,7 @@ from node.ledger.committer import Submit
 from node.ledger.transaction import Transaction
 from node.problems import Problem, idempotency_key_refused
 from node.query.messages import Answer, Ask, Write
+from node.service.counters import Counters
 from node.service.declaring import Declaring
 from node.service.query_progress import Report, reporting
 from node.service.query_workers import QueryWorkers, TakeRows
@@ -26,6 +27,7 @@ from node.service.schema_changes import SchemaChanges, row_of, show_block
 from node.service.sender import Sender
 from node.service.statement_reads import NamedReads, StatementReads
 from node.service.views import Views
+from node.service.violations import with_names
 from node.service.writer import (
     CONFLICTS,
     Signatures,
@@ -121,6 +123,9 @@ class Statements:
     workers: QueryWorkers
     declaring: Declaring
 
+    def __post_init__(self) -> None:
+        self._counters = Counters(self.writer)
+
     async def query(self, sender: Sender, view: View, ask: Ask, *, names_reads: bool = False) -> Done:
         """Run a query, and return all rows at once. Raises Problem, and what reading raises."""
         reads = StatementReads(sender, self.views, view)
@@ -215,6 +220,9 @@ class Statements:
         if found.schema_change is not None:
             detail = "CREATE, ALTER and DROP cannot be part of a transaction: send them alone"
             raise Problem("query-invalid", detail, sqlstate=UNSET if ask.postgres is None else IN_TRANSACTION)
+        return await self._done(sender, transaction, found)
+
+    async def _done(self, sender: Sender, transaction: Transaction, found: Answer) -> Done:
         erased = await StatementReads(sender, self.views, transaction.view, transaction).erased(found.sources)
         return Done(found.lines, transaction.read_seq, warnings=found.warnings, erased=erased, tag=found.tag)
 
@@ -237,7 +245,7 @@ class Statements:
 
     async def _run(self, sender: Sender, transaction: Transaction, ask: Ask) -> Answer:
         async def read() -> Answer:
-            reads = StatementReads(sender, self.views, transaction.view, transaction)
+            reads = StatementReads(sender, self.views, transaction.view, transaction, self._counters)
             with reads.tables() as tables:
                 return await self.evaluate(reads, tables, _in_one_page(ask))
 
@@ -282,13 +290,17 @@ class Statements:
                         raise idempotency_key_refused("a statement that creates or drops")
                     if context:
                         raise Problem("invalid-header", "CREATE, ALTER and DROP take no context")
-                    changes = SchemaChanges(self.views, self.writer, self.declaring)
+                    changes = SchemaChanges(self.views, self.writer, self.declaring, self._counters)
                     lines, seq = await changes.define(
                         sender, transaction.view, ledger_id, found.schema_change
                     )
                     return Done(found.lines if found.tag else lines, seq, tag=found.tag)
+                # In Stele's dialect, the answer of a write has no count of erased documents.
+                done = await self._done(
+                    sender, transaction, found if found.tag else replace(found, sources=None)
+                )
                 if transaction.only_reads and not signed:
-                    return Done(found.lines, transaction.read_seq, warnings=found.warnings, tag=found.tag)
+                    return done
                 check_permissions(sender.principal, transaction)
                 if signed and transaction.written != signed.keys():
                     raise refusal(_SIGNED_OTHERS)
@@ -310,11 +322,13 @@ class Statements:
                 )
                 outcome = replace(outcome, detail=detail)
                 break
+        if isinstance(outcome, Refused) and ask.postgres is not None:
+            raise with_names(self.writer.problem_of(command, outcome), self.views.store, ledger)
         block = committed(self.writer.accepted(command, outcome))
         show_block(self.writer, sender, transaction.view, block)
         if block.repeated:
             return await self._repeated(sender, ledger, block, ask)
-        return Done(found.lines, block.seq, warnings=found.warnings, tag=found.tag)
+        return done._replace(seq=block.seq)
 
     def _submitting(self, by: Principal, ledger: str, runs: Runs) -> AbstractAsyncContextManager[Submit]:
         """The context of a statement's next run, which locks its tables after repeated conflicts.
@@ -350,6 +364,7 @@ class Statements:
         journal = store.journal(ledger)
         leaves = journal.own_leaves(journal.block(first.seq))
         replay, after = Transaction(store.view(ledger, first.seq - 1)), store.view(ledger, first.seq)
+        replay.replayed_seq = first.seq
         try:
             description = decode(await self.describe(sender, replay.view, ask), type=Description)
             if not description.columns:
@@ -363,7 +378,7 @@ class Statements:
             raise _already_committed(first) from error
         if not replay.writes_same(after, [(table_name(each.table), each.key) for each in leaves]):
             raise _already_committed(first)
-        return Done(found.lines, first.seq, repeated=True, tag=found.tag)
+        return (await self._done(sender, replay, found))._replace(seq=first.seq, repeated=True)
 
 
 _SIGNED_OTHERS = Refused(
@@ -395,7 +410,7 @@ def _check_write_once(transaction: Transaction, writes: Iterable[Write]) -> None
         for each in writes:
             transaction.check_write_once(each.table, each.key, each.document)
     except RuleBroken as error:
-        raise Problem(error.code, str(error)) from error
+        raise Problem(error.code, str(error), table=each.table) from error
 
 
 def _record(transaction: Transaction, ask: Ask, found: Answer) -> None:

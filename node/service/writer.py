@@ -427,12 +427,14 @@ class Writer:
     def accepted(self, command: Command, outcome: Outcome) -> Outcome:
         """Raise Problem if the command was refused; else return the outcome."""
         if isinstance(outcome, Refused):
-            # A repeated refusal is recorded under the id of the first one, so name this id only if it is
-            # known.
-            tx = command.tx if isinstance(command, Transact) else None
-            known = tx is not None and self._is_recorded(command.ledger, tx)
-            raise refusal(outcome, tx if known else None)
+            raise self.problem_of(command, outcome)
         return outcome
+
+    def problem_of(self, command: Command, refused: Refused) -> Problem:
+        # A repeated refusal is recorded under the id of the first one, so name this id only if it is known.
+        tx = command.tx if isinstance(command, Transact) else None
+        known = tx is not None and self._is_recorded(command.ledger, tx)
+        return refusal(refused, tx if known else None)
 
     def begin(self, tx: bytes, ledger: str, principal: str, key: Key | None, *, queues: bool) -> Transaction:
         """Open a transaction on the newest state, or a replay if its key has committed a block.

@@ -21,7 +21,7 @@ from stele.rules.documents import rules_of
 from stele.rules.errors import RuleBroken
 from stele.rules.holds import conceal, is_concealed, is_replaced, opening_of
 from stele.rules.references import new_targets
-from stele.rules.system import check_not_reserved
+from stele.rules.system import check_not_reserved, is_counters_name
 from stele.rules.table import IndexDefinition, Retention, Table, TableEntry
 from storage import limits
 from storage.apply.erasure import find_table
@@ -147,7 +147,8 @@ def _next_entry(
     if isinstance(command, CreateTable):
         # Holds on former tables with this name pass to the new one.
         entry = TableEntry(command.table, "active", holds=() if table is None else table.entry.holds)
-        entry = replace(entry, system=isinstance(command, CreateSystemTable))
+        if isinstance(command, CreateSystemTable):
+            return replace(entry, system=True, counters=is_counters_name(command.table))
         return _declared(state, entry, command) if isinstance(command, CreateDeclaredTable) else entry
     if table is None:
         named = command.table_id if isinstance(command, UndropTable) else command.table

@@ -154,6 +154,9 @@ def chosen_revisions(
         return Refused(
             "rule-refused", f"the system table {roots.name!r} has only hashes, and cannot be erased"
         )
+    if (counters := state.tables.get(state.counters_name)) is not None and counters.id == table_id:
+        detail = f"the system table {counters.name!r} has only counters, and cannot be erased"
+        return Refused("rule-refused", detail)
     alone = transition.erasure_rows_left == limits.ERASURE_WALK_ROWS_MAX
     transition.erasure_rows_left -= limits.ERASURE_ROWS_EACH
     stem = keys.revisions_of_table(state.number, number) + command.key.encode() + b"\0"

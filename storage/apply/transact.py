@@ -300,6 +300,8 @@ def _system_refusal(state: LedgerState, transition: Transition, operation: Opera
         return Refused("table-unknown", f"there is no system table {operation.table!r}")
     if table is state.roots_table:
         return _write_refusal(state, table.name)
+    if table.entry.counters:
+        return None
     if transition.current_row(table, table.current_prefix + operation.key.encode()) is not None:
         return Refused("write-once", f"document {operation.key!r} of {table.name!r} was written before")
     return None

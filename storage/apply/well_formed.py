@@ -20,7 +20,7 @@ from stele.format.names import (
     check_ledger_name,
     check_table_name,
 )
-from stele.rules.system import SYSTEM_TABLES
+from stele.rules.system import SYSTEM_TABLES, is_counters_name
 from stele.rules.updates import decode_change, fault_of
 from storage import limits
 from storage.apply.catalogue import CatalogueChange
@@ -92,7 +92,8 @@ def _check(command: Command) -> None:
             salts.append(command.terms_salt)
         if any(len(each) != SALT_SIZE_BYTES for each in salts):
             raise _Malformed(f"a salt has {SALT_SIZE_BYTES} bytes")
-        if isinstance(command, CreateSystemTable) and command.table not in SYSTEM_TABLES:
+        is_known = command.table in SYSTEM_TABLES or is_counters_name(command.table)
+        if isinstance(command, CreateSystemTable) and not is_known:
             raise _Malformed(f"there is no system table {command.table!r}")
         if isinstance(command, UndropWithIndexes):
             _check_restored(command)

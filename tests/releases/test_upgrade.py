@@ -4,7 +4,9 @@ import json
 import subprocess
 import sys
 from collections import defaultdict
+from contextlib import closing
 from decimal import Decimal
+from http.client import HTTPConnection
 
 import pytest
 
@@ -13,7 +15,7 @@ from stele.client import BlockingClient, Conflict, Put, TrustPolicy
 from storage.check import fsck
 from tests.cluster.cluster import Cluster
 from tests.cluster.members import LEDGER, Members
-from tests.releases import FIRST, RELEASES, ROLLING, environment_of, python, tree_of
+from tests.releases import FIRST, RELEASES, ROLLING, V0_3, environment_of, python, tree_of
 from tests.releases.record import PROGRAMS
 from tests.waiting import eventually
 
@@ -23,6 +25,8 @@ POSTINGS = {f"p{n}": {"account": f"a{n % 3}", "amount": (n - 100) / 4} for n in 
 """More than one step of a build takes."""
 PROVABLE = "CREATE PROVABLE INDEX by_account ON postings (account) SUM (amount)"
 WITHOUT_PROVABLE = "25dc6615"
+SERIAL = "CREATE TABLE tickets (id serial PRIMARY KEY, n int UNIQUE)"
+NUMBERED = "INSERT INTO tickets (n) SELECT NULL FROM generate_series(1, 40)"
 
 
 @pytest.fixture(autouse=True)
@@ -64,6 +68,17 @@ def test_released_clients_verify_declared_and_restored_tables(tmp_path):
             assert "9.50" in python(
                 tree, *stele, "document", "get", LEDGER, "books", "a", "--policy", policy, *where
             )
+        for statement in (SERIAL, NUMBERED, NUMBERED):
+            assert in_postgres_dialect(url, statement).get("tag")
+        for tree in (tree_of(V0_3), None):
+            python(tree, *stele, "verify", LEDGER, "--policy", policy, *where)
+
+
+def in_postgres_dialect(url, statement):
+    with closing(HTTPConnection(url.removeprefix("http://"), timeout=60)) as connection:
+        body = json.dumps({"statement": statement, "dialect": "postgres"})
+        connection.request("POST", f"/v1/ledgers/{LEDGER}/query", body)
+        return json.load(connection.getresponse())
 
 
 def one_by_one(members):
@@ -75,6 +90,8 @@ def one_by_one(members):
         lead(members, node_id)
         if tree_of(WITHOUT_PROVABLE) in members.trees.values():
             refuse_provable_index(members, node_id)
+        if members.trees:
+            assert in_postgres_dialect(members.url(node_id), SERIAL)["sqlstate"] == "0A000"
         yield
 
 

@@ -38,6 +38,7 @@ from node.ledger.transaction import Document, Key, Transaction
 from node.problems import Problem
 from node.service.authors import principal_in
 from node.service.statements import Statements
+from node.service.violations import with_names
 from node.service.writer import Writer, committed, refusal
 from stele.format.names import table_name
 from stele.format.times import format_time
@@ -465,7 +466,8 @@ async def commit_session(
     if outcome is None:
         return answer_struct(SessionCommitted(tx=tx.hex(), revisions=[]))
     if isinstance(outcome, Refused):
-        raise refusal(_begin_again(outcome), tx)
+        problem = refusal(_begin_again(outcome), tx)
+        raise with_names(problem, writer.store, call.names[0]) if call.is_postgres else problem
     seq = committed(outcome).seq
     if not is_replay and writer.store.journal(call.names[0]).block(seq).commit().tx != tx:
         detail = "another transaction with this idempotency key was committed meanwhile; begin again"

@@ -205,6 +205,7 @@ class Ledger:
     _next_run = delegate(Transactions.next_run)
     _bulk_target = delegate(Transactions.bulk_target)
     _inventory = delegate(Inventories.inventory)
+    _whoami = delegate(LedgerSession.whoami)
     _stored_pages = delegate(Inventories.stored_pages)
 
     def __init__(

@@ -32,7 +32,7 @@ from stele.client.limits import (
     RETRY_WAIT_INITIAL_S,
 )
 from stele.client.proofs.authors import CONTEXT_HEADER, context_header
-from stele.client.transport.http import LEDGER_ID, Request, Transport, path_segment
+from stele.client.transport.http import LEDGER_ID, Request, Transport, path_segment, routed_to
 from stele.client.transport.response import Answer
 from stele.client.trust.key_changes import (
     NOT_COSIGNED,
@@ -52,6 +52,7 @@ from stele.rules.table import TableEntry
 from stele.verify import shape
 from stele.verify.errors import VerificationError
 from stele.verify.merkle import leaf_hash, verify_inclusion
+from stele.wire.access import Whoami
 from stele.wire.journal import Consistency, Inclusion
 from stele.wire.ledgers import LedgerInfo
 
@@ -174,6 +175,11 @@ class LedgerSession:
     async def info(self) -> LedgerInfo:
         """The ledger's size, id and verifier key, unverified. Raises NotFound."""
         return await self.get("", LedgerInfo)
+
+    async def whoami(self) -> Whoami:
+        """The principal and its grants in the cluster that has this ledger."""
+        request = Request("GET", "/v1/access/whoami", headers=routed_to(self.name))
+        return (await self.transport.call(request)).decode(Whoami)
 
     async def ledger_id(self) -> str:
         """The ledger's id in hex, for signed statements.

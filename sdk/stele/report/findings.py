@@ -15,7 +15,7 @@ from stele.report.changes import Changes, listed
 from stele.report.in_force import InForce, Place, Rule
 from stele.report.timestamps import Coverage, Timestamps
 from stele.report.writes import TableChanges, Writes
-from stele.rules.system import ATTACHMENTS_TABLE, CONTEXTS_TABLE, is_roots_name
+from stele.rules.system import ATTACHMENTS_TABLE, CONTEXTS_TABLE, is_counters_name, is_roots_name
 from stele.spilled_puts import SpilledPuts
 from stele.spilled_rows import SpilledRows
 from stele.verify import shape
@@ -389,9 +389,9 @@ def examine(
 
 
 def _is_of_roots(block: shape.Block, changes: Changes) -> bool:
-    """Whether a block has only roots of provable indexes. Like a seal, it is not a user's transaction."""
+    """Whether a block has only roots of indexes, or counters. Like a seal, it is not a user's transaction."""
     names = (changes.system_tables.get(each.leaf.table, "") for each in block.revisions)
-    return bool(block.revisions) and all(map(is_roots_name, names))
+    return bool(block.revisions) and all(is_roots_name(each) or is_counters_name(each) for each in names)
 
 
 def _signers(block: shape.Block) -> list[str]:

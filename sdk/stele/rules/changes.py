@@ -30,7 +30,7 @@ def table_of(name: str, entry: TableEntry, seq: int, prev_seq: int | None) -> Ta
         raise RuleBroken("malformed", f"its entry has the name {entry.name!r}")
     number = entry.number(seq, prev_seq)
     if entry.is_creation:
-        bare = replace(entry, holds=(), declaration=None, write_once_seq=None, system=False)
+        bare = replace(entry, holds=(), declaration=None, write_once_seq=None, system=False, counters=False)
         if bare != TableEntry(name, "active") or entry.has_own_holds:
             raise RuleBroken("malformed", "a new table must have no indexes, retention, holds or rules")
         _check_write_once(bare, entry, seq)
@@ -180,7 +180,7 @@ def _check_system(entry: TableEntry) -> None:
     kind = system_kind(entry.name, entry.system)
     if kind == "contexts":
         bare = replace(bare, retention=None, holds=(), released_by=(), released_in=None)
-    if kind is None or bare != TableEntry(entry.name, "active", system=True):
+    if kind is None or bare != TableEntry(entry.name, "active", system=True, counters=kind == "counters"):
         allowed = "takes only a retention and holds" if kind == "contexts" else "cannot be changed"
         raise RuleBroken("rule-refused", f"the system table {entry.name!r} {allowed}")
 

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable
 from typing import Literal, cast
 
-NoteName = Literal["mirrors", "type", "key", "unique", "identity"]
+NoteName = Literal["mirrors", "type", "key", "unique", "deferred", "identity"]
 Note = tuple[NoteName, str]
 
 _TYPE = r"\w+(?:\(\d{1,9}(?:,\d{1,9})?\))?"
@@ -20,6 +20,7 @@ _FORMS: dict[NoteName, str] = {
     "type": _TYPE,  # A type of PostgreSQL that has no subtype.
     "key": _NAME,  # The name of the primary key that begins with this column.
     "unique": _NAME,  # An index that begins with this column, and belongs to a UNIQUE constraint.
+    "deferred": _NAME,  # A foreign key that begins with this column, and is checked only at the commit.
     "identity": r"(?:serial|always|default) -?\d{1,19} [1-9]\d{0,18} -?\d{1,19} -?\d{1,19}",
 }
 _ANY_FORM = "|".join(f"{name} {form}" for name, form in _FORMS.items())

@@ -30,13 +30,21 @@ SYSTEM_TABLES: Final = frozenset((CONTEXTS_TABLE, ATTACHMENTS_TABLE))
 ROOTS_TABLE: Final = "_index_roots"
 """The roots of provable indexes. If a user's table has this name, a number follows: `_index_roots_2`."""
 
-SystemKind = Literal["contexts", "attachments", "roots"]
+COUNTERS_TABLE: Final = "_stele_counters"
+"""The counters of serial and identity columns. A number may follow, as for the roots."""
+
+SystemKind = Literal["contexts", "attachments", "roots", "counters"]
 _KINDS: dict[str, SystemKind] = {CONTEXTS_TABLE: "contexts", ATTACHMENTS_TABLE: "attachments"}
 
 
 def is_roots_name(name: str) -> bool:
     """Whether a system table with this name has the roots of provable indexes."""
     return re.fullmatch(f"{ROOTS_TABLE}(_[1-9][0-9]*)?", name) is not None
+
+
+def is_counters_name(name: str) -> bool:
+    """Whether a system table with this name has the counters of columns."""
+    return re.fullmatch(f"{COUNTERS_TABLE}(_[1-9][0-9]*)?", name) is not None
 
 
 def system_kind(table: str, is_marked: bool) -> SystemKind | None:
@@ -47,7 +55,7 @@ def system_kind(table: str, is_marked: bool) -> SystemKind | None:
     if not is_marked:
         return None
     name = table_name(table)
-    return "roots" if is_roots_name(name) else _KINDS.get(name)
+    return "roots" if is_roots_name(name) else "counters" if is_counters_name(name) else _KINDS.get(name)
 
 
 def kind_of_id(table_id: str, newest: Table | None) -> SystemKind | None:

@@ -62,6 +62,13 @@ class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     """The block after which a key of the table gets no second revision."""
     system: bool = False
     """Whether it is one of the tables in `stele.rules.system`."""
+    counters: bool = False
+    """Whether it is the system table of counters. Its entry omits `system`, because released verifiers refuse
+    a system table that they do not know. They take it for a user's table, and released nodes refuse it."""
+
+    def __post_init__(self) -> None:
+        if self.counters:
+            msgspec.structs.force_setattr(self, "system", True)
 
     @property
     def is_creation(self) -> bool:
@@ -114,7 +121,10 @@ class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True):
         """The canonical JSON, which always lists the indexes."""
         # Older nodes refuse to import this member. They would not enforce such holds.
         marked = {"concealed_holds": True} if any(map(is_concealed, self.holds)) else {}
-        return canonicalize({"indexes": [], **marked, **msgspec.to_builtins(self)})
+        members = msgspec.to_builtins(self)
+        if self.counters:
+            del members["system"]
+        return canonicalize({"indexes": [], **marked, **members})
 
 
 class Table(NamedTuple):

@@ -32,7 +32,7 @@ def restricts_revisions(entry: TableEntry) -> bool:
 
 def _is_write_once(entry: TableEntry) -> bool:
     if entry.system:
-        return system_kind(entry.name, entry.system) != "roots"
+        return system_kind(entry.name, entry.system) not in ("roots", "counters")
     return entry.write_once_seq is not None
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Iterable
+from collections.abc import AsyncGenerator, Iterable, Sequence
 from contextlib import aclosing
 from itertools import groupby
 from typing import Any, Literal
@@ -17,7 +17,7 @@ from stele.client.limits import PAGE_SIZE_MAX
 from stele.client.models import BlockPage
 from stele.client.proofs.receipts import Receipts
 from stele.client.session import LedgerSession
-from stele.client.transport.http import LEDGER_ID, Request, path_segment, routed_to
+from stele.client.transport.http import LEDGER_ID, Request, path_segment
 from stele.client.transport.response import following_page
 from stele.client.trust.policy import SignedCheckpoint
 from stele.format.canonical import canonicalize
@@ -66,8 +66,7 @@ class Journal:
         """
         if not places.tables or (await self._session.info()).importing:
             return []
-        request = Request("GET", "/v1/access/whoami", headers=routed_to(self._session.name))
-        who = (await self._session.transport.call(request)).decode(Whoami)
+        who = await self._session.whoami()
         late: list[LateErasure] = []
         for table in places.tables:
             if not may_read(who, self._session.name, table):
@@ -388,10 +387,13 @@ class Journal:
 
 def may_read(who: Whoami, ledger: str, table: str) -> bool:
     """Whether the principal's roles include the contents of a table (node/access/roles.py)."""
-    if not who.access_control or ledger == "$system":
-        return True
     roles = ("admin",) if ledger == "$access" else ("admin", "reader")
-    return any(
+    return ledger == "$system" or has_role(who, roles, ledger, table)
+
+
+def has_role(who: Whoami, roles: Sequence[str], ledger: str, table: str | None = None) -> bool:
+    """Whether one of the roles covers the table, or without it the whole ledger."""
+    return not who.access_control or any(
         each.role in roles and each.ledger in (None, ledger) and each.table in (None, table)
         for each in who.grants
     )

@@ -8,13 +8,15 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from stele.gateway.catalogue.messages import Contents
-from stele.gateway.catalogue.names import KEYWORDS, quote_ident
 from stele.gateway.catalogue.relations import RELATIONS
 from stele.gateway.catalogue.system_types import TYPES, element_of, format_type, input_and_output
-from stele.query.postgres.key_names import key_name
+from stele.query.postgres.default_times import as_shown
+from stele.query.postgres.identity import MAXIMA, Identity, identity_of, sequence_name
+from stele.query.postgres.key_names import key_name, noted_names
+from stele.query.postgres.quoting import KEYWORDS, quote_ident
 from stele.query.postgres.types import JSONB, TEXT, Type, of_column
 from stele.rules.conditions import condition_text
-from stele.rules.declaration import Condition, Declaration
+from stele.rules.declaration import Condition, Declaration, Field
 from stele.rules.index_layout import parse_field
 from stele.wire.ledgers import TableInfo
 
@@ -28,7 +30,8 @@ _OIDS = range(16_384, 1 << 31)
 _COLLATIONS = {"text": 100, "varchar": 100, "bpchar": 100, "name": 950}
 _BITS = {"int2": 16, "int4": 32, "int8": 64, "float4": 24, "float8": 53}
 _SETTINGS = {"default_table_access_method": "heap", "max_identifier_length": "63", "max_index_keys": "32"}
-_CONSTRAINTS = {"p": "PRIMARY KEY", "f": "FOREIGN KEY", "c": "CHECK"}
+_CONSTRAINTS = {"p": "PRIMARY KEY", "f": "FOREIGN KEY", "c": "CHECK", "u": "UNIQUE"}
+_GENERATIONS = {"always": "ALWAYS", "default": "BY DEFAULT"}
 
 Row = dict[str, Any]
 """An omitted column is false, 0, an empty "char", or null."""
@@ -39,6 +42,12 @@ class _Column(NamedTuple):
     type: Type
     not_null: bool = False
     default: str = ""
+    identity: Identity | None = None
+
+    @property
+    def generation(self) -> str | None:
+        """None also for a serial column, which has a default instead."""
+        return self.identity and _GENERATIONS.get(self.identity.kind)
 
 
 class _Table(NamedTuple):
@@ -132,7 +141,8 @@ class Rows:
             self.texts["format_type", each.oid, -1] = format_type(name, -1)
 
     def _add_class(self, schema: str, name: str, oid: int, columns: Sequence[_Column], **more: Any) -> None:
-        is_visible = schema != "information_schema" and ("pg_catalog", name) not in self.relations
+        is_hidden = schema not in self.contents.schemas or ("pg_catalog", name) in self.relations
+        is_visible = schema == "pg_catalog" or not is_hidden
         self.relations.setdefault((schema, name), oid)
         self.texts["regclass", oid, 0] = ("" if is_visible else f"{schema}.") + quote_ident(name)
         self.texts["visible", oid, 0] = str(is_visible)
@@ -141,7 +151,8 @@ class Rows:
             relpersistence="p", relnatts=len(columns), relispopulated=True,
             relreplident="d" if oid in _OIDS and more["relkind"] == "r" else "n", **more,
         )  # fmt: skip
-        for number, (column, (kind, modifier), not_null, default) in enumerate(columns, 1):
+        for number, each in enumerate(columns, 1):
+            column, (kind, modifier), not_null, default, identity = each
             found = TYPES[kind]
             self.texts["format_type", found.oid, modifier] = format_type(kind, modifier)
             self._add(
@@ -149,6 +160,7 @@ class Rows:
                 attlen=found.length, attnum=number, attndims=int(kind[0] == "_"), attcacheoff=-1,
                 atttypmod=modifier, attbyval=0 < found.length <= 8, attstorage=_storage(kind),
                 attnotnull=not_null, atthasdef=bool(default), attislocal=True, attcollation=_collation(kind),
+                attidentity=identity.kind[0] if identity and each.generation else "",
             )  # fmt: skip
             if default:
                 self._add("pg_attrdef", oid=self._oid(name, column), adrelid=oid, adnum=number, adbin=default)
@@ -159,13 +171,20 @@ class Rows:
         columns = [
             _Column(
                 each.name, of_column(each).described, each.not_null or each.name in key,
-                each.plain_default,
+                self._default(info.name, each), identity_of(each),
             )
             for each in declaration.fields
         ]  # fmt: skip
         if not columns:
             columns, key = [_Column("key", TEXT, not_null=True), _Column("data", JSONB)], ("key",)
         return _Table(info, self._oid(info.id), columns, key, self._oid(info.id, "key"))
+
+    def _default(self, table: str, field: Field) -> str:
+        if (identity := identity_of(field)) is None:
+            return as_shown(field, self.contents.settings.get("TimeZone", "UTC")).plain_default
+        schema = "" if "public" in self.contents.schemas else "public."
+        sequence = quote_ident(sequence_name(table, field.name)).replace("'", "''")
+        return f"nextval('{schema}{sequence}'::regclass)" if identity.kind == "serial" else ""
 
     def _shown(self, table: _Table) -> str:
         return self.texts["regclass", table.oid, 0]
@@ -202,8 +221,27 @@ class Rows:
                 ordinal_position=number, column_default=column.default or None,
                 is_nullable="NO" if column.not_null else "YES", udt_catalog=self.contents.database,
                 udt_schema="pg_catalog", dtd_identifier=str(number), is_self_referencing="NO",
-                is_identity="NO", identity_cycle="NO", is_generated="NEVER", is_updatable="YES",
+                identity_cycle="NO", is_generated="NEVER", is_updatable="YES", **_identity_columns(column),
             )  # fmt: skip
+            if column.identity is not None:
+                self._add_sequence(table, number, column, column.identity)
+
+    def _add_sequence(self, table: _Table, number: int, column: _Column, identity: Identity) -> None:
+        name = sequence_name(table.info.name, column.name)
+        oid = self._oid(table.info.id, "sequence", column.name)
+        fitting = next(each for each, most in MAXIMA.items() if most >= identity.most)
+        kind = column.type.name if column.generation else fitting
+        self._add_class("public", name, oid, [], relkind="S", relpages=1, reltuples=1)
+        self.texts["sequence", table.oid, number] = f"public.{quote_ident(name)}"
+        self._add(
+            "pg_sequence", seqrelid=oid, seqtypid=TYPES[kind].oid, seqstart=identity.start,
+            seqincrement=identity.step, seqmax=identity.most, seqmin=identity.least, seqcache=1,
+        )  # fmt: skip
+        classes = self.relations["pg_catalog", "pg_class"]
+        self._add(
+            "pg_depend", classid=classes, objid=oid, refclassid=classes, refobjid=table.oid,
+            refobjsubid=number, deptype="i" if column.generation else "a",
+        )  # fmt: skip
 
     def _add_indexes(self, table: _Table) -> None:
         if table.key:
@@ -253,6 +291,11 @@ class Rows:
         if table.key:
             name, text = table.key_name, f"({_listed(table.key)})"
             self._add_constraint(table, name, "p", text, table.key, conindid=table.key_oid)
+        for index in table.info.indexes:
+            if index.unique and index.name in noted_names(declaration, "unique"):
+                names = [parse_field(each)[0] for each in index.fields]
+                oid = self.relations["public", index.name]
+                self._add_constraint(table, index.name, "u", f"({_listed(names)})", names, conindid=oid)
         for check in declaration.checks:
             text = f"({condition_text(check.condition, declaration.fields, quote_ident)})"
             self._add_constraint(table, check.name, "c", text, [*dict.fromkeys(_columns_in(check.condition))])
@@ -271,11 +314,14 @@ class Rows:
         self, table: _Table, name: str, kind: str, text: str, columns: Sequence[str], **more: Any
     ) -> None:
         oid = self._oid(table.info.id, kind, name)
+        more = dict.fromkeys(("confupdtype", "confdeltype", "confmatchtype"), " ") | more
+        is_deferred = kind == "f" and name in noted_names(table.info.declaration, "deferred")
+        text += " DEFERRABLE INITIALLY DEFERRED" * is_deferred
         self.texts["constraint", oid, 0] = f"{_CONSTRAINTS[kind]} {text}"
         self._add(
             "pg_constraint", oid=oid, conname=name, connamespace=_PUBLIC, contype=kind, convalidated=True,
             conrelid=table.oid, conislocal=True, connoinherit=kind != "c", conkey=table.numbers(columns),
-            conbin=text if kind == "c" else None, **more,
+            conbin=text if kind == "c" else None, condeferrable=is_deferred, condeferred=is_deferred, **more,
         )  # fmt: skip
         place = self._place(table) | {
             "constraint_catalog": self.contents.database,
@@ -283,14 +329,23 @@ class Rows:
             "constraint_name": name,
         }
         self._add(
-            "table_constraints", **place, constraint_type=_CONSTRAINTS[kind], is_deferrable="NO",
-            initially_deferred="NO", enforced="YES",
+            "table_constraints", **place, constraint_type=_CONSTRAINTS[kind], enforced="YES",
+            **dict.fromkeys(("is_deferrable", "initially_deferred"), "YES" if is_deferred else "NO"),
         )  # fmt: skip
         for number, column in enumerate(columns if kind != "c" else (), 1):
             self._add(
                 "key_column_usage", **place, column_name=column, ordinal_position=number,
                 position_in_unique_constraint=number if kind == "f" else None,
             )  # fmt: skip
+
+
+def _identity_columns(column: _Column) -> Row:
+    """What information_schema.columns says about an identity."""
+    if column.identity is None or not column.generation:
+        return {"is_identity": "NO"}
+    names = "identity_start", "identity_increment", "identity_minimum", "identity_maximum"
+    numbers = dict(zip(names, map(str, column.identity[1:]), strict=True))
+    return {"is_identity": "YES", "identity_generation": column.generation, **numbers}
 
 
 def _listed(names: Sequence[str]) -> str:

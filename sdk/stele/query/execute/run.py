@@ -132,7 +132,17 @@ class RunContext:
     the node has authenticated.
     """
 
-    __slots__ = ("as_stored", "ledger", "now", "rows", "transaction", "user", "warnings", "whole_tables")
+    __slots__ = (
+        "as_stored",
+        "ledger",
+        "now",
+        "numbers",
+        "rows",
+        "transaction",
+        "user",
+        "warnings",
+        "whole_tables",
+    )
 
     def __init__(
         self, transaction: str | None = None, now: Timestamp | None = None, user: str = "", ledger: str = ""
@@ -145,6 +155,8 @@ class RunContext:
         """The tables that expressions have used as values."""
         self.as_stored: Callable[[str, str | None, Value], Value] = lambda table, key, document: document
         """A new document as later reads of its table return it, for RETURNING."""
+        self.numbers: Callable[[str, str, int], Sequence[int]] = lambda table, column, count: ()
+        """Takes so many numbers from the counter of a column; fewer if it has no more."""
 
     def warn(self, message: str) -> None:
         """Add a warning for the sender of the statement, once."""

@@ -3,20 +3,19 @@
 from __future__ import annotations
 
 from stele.query.postgres import casts, functions, syntax
+from stele.query.postgres.default_times import as_applied
 from stele.query.postgres.expression_parser import ExpressionParser
-from stele.query.postgres.sqlstates import NOT_SUPPORTED, Invalid, unsupported
+from stele.query.postgres.identity_parser import SERIALS
+from stele.query.postgres.sqlstates import unsupported
 from stele.query.postgres.types import BOOL, UNKNOWN, Type, Typed, of_field, type_named
 from stele.query.syntax.tree import Literal_
 from stele.rules.declaration import Field
 
-_SERIALS = ("serial", "bigserial", "smallserial", "serial2", "serial4", "serial8")
-NO_SEQUENCES = "there are no sequences: give each row its number, or write uuid DEFAULT gen_random_uuid()"
-
 
 def type_of(name: syntax.TypeName) -> Type:
     """Raises Invalid."""
-    if name.name in _SERIALS:
-        raise Invalid(NOT_SUPPORTED, f"type {name.name} is not supported, because {NO_SEQUENCES}", name.at)
+    if name.name in SERIALS:
+        raise unsupported(f"type {name.name} in this place", name.at)
     found = type_named(name.name, name.modifiers, name.at)
     return found.array if name.is_array else found
 
@@ -35,7 +34,7 @@ def constant(node: syntax.Node) -> Typed | None:
 
 def default_of(field: Field) -> Typed:
     """The value of a column that a statement does not give, before its assignment. Raises Invalid."""
-    parser = ExpressionParser(field.default or "NULL")
+    parser = ExpressionParser(as_applied(field).default or "NULL")
     node = parser.expression()
     parser.finish()
     if isinstance(node, syntax.Call) and node == syntax.Call(node.name):

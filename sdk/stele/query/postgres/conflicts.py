@@ -4,13 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import islice
 
 from stele.query.execute.run import Row
 from stele.query.plan.changes import Change, Updated
-from stele.query.postgres.constraints import NOT_NULL_VIOLATION, Constraints, Unique, mark_of
+from stele.query.postgres.constraints import NOT_NULL_VIOLATION, Constraints, Unique, Valid, mark_of
+from stele.query.postgres.identity import has_identity, numbered
 from stele.query.postgres.sqlstates import Failed, unsupported_value
 from stele.query.values.model import MISSING, Value
+from stele.query.values.ranges import Range
 from stele.rules.keys import document_key
+
+_LOOKUPS_AT_ONCE = 256
+_Stored = tuple[str, Value] | None
 
 
 @dataclass(frozen=True)
@@ -22,39 +28,69 @@ class Insertion:
     updates: bool = False
 
     def changes(self, rows: Iterable[Value], row: Row, updated: Updated) -> Iterator[Change]:
-        """Each of the `rows` has a value for each column. Raises Failed."""
-        return self.constraints.checked(self._resolved(rows, row, updated), row, None)
+        """Each of the `rows` has a value for each column, and what `numbered` needs. Raises Failed."""
+        table = self.constraints.table
+        if table.declaration is not None and has_identity(table.declaration):
+            rows = numbered(
+                table.name, [each.name for each in table.declaration.fields], rows, row[0].context
+            )
+        return self.constraints.checked_further(self._resolved(rows, row, updated), row, None)
 
-    def _resolved(self, rows: Iterable[Value], row: Row, updated: Updated) -> Iterator[Change]:
+    def _looked_up(self, rows: Iterator[Value], row: Row) -> Iterator[tuple[Change, Valid, _Stored]]:
+        """Validate the rows, and read the documents of many keys at once. An error keeps its row's turn."""
+        constraints, table = self.constraints, self.constraints.table
+        has_key = any(each.is_key for each in constraints.uniques)
+        while True:
+            group, failure = [], None
+            try:
+                for key, document in map(self._proposed, islice(rows, _LOOKUPS_AT_ONCE)):
+                    valid = constraints.valid(document)  # Also a row that is left out must be valid.
+                    if has_key and key is None:
+                        key = document_key(table.declaration, valid.stored)
+                    group.append((Change(table.name, key, document), valid))
+            except Failed as error:
+                failure = error
+            keys = [Range((key,)) for key in sorted({each.key for each, _ in group if each.key is not None})]
+            stored = dict(row[0].tables[table.name].within(None, keys, descending=False)) if keys else {}
+            for change, valid in group:
+                yield (
+                    change,
+                    valid,
+                    (change.key, stored[change.key]) if change.key and change.key in stored else None,
+                )
+            if failure is not None:
+                raise failure
+            if len(group) < _LOOKUPS_AT_ONCE:
+                return
+
+    def _resolved(
+        self, rows: Iterable[Value], row: Row, updated: Updated
+    ) -> Iterator[tuple[Change, Valid | None]]:
         constraints, table = self.constraints, self.constraints.table.name
         keyed = [each for each in constraints.uniques if each.is_key]
         written: set[object] = set()
-        for key, document in map(self._proposed, rows):
-            valid = constraints.valid(document)  # Also a row that is left out must be valid.
-            if keyed and key is None:
-                key = document_key(constraints.table.declaration, valid.stored)
+        for change, valid, stored in self._looked_up(iter(rows), row):
+            key = change.key
             marks = {each: key if each.is_key else mark_of(each, valid.typed) for each in constraints.uniques}
             if any(marks[each] in written for each in self.arbiters):
                 if self.updates:
                     raise Failed("21000", "ON CONFLICT DO UPDATE command cannot affect row a second time")
                 continue
-            holder = next(
-                filter(None, (constraints.holder(each, key, valid, row) for each in self.arbiters)), None
+            holders = (
+                stored if each.is_key else constraints.holder(each, valid, row) for each in self.arbiters
             )
+            holder = next(filter(None, holders), None)
             if holder is None:
                 for each in keyed:
-                    if key in written or (
-                        each not in self.arbiters and constraints.holder(each, key, valid, row)
-                    ):
+                    if key in written or stored:
                         raise each.violated(table)
-                change = Change(table, key, document)
             else:
                 new = updated(Change(table, *holder), Change(table, key, valid.typed))
                 if new is None or new is MISSING:
                     continue
                 change, marks = Change(table, holder[0], new), {each: marks[each] for each in self.arbiters}
             written.update(each for each in marks.values() if each is not None)
-            yield change
+            yield change, valid if holder is None else None
 
     def _proposed(self, given: Value) -> tuple[str | None, Value]:
         values = [None if each is MISSING else each for each in given]

@@ -12,7 +12,7 @@ from stele.format.errors import CanonicalError
 from stele.query.execute import run
 from stele.query.execute.run import Row
 from stele.query.plan.changes import Change
-from stele.query.postgres.key_names import key_name
+from stele.query.postgres.key_names import key_name, noted_names
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, Failed, Violation
 from stele.query.syntax.schema import Table, path_of
 from stele.query.values.answers import document_of
@@ -102,6 +102,11 @@ class Constraints:
             payload = document_of(document, self._declaration)
             return Valid(rules_of(self._declaration).check_payload(payload), read(payload, self._declaration))
         except CanonicalError as error:
+            if error.code == "number-out-of-range":
+                message = (
+                    "a document cannot hold a number between 2^53 and 1e21 as a float: use a numeric column"
+                )
+                raise Failed(NOT_SUPPORTED, message) from None
             raise Failed(NOT_SUPPORTED, f"a document cannot hold this value: {error}") from None
         except ConstraintViolated as error:
             raise self._failed(error) from None
@@ -117,11 +122,9 @@ class Constraints:
             return Violation(CHECK_VIOLATION, message, self.table.name, error.rule)
         return Failed(NOT_SUPPORTED, f"{relation} cannot hold this row: {error.fact}")
 
-    def holder(self, unique: Unique, key: str | None, valid: Valid, row: Row) -> tuple[str, Value] | None:
-        """The stored document with which a new one conflicts."""
+    def holder(self, unique: Unique, valid: Valid, row: Row) -> tuple[str, Value] | None:
+        """The stored document with which a new one conflicts in a unique index."""
         documents: run.Table = row[0].tables[self.table.name]
-        if unique.is_key:
-            return next(iter(documents.document(key)), None)
         if (mark := mark_of(unique, valid.typed)) is None or not self.table.may_read:
             return None
         wanted = Range(tuple([valid.typed[each] for each in unique.columns]))
@@ -132,6 +135,12 @@ class Constraints:
         self, changes: Iterable[Change], row: Row, columns: Collection[str] | None
     ) -> Iterator[Change]:
         """Pass on changes that set these columns; None for all. Raises Failed."""
+        return self.checked_further(((each, None) for each in changes), row, columns)
+
+    def checked_further(
+        self, changes: Iterable[tuple[Change, Valid | None]], row: Row, columns: Collection[str] | None
+    ) -> Iterator[Change]:
+        """As `checked`. Each change has the result of `valid`, if that is known."""
 
         def is_set(names: Iterable[str]) -> bool:
             return columns is None or any(each in columns for each in names)
@@ -140,15 +149,15 @@ class Constraints:
         marks: set[object] = set()
         written: set[tuple[str, str | None]] = set()
         targets: dict[Target, None] = {}
-        for change in changes:
+        for change, known in changes:
             if change.document is MISSING:
                 self._check_deleted()
                 yield change
                 continue
-            valid = self.valid(change.document)
+            valid = known or self.valid(change.document)
             self._check_key(change.key, valid)
             for unique in uniques:
-                holder, mark = self.holder(unique, change.key, valid, row), mark_of(unique, valid.typed)
+                holder, mark = self.holder(unique, valid, row), mark_of(unique, valid.typed)
                 if (holder is not None and holder[0] != change.key) or (mark is not None and mark in marks):
                     raise unique.violated(self.table.name)
                 marks.add(mark)
@@ -156,7 +165,10 @@ class Constraints:
             if put := self._references.referring(self._entry, "", valid.stored):
                 targets |= {each: None for each in put.targets if is_set(path[0] for path in each[2].fields)}
             yield change
+        deferred = noted_names(self._declaration, "deferred") if targets else ()
         for table, key, reference in targets:
+            if reference.name in deferred:
+                continue
             if (table, key) not in written and not (key and row[0].tables[table].has_key(key)):
                 what = f'insert or update on table "{self.table.name}"'
                 message = f'{what} violates foreign key constraint "{reference.name}"'

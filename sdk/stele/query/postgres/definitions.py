@@ -7,18 +7,21 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from stele.query.postgres.columns import NO_SEQUENCES, type_of
-from stele.query.postgres.query_parser import QueryParser
+from stele.query.postgres.columns import type_of
+from stele.query.postgres.default_times import as_defined
+from stele.query.postgres.identity import MAXIMA, Identity, identity_of, sequence_name, with_identity
+from stele.query.postgres.identity_parser import SERIALS, IdentityParser
 from stele.query.postgres.schema_steps import SchemaSteps, Step
-from stele.query.postgres.sqlstates import NOT_SUPPORTED
+from stele.query.postgres.sqlstates import NOT_SUPPORTED, WRONG_TYPE
 from stele.query.postgres.syntax import Identifier
-from stele.query.postgres.table_draft import TableDraft, exists, relations_of, table_named
-from stele.query.postgres.types import field_of
+from stele.query.postgres.table_draft import TableDraft, constraint_indexes, exists, relations_of, table_named
+from stele.query.postgres.types import Type, field_of
 from stele.query.syntax.definitions import ACTIONS_MAX
 from stele.query.syntax.schema import DropIndex, DropTable, Table
 from stele.rules.references import references_of
 
 _TABLE_CONSTRAINTS = ("CONSTRAINT", "CHECK", "PRIMARY", "UNIQUE", "FOREIGN")
+_TEXTS = ("text", "varchar")
 
 
 def definition(text: str, tables: Iterable[Table]) -> tuple[SchemaSteps, str]:
@@ -29,7 +32,7 @@ def definition(text: str, tables: Iterable[Table]) -> tuple[SchemaSteps, str]:
     return SchemaSteps(tuple(steps)), tag
 
 
-class _Parser(QueryParser):
+class _Parser(IdentityParser):
     def __init__(self, text: str, tables: Iterable[Table]) -> None:
         super().__init__(text)
         self._tables = {each.name: each for each in tables if not each.is_dropped}
@@ -47,7 +50,10 @@ class _Parser(QueryParser):
             "DROP TABLE": self._drop_tables,
             "CREATE INDEX": partial(self._create_index, is_unique),
             "DROP INDEX": self._drop_indexes,
+            "ALTER SEQUENCE": self._alter_sequence,
         }
+        if tag == "CREATE SEQUENCE":
+            raise self.error(NOT_SUPPORTED, f"{tag} is not supported: use a serial or identity column", 0)
         if tag not in parsers:
             raise self.unsupported(tag[:60], 0)
         return parsers[tag](), tag
@@ -153,13 +159,38 @@ class _Parser(QueryParser):
             draft.change_type(name, type_of(self.type_name()))
             self._refuse("USING", "COLLATE")
             return
-        is_set = self.need("SET", "DROP", "ADD", "RESET").word == "SET"
-        if self.take_all("NOT", "NULL"):
-            draft.change_column(name, replace(draft.column(name), not_null=is_set))
+        if self.take("RESTART"):
+            draft.identity(name)
+            draft.restart(name, self.restart())
+            return
+        verb = self.need("SET", "DROP", "ADD", "RESET").word
+        if verb == "ADD" and self.take("GENERATED"):
+            draft.add_identity(name, self.identity(draft.column(name)))
+        elif verb == "SET" and self.take("GENERATED"):
+            identity = draft.identity(name)._replace(kind=self.generated())
+            draft.change_column(name, with_identity(draft.column(name), identity))
+        elif verb == "DROP" and self.take("IDENTITY"):
+            if not self.take_all("IF", "EXISTS") or draft.is_identity(name):
+                draft.identity(name)
+                draft.change_column(name, with_identity(draft.column(name), None))
+        elif self.take_all("NOT", "NULL"):
+            draft.change_column(name, replace(draft.column(name), not_null=verb == "SET"))
         elif self.take("DEFAULT"):
-            draft.change_column(name, draft.column(name).with_default(self._default() if is_set else ""))
+            draft.change_default(name, self._default() if verb == "SET" else "")
         else:
             raise self.unsupported("this change of a column")
+
+    def _alter_sequence(self) -> list[Step]:
+        name = self.table_name()
+        if not self.take("RESTART"):
+            raise self.unsupported("ALTER SEQUENCE without RESTART")
+        for table in self._tables.values():
+            for each in table.declaration.fields if table.declaration else ():
+                if identity_of(each) and sequence_name(table.name, each.name) == name.text:
+                    draft = TableDraft(table, self._tables)
+                    draft.restart(Identifier(each.name), self.restart())
+                    return draft.alteration()
+        raise self.error("42P01", f'relation "{name.text}" does not exist', name.at)
 
     def _drop_tables(self) -> list[Step]:
         is_optional = self.take_all("IF", "EXISTS")
@@ -200,14 +231,18 @@ class _Parser(QueryParser):
     def _column(self, draft: TableDraft, *, is_optional: bool = False) -> None:
         self._count()
         name, type_name = self.name(), self.type_name()
-        field = field_of(type_of(type_name), type_name.at)
+        serial = None if type_name.is_array or type_name.modifiers else SERIALS.get(type_name.name)
+        field = field_of(Type(serial) if serial else type_of(type_name), type_name.at)
+        identity = Identity("serial", 1, 1, 1, MAXIMA[serial]) if serial else None
         given: set[str] = set()
         before = [*self._constraints]
         while True:
             label = self.name() if self.take("CONSTRAINT") else None
-            if self.next_is("GENERATED"):
-                raise self.error(NOT_SUPPORTED, f"generated columns are not supported, and {NO_SEQUENCES}")
-            if self.take("COLLATE"):
+            if token := self.take("GENERATED"):
+                if identity is not None:
+                    raise self.error("42601", f'column "{name.text}" is numbered twice', token.at)
+                identity = self.identity(field)
+            elif self.take("COLLATE"):
                 if self.label().text not in ("C", "POSIX", "default") or field.type != "STRING":
                     raise self.unsupported('a collation other than "C"')
             elif (token := self.take("NOT", "NULL", "DEFAULT")) is not None:
@@ -216,11 +251,16 @@ class _Parser(QueryParser):
                     raise self.error("42601", f'column "{name.text}" has {word} twice', token.at)
                 given.add(word)
                 if word == "DEFAULT":
-                    field = field.with_default(self._default())
+                    field = as_defined(field.with_default(self._default()))
                 else:
                     field = replace(field, not_null=token.word == "NOT")
             elif not self._constraint(draft, label, name):
                 break
+        if identity is not None:
+            if "DEFAULT" in given or ("NULL" in given and not field.not_null):
+                message = f'the serial or identity column "{name.text}" takes neither DEFAULT nor NULL'
+                raise self.error("42601", message, name.at)
+            field = with_identity(replace(field, not_null=True), identity)
         if is_optional and draft.has(name):
             self._constraints = before
         else:
@@ -243,15 +283,17 @@ class _Parser(QueryParser):
             self._constraints.insert(0, partial(draft.add_primary_key, name, columns()))
         elif self.take("UNIQUE"):
             self.take_all("NULLS", "DISTINCT")
-            self._constraints.append(partial(draft.add_index, name, columns(), True, "key"))
+            self._constraints.append(partial(draft.add_index, name, columns(), True, is_constraint=True))
         elif self.take_all("CHECK", "("):
             self._constraints.append(partial(draft.add_check, name, self.expression()))
             self.need(")")
         elif self.take_all("FOREIGN", "KEY") if column is None else self.next_is("REFERENCES"):
             own = columns()
             self.need("REFERENCES")
-            self._constraints.append(partial(draft.add_reference, name, own, self.table_name(), self.names()))
+            add = partial(draft.add_reference, name, own, self.table_name(), self.names())
             self._referential_actions()
+            is_deferred = self.take_all("DEFERRABLE", "INITIALLY", "DEFERRED")
+            self._constraints.append(partial(add, is_deferred=is_deferred))
         else:
             return False
         self._count()
@@ -282,17 +324,20 @@ class _Parser(QueryParser):
         draft = self._draft(self.table_name())
         if self.take("USING") and not self.take("BTREE"):
             raise self.unsupported("an index method other than btree")
-        columns = self.enclosed(self._indexed)
+        columns = self.enclosed(lambda: self._indexed(draft))
         self._refuse("INCLUDE", "NULLS", "WITH", "TABLESPACE", "WHERE")
         if name is not None and is_optional and name.text in relations_of(self._tables):
             return []
-        draft.add_index(name, columns, is_unique, "idx")
+        draft.add_index(name, columns, is_unique)
         return draft.alteration()
 
-    def _indexed(self) -> Identifier:
+    def _indexed(self, draft: TableDraft) -> Identifier:
         if self.next_is("(") or self.next_is("(", ahead=1):
             raise self.unsupported("an index on an expression")
         name = self.name()
+        # With the C collation, these operator classes have the order of the usual ones.
+        if self.take("TEXT_PATTERN_OPS", "VARCHAR_PATTERN_OPS") and draft.column_type(name) not in _TEXTS:
+            raise self.error(WRONG_TYPE, "the operator class takes only text and varchar", name.at)
         self.take("ASC", "DESC")
         if self.take("NULLS"):
             self.need("FIRST", "LAST")
@@ -311,8 +356,15 @@ class _Parser(QueryParser):
             ]
             if len(found) > 1:
                 raise self.error("42P09", f'several tables have an index "{name.text}"', name.at)
+            for table in self._tables.values():
+                if name.text in constraint_indexes(table) and found in ([], [table.name]):
+                    message = (
+                        f"cannot drop index {name.text} because constraint {name.text} on table {table.name} "
+                        "requires it: use ALTER TABLE … DROP CONSTRAINT"
+                    )
+                    raise self.error("2BP01", message, name.at)
             if not found and name.text in relations_of(self._tables):
-                raise self.error("42809", f'"{name.text}" is a table or a primary key', name.at)
+                raise self.error("42809", f'"{name.text}" is not an index', name.at)
             if not found and not is_optional:
                 raise self.error("42704", f'index "{name.text}" does not exist', name.at)
             steps += [DropIndex(each, name.text) for each in found]

@@ -1,8 +1,9 @@
-"""The names of a table's primary key and unique constraints, which are notes of their first columns."""
+"""The names of a table's constraints that are notes of their first columns."""
 
 from __future__ import annotations
 
 from stele.rules.declaration import Declaration
+from stele.rules.field_notes import NoteName
 from stele.rules.keys import key_fields
 
 
@@ -11,6 +12,6 @@ def key_name(table: str, declaration: Declaration | None) -> str:
     return (key[0].note("key") if key else "") or f"{table}_pkey"
 
 
-def unique_names(declaration: Declaration | None) -> set[str]:
-    """The names of the unique indexes that belong to constraints. Such an index may no longer exist."""
-    return {name for each in (declaration.fields if declaration else ()) for name in each.notes("unique")}
+def noted_names(declaration: Declaration | None, note: NoteName) -> set[str]:
+    """The names of unique constraints, whose indexes may no longer exist, or of deferred foreign keys."""
+    return {name for each in (declaration.fields if declaration else ()) for name in each.notes(note)}

@@ -6,6 +6,7 @@ import msgspec
 from msgspec.structs import replace
 
 from stele.query.errors import QueryInvalid
+from stele.query.postgres.identity import has_identity
 from stele.query.postgres.sqlstates import NOT_SUPPORTED
 from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, DropTable
 from stele.rules.declaration import Check, Condition, Declaration, Field, quoted
@@ -86,10 +87,24 @@ class Redeclare(msgspec.Struct, frozen=True, tag=True):
         return _REFUSALS.get(rule)
 
 
-Step = CreateTable | CreateIndex | DropIndex | DropTable | Redeclare
+class Restart(msgspec.Struct, frozen=True, tag=True):
+    """Continue the counter of a column at a number."""
+
+    table: str
+    column: str
+    number: int
+
+
+Step = CreateTable | CreateIndex | DropIndex | DropTable | Redeclare | Restart
 
 
 class SchemaSteps(msgspec.Struct, frozen=True, tag=True):
     """Changes that make one block each, in order. A new index is ready before the next step."""
 
     steps: tuple[Step, ...] = ()
+
+    @property
+    def needs_counters(self) -> bool:
+        created = [each.declaration for each in self.steps if isinstance(each, CreateTable)]
+        altered = [each.after for each in self.steps if isinstance(each, Redeclare)]
+        return any(map(has_identity, created + altered))

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from datetime import UTC
 from itertools import count
 from typing import Any
 
 from msgspec.structs import replace
 
 from stele.format.limits import NAME_LENGTH_MAX
-from stele.query.postgres import syntax
+from stele.query.postgres import syntax, zones
 from stele.query.postgres.checks import condition_of
 from stele.query.postgres.columns import assigned, default_of
-from stele.query.postgres.key_names import key_name
-from stele.query.postgres.schema_steps import ABSENT, EMPTY, Redeclare, Step, without_documents
-from stele.query.postgres.sqlstates import NOT_SUPPORTED, WRONG_TYPE, Invalid, unsupported
+from stele.query.postgres.default_times import as_defined
+from stele.query.postgres.identity import MAXIMA, Identity, identity_of, sequence_name, with_identity
+from stele.query.postgres.key_names import key_name, noted_names
+from stele.query.postgres.schema_steps import ABSENT, EMPTY, Redeclare, Restart, Step, without_documents
+from stele.query.postgres.sqlstates import INVALID_ARGUMENT, NOT_SUPPORTED, WRONG_TYPE, Invalid, unsupported
 from stele.query.postgres.syntax import Identifier
 from stele.query.postgres.types import INTEGERS, Type, field_of, of_field
 from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, Table, path_of
@@ -22,6 +25,7 @@ from stele.rules.conditions import terms_of
 from stele.rules.declaration import Check, Condition, Declaration, Field, Reference, folded, quoted
 from stele.rules.documents import rules_of
 from stele.rules.errors import RuleBroken
+from stele.rules.field_notes import NoteName
 from stele.rules.keys import key_fields
 from stele.rules.references import References
 from stele.rules.table import TableEntry
@@ -34,14 +38,27 @@ _SAME_VALUES = (INTEGERS, ("text", "varchar"), ("timestamp", "timestamptz"), ("b
 
 
 def relations_of(tables: Tables) -> set[str]:
-    """The names of tables and indexes, which share one namespace."""
+    """The names of tables, indexes and sequences, which share one namespace."""
     indexes = [index.name for each in tables.values() for index in each.indexes]
     keys = [
         key_name(name, each.declaration)
         for name, each in tables.items()
         if each.declaration and each.declaration.primary_key
     ]
-    return {*tables, *indexes, *keys}
+    sequences = [
+        sequence_name(name, field.name)
+        for name, each in tables.items()
+        for field in (each.declaration or Declaration()).fields
+        if identity_of(field)
+    ]
+    return {*tables, *indexes, *keys, *sequences}
+
+
+def constraint_indexes(table: Table) -> set[str]:
+    """The names of the indexes that belong to the primary key or to a unique constraint."""
+    declared = table.declaration or Declaration()
+    found = noted_names(declared, "unique") & {each.name for each in table.indexes if each.unique}
+    return found | {key_name(table.name, declared)} if declared.primary_key else found
 
 
 def table_named(tables: Tables, name: Identifier) -> Table:
@@ -66,6 +83,9 @@ class TableDraft:
         self._relations = relations_of(tables) | {table.name}
         self._created: list[CreateIndex] = []
         self._dropped: list[str] = []
+        self._restarts: list[Restart] = []
+        self._unique: dict[str, str] = {}
+        """The first columns of the new unique constraints, by their names."""
 
     def change(self, **members: Any) -> None:
         self.declared = replace(self.declared, **members)
@@ -83,6 +103,9 @@ class TableDraft:
             "42703", f'column "{name.text}" of relation "{self.table.name}" does not exist', name.at
         )
 
+    def column_type(self, name: Identifier) -> str:
+        return of_field(self.column(name)).name
+
     def add_column(self, name: Identifier, field: Field) -> None:
         if self.has(name):
             raise Invalid(
@@ -95,13 +118,26 @@ class TableDraft:
     def change_column(self, name: Identifier, new: Field) -> None:
         if name.text in self.declared.primary_key and not new.not_null:
             raise Invalid("42P16", f'column "{name.text}" is in a primary key', name.at)
+        if self.is_identity(name) and not new.not_null:
+            raise self._wrong_column("42601", name, "is an identity column")
         self._put(_checked(new, name.at))
+
+    def change_default(self, name: Identifier, expression: str) -> None:
+        """A serial column loses its counter."""
+        if self.is_identity(name):
+            raise self._wrong_column("42601", name, "is an identity column")
+        self.change_column(name, as_defined(with_identity(self.column(name), None).with_default(expression)))
+
+    def _wrong_column(self, sqlstate: str, name: Identifier, fact: str) -> Invalid:
+        return Invalid(sqlstate, f'column "{name.text}" of relation "{self.table.name}" {fact}', name.at)
 
     def _put(self, new: Field) -> None:
         self.change(fields=tuple([new if each.name == new.name else each for each in self.declared.fields]))
 
     def change_type(self, name: Identifier, new: Type) -> None:
         old = of_field(self.column(name))
+        if {old.name, new.name} == {"timestamp", "timestamptz"} and zones.session() is not UTC:
+            raise unsupported(f"changing a column from {old} to {new} outside the time zone UTC", name.at)
         is_exact = old.name in INTEGERS or (old.name == "numeric" and new.arguments)
         if not (
             old == new
@@ -111,7 +147,36 @@ class TableDraft:
             raise unsupported(f"changing a column from {old} to {new}", name.at)
         column, typed = self.column(name), field_of(new, name.at)
         field = replace(typed, name=column.name, not_null=column.not_null, default=column.default)
+        if (identity := identity_of(column)) is not None:
+            field = with_identity(field, _retyped(identity, old, new, name.at))
         self.change_column(name, field.with_note("type", typed.note("type")))
+
+    def is_identity(self, name: Identifier) -> bool:
+        found = identity_of(self.column(name))
+        return found is not None and found.kind != "serial"
+
+    def identity(self, name: Identifier) -> Identity:
+        found = identity_of(self.column(name))
+        if found is None or found.kind == "serial":
+            raise self._wrong_column("55000", name, "is not an identity column")
+        return found
+
+    def add_identity(self, name: Identifier, identity: Identity) -> None:
+        column = self.column(name)
+        if column.plain_default or not column.not_null:
+            raise self._wrong_column("55000", name, "must be NOT NULL, without a default or an identity")
+        self.change_column(name, with_identity(column, identity))
+
+    def restart(self, name: Identifier, number: int | None) -> None:
+        """Move the counter of a serial or identity column. None is its START."""
+        identity = identity_of(self.column(name))
+        if identity is None:
+            raise self._wrong_column("55000", name, "has no counter")
+        number = identity.start if number is None else number
+        if not identity.least <= number <= identity.most:
+            message = f"RESTART value must lie between {identity.least} and {identity.most}"
+            raise Invalid(INVALID_ARGUMENT, message, name.at)
+        self._restarts.append(Restart(self.table.name, name.text, number))
 
     def drop_column(self, name: Identifier) -> None:
         """Also drop its constraints and indexes. Documents keep their values."""
@@ -137,6 +202,9 @@ class TableDraft:
         names = tuple([self.column(each).name for each in columns])
         if len(set(names)) < len(names):
             raise Invalid("42701", "a column appears twice in a constraint or index", columns[0].at)
+        if any(self.column_type(each) == "json" for each in columns):
+            message = 'data type json has no default operator class for access method "btree"'
+            raise Invalid("42704", message, columns[0].at)
         return names
 
     # Constraints and indexes.
@@ -183,6 +251,8 @@ class TableDraft:
         columns: Sequence[Identifier],
         target: Identifier,
         key: Sequence[Identifier],
+        *,
+        is_deferred: bool = False,
     ) -> None:
         own = self._listed(columns)
         is_self = target.text == self.table.name
@@ -202,14 +272,25 @@ class TableDraft:
             self._constraint_name(name, own, "fkey"), tuple([(each,) for each in own]), target.text
         )
         self.change(references=(*self.declared.references, made))
+        self.declared = _renoted(
+            self.declared, "deferred", [made.name], {made.name: own[0]} if is_deferred else {}
+        )
 
     def add_index(
-        self, name: Identifier | None, columns: Sequence[Identifier], unique: bool, suffix: str
+        self,
+        name: Identifier | None,
+        columns: Sequence[Identifier],
+        unique: bool,
+        *,
+        is_constraint: bool = False,
     ) -> None:
         names = self._listed(columns)
         if name is not None and name.text in self._relations:
             raise exists(name)
+        suffix = "key" if is_constraint else "idx"
         text = self._free_name(names, suffix, self._relations) if name is None else name.text
+        if is_constraint:
+            self._unique[text] = names[0]
         self._relations.add(text)
         self._created.append(CreateIndex(self.table.name, text, tuple(map(quoted, names)), unique))
 
@@ -219,6 +300,7 @@ class TableDraft:
             checks=tuple([each for each in before.checks if each.name != name.text]),
             references=tuple([each for each in before.references if each.name != name.text]),
         )
+        self.declared = _renoted(self.declared, "deferred", [name.text], {})
         if before.primary_key and name.text == key_name(self.table.name, before):
             self._name_key("")
             self.change(primary_key=())
@@ -232,6 +314,7 @@ class TableDraft:
     # The result.
 
     def creation(self, is_optional: bool) -> list[Step]:
+        self.declared = _renoted(self.declared, "unique", (), self._unique)
         self._check(self.declared)
         table = CreateTable(self.table.name, {}, is_optional, self.declared, bool(self.write_once))
         return [table, *self._created]
@@ -251,7 +334,16 @@ class TableDraft:
         new = {quoted(each.name) for each in added}
         if len(steps) + len(self._created) > 1 and any(new.isdisjoint(each.fields) for each in self._created):
             raise unsupported("ADD UNIQUE together with other changes")
-        return [*steps, *self._created]
+        if self._restarts and len(steps) + len(self._created) + len(self._restarts) > 1:
+            raise unsupported("RESTART together with other changes")
+        steps += [*self._created, *self._restarts]
+        # The notes come last, so that they never name an index that has failed.
+        ended = [*self._dropped, *[each.name for each in self._created]]
+        noted = _renoted(self.declared, "unique", ended, self._unique)
+        if noted != self.declared:
+            self._check(noted)
+            steps.append(Redeclare(name, self.declared, noted, noted))
+        return steps
 
     def _check(self, declaration: Declaration) -> None:
         entries = [
@@ -265,7 +357,31 @@ class TableDraft:
             raise Invalid(NOT_SUPPORTED, str(error)) from None
 
 
+def _renoted(
+    declared: Declaration, note: NoteName, ended: Collection[str], added: Mapping[str, str]
+) -> Declaration:
+    """Remove notes of constraints by their names, and add others to their first columns."""
+    fields = []
+    for each in declared.fields:
+        kept = [name for name in each.notes(note) if name not in ended]
+        fields.append(each.with_note(note, *kept, *[name for name in added if added[name] == each.name]))
+    return replace(declared, fields=tuple(fields))
+
+
+def _retyped(identity: Identity, old: Type, new: Type, at: int) -> Identity:
+    """The sequence of an identity column follows its type. That of a serial column never gets wider."""
+    if (limit := MAXIMA.get(new.name)) is None:
+        raise unsupported("a serial or identity column that is not an integer", at)
+    follows = identity.kind != "serial" and identity.most == MAXIMA[old.name]
+    most = limit if follows or (identity.kind == "serial" and identity.most > limit) else identity.most
+    if not -limit - 1 <= identity.least <= identity.start <= most <= limit:
+        raise Invalid(INVALID_ARGUMENT, f"the numbers of the column do not fit type {new}", at)
+    return identity._replace(most=most)
+
+
 def _checked(field: Field, at: int) -> Field:
+    if identity_of(field) is not None:
+        return field
     try:
         assigned(default_of(field), field)
     except Invalid as error:

@@ -36,6 +36,9 @@ class Insert(Write):
     columns: tuple[Identifier, ...]
     rows: syntax.Query | tuple[tuple[Node | None, ...], ...]
     on_conflict: OnConflict | None
+    overriding: str = ""
+    """SYSTEM or USER."""
+
     command = "INSERT"
 
 
@@ -77,11 +80,12 @@ class WriteParser(QueryParser):
         self.need("INTO")
         table = self._changed(self.table_name(), self.take("AS") is not None)
         columns = () if self.begins_query() or not self.next_is("(") else self.enclosed(self._column)
-        if self.next_is("OVERRIDING"):
-            raise self.unsupported("OVERRIDING")
-        rows = ((),) if not columns and self.take_all("DEFAULT", "VALUES") else self._rows()
+        overriding = self.need("SYSTEM", "USER").word if self.take("OVERRIDING") else ""
+        if overriding:
+            self.need("VALUE")
+        rows = ((),) if not (columns or overriding) and self.take_all("DEFAULT", "VALUES") else self._rows()
         on_conflict = self._on_conflict() if self.take_all("ON", "CONFLICT") else None
-        return Insert(table, named, self._returning(), columns, rows, on_conflict, at=at)
+        return Insert(table, named, self._returning(), columns, rows, on_conflict, overriding, at=at)
 
     def _rows(self) -> syntax.Query | tuple[tuple[Node | None, ...], ...]:
         """The values of a plain VALUES are cast to their columns one by one, unlike those of a query."""

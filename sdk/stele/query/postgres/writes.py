@@ -7,11 +7,13 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from stele.query.execute.run import RunContext
 from stele.query.plan.changes import CheckedDelete, CheckedUpdate, Merge
 from stele.query.postgres import casts, mirrors, syntax
 from stele.query.postgres.columns import assigned, default_of
 from stele.query.postgres.conflicts import Insertion
 from stele.query.postgres.constraints import Constraints, Unique
+from stele.query.postgres.identity import identity_of, next_numbers
 from stele.query.postgres.queries import QueryAnalyzer
 from stele.query.postgres.scopes import Column, Namespace, Relation, Scope, exact, read, result_columns
 from stele.query.postgres.sqlstates import WRONG_TYPE, Invalid, unsupported
@@ -25,6 +27,7 @@ from stele.query.values.model import Value
 from stele.query.values.routines import Routine
 from stele.rules.declaration import Field
 
+_GENERATED_ALWAYS = "428C9"
 _KEY_AND_DATA = (Field("STRING", "key"), Field("OBJECT", "data"))
 
 
@@ -43,6 +46,7 @@ class _Writes:
         self._is_declared = bool(table.declaration and table.declaration.fields)
         declared = table.declaration.fields if table.declaration else ()
         self._fields = {each.name: each for each in declared or _KEY_AND_DATA}
+        self._identities = {each.name: found for each in declared if (found := identity_of(each))}
         self._constraints = Constraints(table, tables.values())
         self._related = tuple(map(exact, self._constraints.related))
         self._outer = analyzer.with_queries(node.named, Scope())
@@ -66,6 +70,9 @@ class _Writes:
 
     def _stored(self, value: Typed | None, field: Field) -> tree.Node:
         """The value of a column in a document. None is DEFAULT."""
+        if value is None and field.name in self._identities:
+            take = partial(_next_number, self._table.name, field.name)
+            return tree.Call(Routine(f"nextval({field.name})", take, "context"), ())
         given = default_of(field) if value is None else value
         try:
             return casts.stored(assigned(given, field))
@@ -126,9 +133,13 @@ class _Writes:
                 raise Invalid("42601", "INSERT has more target columns than expressions", node.at)
             given = {field.name: value for field, value in zip(fields, values, strict=False)}
             self._analyzer.grow((len(self._fields) - len(values)) // 8, node)
-            return tree.Collection(
-                tuple([self._stored(given.get(name), each) for name, each in self._fields.items()])
-            )
+            row = {name: self._stored(given.get(name), each) for name, each in self._fields.items()}
+            if not self._identities:
+                return tree.Collection(tuple(row.values()))
+            counted = [name for name in self._identities if self._is_counted(name, given.get(name), node)]
+            row |= dict.fromkeys(counted, tree.Literal_(None))
+            places = " ".join([str(place) for place, name in enumerate(row) if name in counted])
+            return tree.Collection((*row.values(), tree.Literal_(places)))
 
         if isinstance(node.rows, syntax.Query):
             source, values = self._analyzer.opened(
@@ -141,6 +152,17 @@ class _Writes:
         return tree.Collection(
             tuple([whole([self._value(each, scope) for each in row]) for row in node.rows])
         )
+
+    def _is_counted(self, column: str, given: Typed | None, node: Insert) -> bool:
+        """Whether a serial or identity column gets its value from the counter."""
+        kind = self._identities[column].kind
+        if given is not None and kind == "always" and not node.overriding:
+            message = (
+                f'cannot insert a non-DEFAULT value into column "{column}", which is GENERATED ALWAYS: use '
+                "OVERRIDING SYSTEM VALUE"
+            )
+            raise Invalid(_GENERATED_ALWAYS, message)
+        return given is None or (node.overriding == "USER" and kind != "serial")
 
     def _arbiters(self, node: OnConflict) -> list[Unique]:
         found = self._constraints.uniques
@@ -193,6 +215,9 @@ class _Writes:
         given = [self._value(each, scope) for _, each in assignments]
         values = [*map(self._stored, given, fields)]
         names = [each.name for each in fields]
+        for name, value in zip(names, given, strict=True):
+            if value is not None and name in self._identities and self._identities[name].kind == "always":
+                raise Invalid(_GENERATED_ALWAYS, f'column "{name}" can only be updated to DEFAULT')
         if self._is_declared:
             return tree.Call(
                 Routine(f"SET {', '.join(names)}", partial(_with_fields, names), "all"),
@@ -201,6 +226,10 @@ class _Writes:
         if names != ["data"]:
             raise unsupported("changing the key of a document", assignments[0][0].at)
         return values[0]
+
+
+def _next_number(table: str, column: str, context: RunContext) -> int:
+    return next_numbers(table, column, 1, context)[0]
 
 
 def _with_key(source: tree.Source) -> tree.Source:

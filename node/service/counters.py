@@ -1,0 +1,180 @@
+"""Gives out the numbers of serial and identity columns.
+
+A counter is a document of a system table, with the first number that nobody has reserved. The leader reserves
+a range with a conditional write, and gives it out from memory. A range is valid only while the document is
+the one that this process has written, so another leader or another copy of the ledger ends it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from hashlib import sha256
+
+from msgspec.json import decode
+
+from node.access.roles import NODE
+from node.ledger.committer import CommitUnknown, Overloaded
+from node.ledger.transaction import Transaction
+from node.problems import Problem
+from node.service.writer import Writer, refusal
+from stele.format.canonical import canonicalize
+from stele.format.names import table_name
+from stele.query.postgres.identity import Identity, identity_of
+from stele.query.postgres.sqlstates import NOT_SUPPORTED
+from stele.rules.declaration import Declaration, field_named
+from storage.commands import Condition, Operation, Transact
+from storage.outcomes import Refused
+from storage.view import Revision, View
+
+RANGE_COUNT_MIN = 32
+RANGE_COUNT_MAX = 65_536
+"""Numbers that are reserved beyond the need. Each range has twice as many as the one before."""
+
+RANGE_SHARE_MAX = 1_024
+"""A range has at most one in so many of a column's numbers, because a failover loses its rest."""
+
+RANGES_KEPT = 4_096
+
+_HASH_LENGTH = 32
+
+
+@dataclass
+class _Range:
+    """The numbers from `first` to before `end`, which the transaction `tx` has reserved."""
+
+    tx: bytes = b""
+    first: int = 0
+    end: int = 0
+    spare_count: int = RANGE_COUNT_MIN
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+
+class Counters:
+    """Its methods raise Problem, and what reading and committing raise, but never CommitUnknown."""
+
+    def __init__(self, writer: Writer) -> None:
+        self._writer = writer
+        self._ranges: OrderedDict[tuple[bytes, str], _Range] = OrderedDict()
+
+    async def prepare(self, view: View) -> str:
+        """Create the ledger's table of counters unless it exists, and return its name."""
+        self._writer.store.check_identity(view.ledger, view.ledger_id)
+        name = self._writer.store.counters_name(view.ledger)
+        try:
+            await self._writer.make_system_table(view.ledger, name, view.ledger_id)
+        except CommitUnknown as error:
+            raise _interrupted() from error
+        return name
+
+    async def take(self, transaction: Transaction, table: str, column: str, count: int) -> Sequence[int]:
+        """Numbers for a statement; too few if the column has no more. A replay gets those of its block."""
+        repeated = self._repeated(transaction, table, column)
+        found = [repeated.pop() for _ in range(min(count, len(repeated)))]
+        if len(found) < count:
+            found += await self._advance(transaction.view, table, column, count - len(found))
+        return found
+
+    async def _advance(self, view: View, table: str, column: str, count: int) -> range:
+        key, identity = _counter(view, table, column)
+        held, step = self._range(view, key), identity.step
+        async with held.lock:
+            stored, first = await self._read(view, key, held, identity)
+            taken = range(first, first + count * step, step)
+            if taken[-1] > identity.most:
+                return range(0)
+            if not held.tx or taken.stop > held.end:
+                spare = min(held.spare_count, (identity.most - identity.start) // step // RANGE_SHARE_MAX)
+                await self._write(view, key, held, stored, taken.stop + spare * step)
+                held.spare_count = min(2 * held.spare_count, RANGE_COUNT_MAX)
+            held.first = taken.stop
+            return taken
+
+    async def restart(self, view: View, table: str, column: str, number: int) -> None:
+        """Continue a counter at a number, unless that or a later one may have been given."""
+        key, identity = _counter(view, table, column)
+        held = self._range(view, key)
+        async with held.lock:
+            stored, first = await self._read(view, key, held, identity)
+            if number < first:
+                detail = f"a counter never goes back: restart column {column!r} with {first} or more"
+                raise Problem("query-invalid", detail, sqlstate=NOT_SUPPORTED)
+            await self._write(view, key, held, stored, number)
+            held.first = number
+
+    def _range(self, view: View, key: str) -> _Range:
+        found = self._ranges.setdefault((view.ledger_id, key), _Range())
+        self._ranges.move_to_end((view.ledger_id, key))
+        if len(self._ranges) > RANGES_KEPT:
+            self._ranges.popitem(last=False)
+        return found
+
+    async def _read(
+        self, view: View, key: str, held: _Range, identity: Identity
+    ) -> tuple[Revision | None, int]:
+        """The newest revision of a counter, and its first free number. Forgets a range that has ended."""
+        name, store = await self.prepare(view), self._writer.store
+        stored = store.view(view.ledger).get(name, key)
+        if stored is not None and stored.tx == held.tx:
+            return stored, max(held.first, identity.start)
+        held.tx = b""
+        await self._writer.reads.strong()  # After a change of leader, the store may lag behind.
+        store.check_identity(view.ledger, view.ledger_id)
+        stored = store.view(view.ledger).get(name, key)
+        first = identity.start if stored is None else int(decode(stored.payload)["next"])
+        return stored, max(first, identity.start)
+
+    async def _write(self, view: View, key: str, held: _Range, stored: Revision | None, end: int) -> None:
+        writer, name = self._writer, self._writer.store.counters_name(view.ledger)
+        put = Operation("put", name, key, canonicalize({"next": str(end)}), writer.stamps.salt())
+        version = None if stored is None else stored.version
+        unchanged = Condition(name, key, None, version, "absent" if stored is None else "version")
+        tx, at_us = writer.new_stamp()
+        command = Transact(
+            view.ledger, tx, at_us, NODE.name, (), (unchanged,), ledger_id=view.ledger_id, system=(put,)
+        )
+        held.tx = b""  # After an unknown outcome, the range may be smaller than it was.
+        try:
+            outcome = await writer.committer.submit(command)
+        except CommitUnknown as error:
+            raise _interrupted() from error
+        if isinstance(outcome, Refused):
+            raise _interrupted() if outcome.reason == "version-mismatch" else refusal(outcome)
+        held.tx, held.end = tx, end
+
+    def _repeated(self, transaction: Transaction, table: str, column: str) -> list[int]:
+        """The rest of the new values that a replayed block has written to a column, the largest first."""
+        if (seq := transaction.replayed_seq) is None:
+            return []
+        if (table, column) not in transaction.replayed_numbers:
+            before, store = transaction.view, self._writer.store
+            journal, after = store.journal(before.ledger), store.view(before.ledger, seq)
+            keys = {
+                each.key for each in journal.own_leaves(journal.block(seq)) if table_name(each.table) == table
+            }
+            old, new = (
+                {
+                    decode(each.payload).get(column)
+                    for key in keys
+                    if (each := view.get(table, key)) and each.payload
+                }
+                for view in (before, after)
+            )
+            numbers = sorted([int(each) for each in new - old if each is not None], reverse=True)
+            transaction.replayed_numbers[table, column] = numbers
+        return transaction.replayed_numbers[table, column]
+
+
+def _counter(view: View, table: str, column: str) -> tuple[str, Identity]:
+    """The key of a column's counter, and its settings. A name may have characters that a key cannot have."""
+    info = view.table(table)
+    found = info and field_named((info.declaration or Declaration()).fields, column)
+    if info is None or found is None or (identity := identity_of(found)) is None:
+        raise Problem("condition-failed", f"table {table!r} was altered meanwhile: repeat the statement")
+    return f"{info.id}:{sha256(found.name.encode()).hexdigest()[:_HASH_LENGTH]}", identity
+
+
+def _interrupted() -> Overloaded:
+    return Overloaded("the reservation of numbers was interrupted: repeat the statement")
