@@ -98,6 +98,7 @@ function ofCosigned({ answer: { receipt, signers, replicas }, provedUntil }) {
   const facts = {
     Dialect: receipt.dialect === "partiql" ? undefined : receipt.dialect,
     Mode: receipt.strict ? "strict" : undefined,
+    "Time zone": receipt.time_zone,
     "Time asked for": receipt.as_of && timeOf(receipt.as_of),
     "As of": blockAt(receipt.read_seq, receipt.at),
     "Cosigned by": signers.join(", "),
