@@ -251,6 +251,31 @@ async def test_a_cosigned_answer_covers_dialect_and_types(cluster, sql):
         assert await sqlstate(sql.cosigned(Statement(text))) == "0A000"
 
 
+async def test_a_cosigned_answer_covers_the_time_zone(cluster, sql):
+    text = "SELECT '2026-01-03 12:00'::timestamptz FROM invoices WHERE no = 7"
+    policy = TrustPolicy.parse((cluster.root / "trust.policy").read_text())
+    assert "time_zone" not in post(cluster, "query/cosigned", Statement(text).members()).json
+    statement = Statement(text, time_zone="America/New_York")
+    assert (await sql.cosigned(statement)).rows == [["2026-01-03 12:00:00-05"]]
+    receipt = post(cluster, "query/cosigned", statement.members()).json
+    assert receipt["time_zone"] == statement.time_zone
+    with pytest.raises(VerificationError):
+        verify_query_receipt(json.dumps(receipt | {"time_zone": "America/Lima"}).encode(), policy)
+
+
+async def test_a_default_keeps_the_instant_of_the_session_that_defined_it(sql):
+    async def run_in(zone, text):
+        return [row async for each in sql.run(Statement(text, time_zone=zone)) for row in each.rows]
+
+    noon = "'2026-01-03 12:00'"
+    await run_in("UTC", f"CREATE TABLE noons (a timestamptz DEFAULT {noon}, b timestamptz, d timestamp)")
+    await run_in("America/New_York", f"ALTER TABLE noons ALTER b SET DEFAULT {noon}::timestamptz(0)")
+    await run_in("America/New_York", f"ALTER TABLE noons ADD c timestamptz DEFAULT timestamp {noon}")
+    found = await run_in("Asia/Tokyo", "INSERT INTO noons DEFAULT VALUES RETURNING a, b, c")
+    assert found == [["2026-01-03 21:00:00+09", "2026-01-04 02:00:00+09", "2026-01-03 12:00:00+09"]]
+    assert await sqlstate(run_in("Asia/Tokyo", "ALTER TABLE noons ALTER d TYPE timestamptz")) == "0A000"
+
+
 @pytest.mark.parametrize(
     ("members", "expected"),
     [
@@ -259,6 +284,8 @@ async def test_a_cosigned_answer_covers_dialect_and_types(cluster, sql):
         ({"statement": "SELECT $1::int"}, {"sqlstate": "08P01"}),
         ({"parameters": [1]}, {"field": "parameters"}),
         ({"strict": True}, {"field": "strict"}),
+        ({"time_zone": "../UTC"}, {"sqlstate": "22023"}),
+        ({"dialect": "partiql", "time_zone": "UTC"}, {"field": "time_zone"}),
         ({"parameter_types": ["nothing"]}, {"status": 422}),
         ({"dialect": "partiql", "parameter_types": ["int4"]}, {"field": "parameter_types"}),
     ],

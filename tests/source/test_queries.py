@@ -136,6 +136,20 @@ def test_values_that_are_set_aside_are_not_null(mirror):
         mirror.ours.run("CREATE INDEX ON t (until)")
 
 
+def test_mirrored_times_follow_the_zone_of_the_session(mirror):
+    mirror.database.sql(
+        "CREATE TABLE t (id int PRIMARY KEY, a timestamptz, b timestamp, c timestamptz); "
+        "INSERT INTO t VALUES (1, '2026-11-01 06:30Z', '2026-11-01 01:30', 'infinity'), "
+        "(2, '2026-11-01 05:30Z', '2026-11-01 01:30', '0044-03-15 12:00Z BC')"
+    )
+    mirror.follow()
+    for each in (mirror.ours, mirror.theirs):
+        each.run("SET TIME ZONE 'America/New_York'")
+    mirror.check("SELECT a, b, a::text, b::timestamptz::text, a = b FROM t ORDER BY id")
+    mirror.check("SELECT c::text FROM t WHERE b = '2026-11-01 06:30Z'::timestamptz AND id = 1")
+    assert mirror.ours.run("SELECT c::text FROM t").sqlstate == "0A000"
+
+
 def test_indexes_answer_conditions_on_mirrored_columns(mirror):
     mirror.database.sql(
         "CREATE TABLE t (id int8 PRIMARY KEY, n int, day date, code text); "

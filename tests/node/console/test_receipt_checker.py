@@ -115,7 +115,7 @@ async def test_rows_in_postgresqls_dialect_are_shown_under_their_columns(checker
     inputs = vectors["answer with two of three"].inputs
     checkpoint = json.loads(inputs["text"])["proof"]["checkpoint"]
     types = [{"type": each, "modifier": -1} for each in ("numeric", "int8", "text", "text")]
-    signed = answers.CLAIM | {"dialect": "postgres", "column_types": types}
+    signed = answers.CLAIM | {"dialect": "postgres", "column_types": types, "time_zone": "Asia/Tokyo"}
     columns = ["amt", "?column?", "?column?", "0"]
     result = canonicalize({"columns": columns, "rows": [["40.10", "7", "<b>", "1.5"], [None, "8", "", None]]})
     text = answer_text(checkpoint.partition("\n\n")[0] + "\n", signed, result)

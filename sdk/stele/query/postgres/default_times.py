@@ -38,7 +38,8 @@ def _with_offset(field: Field, zone_name: str = "UTC") -> Field:
     node, type_ = parser.expression(), of_field(field).bare
     while isinstance(node, syntax.Cast):
         named = type_named(node.type.name, at=node.at)
-        node, type_ = node.operand, named.array if node.type.is_array else named
+        type_ = named.array if node.type.is_array else named
+        node = node.operand
     if type_.element != TIMESTAMPTZ or not isinstance(node, syntax.Constant) or type(node.value) is not str:
         return field
     value = cast("Literal_", casts.coerce(Typed(Literal_(node.value), UNKNOWN), type_).node).value

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from datetime import UTC
 
 from stele.query.postgres import text_forms, zones
 from stele.query.postgres.casts import Convert, for_each, same, then
@@ -77,9 +78,12 @@ def with_texts_set_aside(cast: Typed) -> Typed:
             field = reading.field
         case _:
             return cast
+    is_elsewhere = "timestamptz" in field.mirrors and zones.session() is not UTC
 
     def compute(value: Value, unfit: Value) -> Value:
         if value is None and type(note := _set_aside(field, unfit)) is str:
+            if is_elsewhere and "+00" in note:
+                raise Failed(NOT_SUPPORTED, f'column "{field.name}" has a time that only UTC can show')
             return note
         return None if (found := reading.compute(value, unfit)) is None else write.compute(found)
 

@@ -66,7 +66,7 @@ def zone_name(text: str) -> str:
         elif span := _interval(text):
             zone = of_interval(intervals.read(span[1]))
         else:
-            return text.upper() if isinstance(zone := named(text), timezone) else str(zone)
+            return text.upper() if isinstance(found := named(text), timezone) else str(found)
     except Failed as error:
         raise Invalid(error.sqlstate, str(error)) from None
     east_s = zone.utcoffset(None) // timedelta(seconds=1)
