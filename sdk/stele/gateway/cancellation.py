@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 
+from stele.client.errors import OutcomeUnknown, SteleError
 from stele.gateway.errors import Refusal
 
 CLIENT_CHECK_INTERVAL_S = 1.0
@@ -62,7 +63,15 @@ class Cancellation:
         timeout = self._timeout
         deadline_s = None if timeout is None else timeout.when()
         self.begin_commit()
-        yield
+        try:
+            yield
+        except SteleError as error:
+            if not isinstance(error, OutcomeUnknown):
+                self._resume(timeout, deadline_s)
+            raise
+        self._resume(timeout, deadline_s)
+
+    def _resume(self, timeout: asyncio.Timeout | None, deadline_s: float | None) -> None:
         self._timeout, self.is_committing = timeout, False
         if timeout is not None:
             timeout.reschedule(deadline_s)

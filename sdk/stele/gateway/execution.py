@@ -309,7 +309,8 @@ class Executor:
         if not prepared.is_of_catalogue:
             return None
         session = self._session
-        scope = Scope(session.ledger, session.database, session.user, self._settings.values.current)
+        schemas = search_path.schemas_of(self._settings["search_path"])
+        scope = Scope(session.ledger, session.database, session.user, self._settings.values.current, schemas)
         try:
             if parameters is None:
                 return await self._catalogue.describe(scope, prepared.text, prepared.parameter_oids)

@@ -10,7 +10,7 @@ from stele.client.queries.postgres import Statement
 from stele.gateway.errors import Refusal
 from stele.gateway.settings import COMMIT_IN_PARTS
 from stele.query.postgres.tokens import spans
-from stele.wire.postgres import SERIALIZATION_FAILURE
+from stele.wire.postgres import OUTCOME_UNKNOWN, SERIALIZATION_FAILURE
 
 ADVICE = f"SET {COMMIT_IN_PARTS} = on, which commits in parts"
 PARTLY_COMMITTED = "25000"
@@ -55,7 +55,8 @@ class Tally:
         if not self.statements:
             return refusal
         sqlstate = PARTLY_COMMITTED if refusal.sqlstate in _RETRIED else refusal.sqlstate
-        message = f"the transaction's first parts stay committed ({self}); the rest has failed: {refusal}"
+        rest = "the next part may be committed, too" if sqlstate == OUTCOME_UNKNOWN else "the rest has failed"
+        message = f"the transaction's first parts stay committed ({self}); {rest}: {refusal}"
         return Refusal(sqlstate, message, **refusal.fields)
 
 

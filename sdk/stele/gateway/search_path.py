@@ -11,6 +11,7 @@ from stele.gateway.errors import INVALID_VALUE, SYNTAX_ERROR, Refusal, unsupport
 from stele.query.postgres import syntax
 from stele.query.postgres.sqlstates import Invalid
 from stele.query.postgres.statement import _parts as nodes_of
+from stele.query.postgres.system_relations import is_lacking
 from stele.query.postgres.tokens import scan
 from stele.query.syntax.tokens import Token
 from stele.query.values.names import fold
@@ -49,6 +50,8 @@ def check_qualified(text: str, node: syntax.Node | None, offset: int) -> None:
         if token.word == "CURRENT_SCHEMA":  # The nodes know no search_path.
             raise unsupported("current_schema among other values, while search_path lacks public,")
         if token.at in places and "." not in (before.word, after.word):
+            if is_lacking(token.value):
+                raise unsupported(f"the system relation {token.value}")
             raise Refusal(
                 "42P01",
                 f'relation "{token.value}" does not exist',
@@ -61,10 +64,11 @@ def _tables_of(node: syntax.Node) -> Iterator[int]:
     nodes = [*nodes_of(node)]
     named = {each.name.text for each in nodes if isinstance(each, syntax.NamedQuery)}
     for each in nodes:
-        if isinstance(each, syntax.PastTable):
-            yield each.name.at
-        elif isinstance(each, syntax.Table) and (each.is_qualified or each.name.text not in named):
-            yield each.name.at
+        match each:
+            case syntax.Table(name, is_qualified=False) if name.text in named:
+                continue
+            case syntax.Table(name) | syntax.PastTable(name):
+                yield name.at
 
 
 def _tables_of_definition(tokens: Sequence[Token]) -> Iterator[int]:

@@ -135,6 +135,7 @@ _KNOWN = {
     "statement_timeout": _Setting("0", _duration),
     "synchronous_commit": _Setting("on", _one_of("on", "off", "local", "remote_write", "remote_apply")),
     "TimeZone": _Setting("UTC", _time_zone),
+    "track_counts": _Setting("off"),
     "transaction_deferrable": _Setting("off", boolean),
     "transaction_isolation": _Setting("serializable", _one_of(*ISOLATION_LEVELS)),
     "transaction_read_only": _Setting("off", boolean),
