@@ -19,6 +19,8 @@ VALID = [
     "SELECT COLLATION FOR (key) FROM t",
     "SELECT * FROM ROWS FROM (generate_series(1, 2))",
     "SELECT ROW()",
+    "SELECT current_time(3)",
+    "SELECT 'a'::\"char\"",
     "SELECT NULL IS NOT DOCUMENT",
     "SELECT key IS NORMALIZED FROM t",
     "SELECT key IS NOT NFKC NORMALIZED FROM t",

@@ -29,7 +29,7 @@ age('{0}'::timestamptz, '{0}'::timestamptz - interval '45 minutes'); '{0}'::time
 to_char('{0}'::timestamptz, 'DD HH24 TZ OF TZH TZM'); extract(timezone_minute from '{0}'::timestamptz)
 extract(epoch from '{0}'::timestamptz); to_timestamp('{0}', 'YYYY-MM-DD"T"HH24:MI')"""
 OTHERS = r"""'9999-12-31 23:59:59.5Z'::timestamptz; to_jsonb('0001-01-01 00:00Z'::timestamptz)
-timestamptz 'epoch'
+timestamptz 'epoch'; current_timestamp(0) = now()::timestamptz(0); localtimestamp(2) = now()::timestamp(2)
 '2026-07-01 12:00 cet'::timestamptz; '2026-07-01 12:00 Etc/GMT+5'::timestamptz; '2026-07-01 Japan'::date
 current_date = now()::date; localtimestamp = now()::timestamp; to_char(timestamp '2026-01-01', 'TZ OF')
 to_date('2026-2-3', 'YYYY-MM-DD'); to_date('30.02.2026', 'DD.MM.YYYY'); to_date('202602', 'yyyymm')

@@ -36,6 +36,13 @@ _WITHOUT_PARENTHESES = words(
     "CURRENT_DATE CURRENT_TIME CURRENT_TIMESTAMP LOCALTIME LOCALTIMESTAMP CURRENT_USER CURRENT_ROLE "
     "SESSION_USER USER CURRENT_CATALOG CURRENT_SCHEMA"
 )
+_CLOCK_TYPES = {
+    "CURRENT_TIMESTAMP": "timestamptz",
+    "LOCALTIMESTAMP": "timestamp",
+    "CURRENT_TIME": "timetz",
+    "LOCALTIME": "time",
+}
+"""These take a precision."""
 _LONG_TYPES = words("TIMESTAMP TIME DOUBLE CHAR CHARACTER VARCHAR NUMERIC DECIMAL DEC FLOAT PG_CATALOG")
 """Words that can begin a type of several tokens."""
 
@@ -235,6 +242,9 @@ class ExpressionParser(TokenReader):
             return syntax.Subquery(self.subquery(), "array", at=at) if self.next_is("(") else self._array(at)
         if word in _WITHOUT_PARENTHESES and not self.next_is("(", ahead=1):
             return Call(self.advance().value, at=at)
+        if word in _CLOCK_TYPES:
+            clock = Call(self.advance().value, at=at)
+            return Cast(clock, TypeName(_CLOCK_TYPES[word], self.enclosed(self.whole_number), at=at), at=at)
         return self._typed_constant() or self._named()
 
     def _subscripted(self, operand: Node) -> Node:

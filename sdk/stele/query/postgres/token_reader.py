@@ -174,6 +174,8 @@ class TokenReader:
             return "float8", ()
         word = "" if self.take_schema("pg_catalog") else self.token.word
         name = _TYPE_WORDS.get(word, self.name().text)
+        if not word and name == "char":
+            raise self.unsupported('type "char"')
         if not word and name.upper() in _TYPE_WORDS:  # These are keywords, which have no quotes or schema.
             raise self.error("42704", f'type "{name}" does not exist')
         if word in ("CHAR", "CHARACTER") and self.take("VARYING"):
