@@ -387,7 +387,7 @@ def gateway_command(
     seconds: Seconds = limits.SECONDS_A_MEASUREMENT,
     data: Path | None = None,
 ) -> None:
-    """Measure SELECT by key through `stele gateway postgres` beside HTTP, and its memory for a large result.
+    """Measure `stele gateway postgres`: COPY in both directions, SELECT by key beside HTTP, and its memory.
 
     Parameters
     ----------

@@ -1,4 +1,4 @@
-"""Measures `stele gateway postgres`: SELECT by key beside HTTP, and its memory while rows stream."""
+"""Measures `stele gateway postgres`: SELECT by key beside HTTP, COPY in both directions, and its memory."""
 
 import asyncio
 import json
@@ -8,14 +8,12 @@ from itertools import count
 from pathlib import Path
 from time import monotonic, perf_counter
 
-from bench import limits, processes, throughput
+from bench import gateway_copy, limits, processes
 from bench.connection import Address, BenchmarkError, Measurement, ask, measure, request
 from bench.report import AIMS_HEAD, LATENCY_HEAD, aim_line, latency_line
 from bench.stele import LEDGER, Stele
 
-_CREATE = "CREATE TABLE postings (id int PRIMARY KEY, account text, booked date, amount numeric(12, 2))"
 _ALL = "SELECT id, account, booked, amount FROM postings"
-_LINE = b'{"key":"%d","data":{"id":%d,"account":"DE%020d","booked":"2026-01-01","amount":"%d.25"}}\n'
 
 Report = Callable[[str], None]
 
@@ -30,21 +28,14 @@ async def run(stele: Stele, rows: int, seconds: float, report: Report) -> None:
     try:
         dsn = f"postgresql://bench@{await _address(log)}/bench"
         with psycopg.connect(dsn, autocommit=True) as connection:
-            connection.execute(_CREATE)
-            await _load(leader, rows)
-            await throughput.rest([stele])
-            aims = await _by_key(leader, dsn, min(rows, limits.KEYS), seconds, report)
-            began_s = perf_counter()
-            total = sum(row[0] + 1 for row in connection.cursor().stream(_ALL))
-        if total != rows * (rows + 1) // 2:
-            raise BenchmarkError("the gateway did not return each row once")
-        report(f"\n{rows:,} rows streamed in {perf_counter() - began_s:.1f} s.")
+            aims = await gateway_copy.run(stele, connection, rows, report)
+        aims += await _by_key(leader, dsn, min(rows, limits.KEYS), seconds, report)
         used, bound = processes.memory_bytes(gateway.pid)[1] / 1e6, limits.GATEWAY_MEMORY_BYTES_MAX / 1e6
     except psycopg.Error as error:
         raise BenchmarkError(f"the gateway refused: {error}") from error
     finally:
         processes.stop([gateway])
-    aims.append(aim_line("stream", "highest memory, MB", f"{used:.0f}", f"under {bound:.0f}", used < bound))
+    aims.append(aim_line("gateway", "highest memory, MB", f"{used:.0f}", f"under {bound:.0f}", used < bound))
     report("\n".join(["", AIMS_HEAD, *aims]))
 
 
@@ -55,16 +46,6 @@ async def _address(log: Path) -> str:
             raise BenchmarkError(f"the gateway did not start: {said[-1000:]}")
         await asyncio.sleep(0.05)
     return found[1]
-
-
-async def _load(leader: Address, rows: int) -> None:
-    for first in range(0, rows, limits.QUERY_LOAD_DOCUMENTS):
-        numbers = range(first, min(rows, first + limits.QUERY_LOAD_DOCUMENTS))
-        lines = b"".join(_LINE % ((number,) * 4) for number in numbers)
-        path = f"{LEDGER}/bulk?table=postings"
-        status, body = await ask(leader, request("POST", path, lines, "application/x-ndjson"))
-        if status != 200 or b'"error"' in body:
-            raise BenchmarkError(f"the load failed: {status} {body[:300]!r}")
 
 
 async def _by_key(leader: Address, dsn: str, keys: int, seconds: float, report: Report) -> list[str]:
