@@ -227,8 +227,8 @@ class Judge:
         is_of_value = is_binary or ("column" in found.place and found.sqlstate.startswith("22"))
         if found[:-1] == expected[:-1]:
             kind = "same error" if found.sqlstate else "same rows"
-        elif found.sqlstate == "0A000":
-            kind = "refused"
+        elif found.sqlstate == "0A000" or re.search(r"syntax for type array: .*\\", found.text):
+            kind = "refused"  # The dialect takes a backslash in an array only within quotes.
         elif found.sqlstate == "23505" and _line(found) < _line(expected):
             kind = "an earlier duplicate"  # PostgreSQL finds it only when it flushes its buffer of rows.
         elif found.sqlstate and expected.sqlstate and found.place == expected.place and is_of_value:

@@ -113,6 +113,12 @@ def test_the_messages_are_those_of_postgres(client, postgres_client):
         [Query("COPY t (id, id) TO STDOUT")],
         [Query("COPY t (id) TO STDOUT (FORMAT csv, FORCE_QUOTE (a))")],
         [Query("SET LOCAL search_path = ''; COPY public.t TO STDOUT; COPY t FROM STDIN")],
+        [Query("SELECT * FROM unnest(ARRAY[1, 2], ARRAY['a'], NULL::date[]) u (n)")],
+        [
+            Query(
+                "SELECT u.* FROM generate_series(0, 2) g, unnest(ARRAY[g], ARRAY[g, 7]) u (a, b) WHERE b > 0"
+            )
+        ],
         [Query("BEGIN READ ONLY; COPY t FROM STDIN")],
         [Query("COPY t TO STDOUT")],
         [Query("ROLLBACK; COPY t TO STDOUT")],

@@ -146,7 +146,9 @@ def _encode_array(element: Codec, oid: int, text: str) -> bytes:
 
 def _decode_array(element: str, content: bytes) -> str:
     fields = Fields(content, _INVALID)
-    dimensions, _, oid = fields.integer(4), fields.integer(4), fields.integer(4)
+    dimensions, flags, oid = fields.integer(4), fields.integer(4), fields.integer(4)
+    if flags > 1:
+        raise Refusal(_INVALID, "invalid array flags")
     if oid != OIDS[element]:
         raise Refusal("42804", f"binary data has array element type {oid} instead of {OIDS[element]}")
     count, first = (fields.integer(4), fields.integer(4)) if dimensions else (0, 1)
