@@ -79,8 +79,8 @@ def with_sqlstate(refusal: Refusal, error: Exception) -> Refusal:
 
 def check_repeatable_postgres(plan: Plan) -> None:
     """Raise QueryError unless every replica can give the statement's answer."""
-    if plan.changes is not None or plan.schema_change is not None:
-        raise Invalid(NOT_SUPPORTED, "only a query can be cosigned, not a statement that writes")
+    if plan.is_explained or plan.changes is not None or plan.schema_change is not None:
+        raise Invalid(NOT_SUPPORTED, "only a query can be cosigned, not EXPLAIN or a statement that writes")
     if (name := changing_call((plan.tree, *getattr(plan, "moments", ())))) is not None:
         what = "the time" if name == "UTCNOW" else f"{name}()"
         raise Invalid(NOT_SUPPORTED, f"all replicas must give the same rows: pass {what} as a parameter")

@@ -10,7 +10,7 @@ from itertools import pairwise
 from stele.gateway.errors import INVALID_VALUE, SYNTAX_ERROR, Refusal, unsupported
 from stele.query.postgres import syntax
 from stele.query.postgres.sqlstates import Invalid
-from stele.query.postgres.statement import _parts as nodes_of
+from stele.query.postgres.statement import nodes_of
 from stele.query.postgres.system_relations import is_lacking
 from stele.query.postgres.tokens import scan
 from stele.query.syntax.tokens import Token

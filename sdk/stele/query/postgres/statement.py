@@ -17,7 +17,7 @@ from stele.query.execute.run import Row, Run, RunContext
 from stele.query.plan.changes import Change, ChangeCompiler
 from stele.query.plan.explain import Steps
 from stele.query.plan.past import Past, past_of, with_committed
-from stele.query.plan.selection import QueryPlanner, collected
+from stele.query.plan.selection import Query, QueryPlanner, collected
 from stele.query.plan.statement import Plan, Tables
 from stele.query.postgres import syntax, text_forms, zones
 from stele.query.postgres.definitions import definition
@@ -39,7 +39,7 @@ _Readers = Sequence[Callable[[str], Value]]
 _DEFINING = ("CREATE", "ALTER", "DROP")
 _OTHER_COMMANDS = words(
     "ABORT ANALYZE BEGIN CALL CHECKPOINT CLOSE CLUSTER COMMENT COMMIT COPY DEALLOCATE DECLARE DISCARD DO END "
-    "EXECUTE EXPLAIN FETCH GRANT IMPORT LISTEN LOAD LOCK MERGE MOVE NOTIFY PREPARE REASSIGN REFRESH REINDEX "
+    "EXECUTE FETCH GRANT IMPORT LISTEN LOAD LOCK MERGE MOVE NOTIFY PREPARE REASSIGN REFRESH REINDEX "
     "RELEASE RESET REVOKE ROLLBACK SAVEPOINT SECURITY SET SHOW START TRUNCATE UNLISTEN VACUUM"
 )
 
@@ -125,6 +125,7 @@ def _plan(analyzer: QueryAnalyzer, indexes: Mapping[str, Sequence[Index]]) -> Po
         steps, tag = definition(text, schemas)
         made = PostgresPlan(0, _no_rows, schema_change=steps, command=tag)
         return _described(made, (), analyzer, _planner(analyzer, {}))
+    is_explained = parser.next_is("EXPLAIN")
     query = _statement(parser)
     if not isinstance(query, syntax.Query):
         node, columns = write(analyzer, query, schemas)
@@ -134,13 +135,15 @@ def _plan(analyzer: QueryAnalyzer, indexes: Mapping[str, Sequence[Index]]) -> Po
             EngineScope((*tables, *analyzer.past_tables)),
         )
         made = PostgresPlan(0, _no_rows, changes=changes, tree=node, command=query.command)
-        return _described(made, columns, analyzer, planner)
-    node, columns = analyzer.query(query, Scope())
-    planner = _planner(analyzer, indexes)
-    found = planner.statement(
-        cast("tree.Select | tree.SetOperation", node), EngineScope((*tables, *analyzer.past_tables))
-    )
-    return _described(PostgresPlan(0, collected(found), found, tree=node), columns, analyzer, planner)
+    else:
+        node, columns = analyzer.query(query, Scope())
+        planner = _planner(analyzer, indexes)
+        found = planner.statement(
+            cast("tree.Select | tree.SetOperation", node), EngineScope((*tables, *analyzer.past_tables))
+        )
+        made = PostgresPlan(0, collected(found), found, tree=node)
+    made = _described(made, columns, analyzer, planner)
+    return _explained(made, planner.steps) if is_explained else made
 
 
 def past_sources(
@@ -171,22 +174,23 @@ def reads_table(node: object) -> bool:
     """Whether a statement, or a part of one, may read stored rows."""
     if isinstance(node, Insert) and not (node.on_conflict and node.on_conflict.assignments):
         node = node.named, node.rows, node.returning
-    return any(isinstance(each, syntax.Table | syntax.PastTable) for each in _parts(node))
+    return any(isinstance(each, syntax.Table | syntax.PastTable) for each in nodes_of(node))
 
 
 def locks_table(node: object) -> bool:
     """Whether a statement has FOR UPDATE or FOR SHARE of a table's rows."""
-    parts = [*_parts(node)]
+    parts = [*nodes_of(node)]
     named = {each.name for each in parts if isinstance(each, syntax.NamedQuery)}
     return any(
         isinstance(table, syntax.Table) and (table.is_qualified or table.name not in named)
         for query in parts
         if isinstance(query, syntax.Query) and query.locked and isinstance(query.body, syntax.Select)
-        for table in _parts(query.body.sources)
+        for table in nodes_of(query.body.sources)
     )
 
 
-def _parts(node: object) -> Iterator[object]:
+def nodes_of(node: object) -> Iterator[object]:
+    """A node of the syntax, and everything within it."""
     rest = [node]
     while rest:
         yield (each := rest.pop())
@@ -204,10 +208,55 @@ def _parser(text: str) -> WriteParser:
 
 
 def _statement(parser: WriteParser) -> syntax.Query | Insert | Update:
+    if parser.take("EXPLAIN"):
+        _skip_explain_options(parser)
     named = parser.with_clause()
     found = parser.write(named) if parser.next_is("INSERT", "UPDATE", "DELETE") else parser.query(named)
     parser.finish()
     return found
+
+
+def _skip_explain_options(parser: WriteParser) -> None:
+    """Accept the options that leave a plan without costs as it is."""
+
+    def option() -> None:
+        if parser.take("ANALYZE", "ANALYSE", "BUFFERS", "TIMING", "WAL", "SUMMARY", "SETTINGS"):
+            if not parser.take("FALSE", "OFF"):
+                raise parser.unsupported("EXPLAIN with measurements")
+        elif parser.take("FORMAT"):
+            if not parser.take("TEXT"):
+                raise parser.unsupported("EXPLAIN in another format than TEXT")
+        else:
+            parser.need("COSTS", "VERBOSE")
+            parser.take("TRUE", "ON", "FALSE", "OFF")
+
+    if parser.next_is("(") and not parser.next_is("(", "SELECT", "VALUES", "WITH", "TABLE", ahead=1):
+        parser.enclosed(option)
+    elif parser.next_is("ANALYZE", "ANALYSE", "VERBOSE"):
+        option()
+    if parser.next_is(*_DEFINING, *_OTHER_COMMANDS):
+        raise parser.unsupported(f"EXPLAIN {parser.token.word}")
+
+
+def _explained(planned: PostgresPlan, steps: Steps) -> PostgresPlan:
+    """A plan whose rows describe another plan, and which runs nothing of it."""
+    lines: list[Value] = []
+    for each in steps.rows():
+        lines.append(each["step"])
+        if "missing_index" in each:
+            lines.append(f"  Missing index: {each['missing_index']}")
+    lines = lines or ["Result"]
+    return PostgresPlan(
+        planned.parameters,
+        lambda row: lines,
+        Query(lambda row: lines, True),
+        is_explained=True,
+        command="EXPLAIN",
+        parameter_names=planned.parameter_names,
+        columns=(ResultColumn("QUERY PLAN", "text", -1),),
+        readers=planned.readers,
+        texts=lambda line: [line],
+    )
 
 
 def _no_rows(row: Row) -> Value:
