@@ -228,7 +228,9 @@ def execute(
         if planned.changes is not None:
             context.as_stored = partial(_as_stored, tables, values)
             context.numbers = partial(_numbers, read_pages)
-            changed = _changed(planned.changed(readers, parameters, context), ask, values)
+            # In PostgreSQL's dialect, other statements delete only to give a row another key.
+            lists_deletes = postgres is None or postgres.description.command == "DELETE"
+            changed = _changed(planned.changed(readers, parameters, context), ask, values, lists_deletes)
             if isinstance(changed, Refusal):
                 return changed
             if postgres is not None:
@@ -361,7 +363,7 @@ class _Found:
         return lines
 
 
-def _changed(changes: Iterator[Change], ask: Ask, values: Codec) -> Answer | Refusal:
+def _changed(changes: Iterator[Change], ask: Ask, values: Codec, lists_deletes: bool) -> Answer | Refusal:
     writes: list[Write] = []
     lines: list[bytes] = []
     unnamed: list[int] = []
@@ -385,7 +387,8 @@ def _changed(changes: Iterator[Change], ask: Ask, values: Codec) -> Answer | Ref
         document = None if value is MISSING else _canonical(value, table, given_key, values, declaration)
         hashed = b"" if document is None else values.hash(value, None if declaration is None else document)
         writes.append(Write(table, key, document, hashed))
-        lines.append(line_of(returned[0] if returned else {"documentId": key}) + b"\n")
+        is_listed = lists_deletes or document is not None
+        lines.append(line_of(returned[0] if returned else {"documentId": key}) + b"\n" if is_listed else b"")
         size_bytes += len(key) + len(document or b"") + (len(lines[-1]) if returned else 0)
         if size_bytes > ask.writes_size_bytes_max:
             return Refusal(

@@ -62,6 +62,7 @@ def statement(dice, table):
     others = [
         f"INSERT INTO {table} DEFAULT VALUES RETURNING id, n",
         f"UPDATE {table} SET n = {value} WHERE {row} RETURNING *",
+        f"UPDATE {table} SET id = {dice.choice(['DEFAULT', 'id + 1', 5])} WHERE {row} RETURNING *",
         f"DELETE FROM {table} WHERE {row} RETURNING id",
         f"SELECT * FROM {table}",
         f"ALTER TABLE {table} ALTER id {change}",

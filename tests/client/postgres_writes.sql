@@ -40,7 +40,16 @@ UPDATE a SET s = 1, s = 2
 UPDATE a SET v = 'p' WHERE id = 1
 UPDATE a SET m = m - 100
 UPDATE a SET z = t, t = d, j = j, r = r, f = f, id = id RETURNING *
-!0A000 UPDATE a SET id = 99 WHERE id = 1
+CREATE TABLE mv (id int PRIMARY KEY, u text UNIQUE, n int)
+INSERT INTO mv VALUES (1, 'a', 0), (2, 'b', 0)
+UPDATE mv SET id = id + 10 RETURNING *
+UPDATE mv SET id = 12 WHERE id = 11
+UPDATE mv SET id = 5
+UPDATE mv SET id = NULL
+UPDATE mv SET id = 1, n = 1 WHERE id = 11
+INSERT INTO mv VALUES (7, 'b', 3), (8, 'c', 4) ON CONFLICT (u) DO UPDATE SET id = excluded.id RETURNING *
+INSERT INTO mv VALUES (9, 'b', 3), (9, 'd', 4) ON CONFLICT (u) DO UPDATE SET id = excluded.id
+SELECT * FROM mv WHERE u IN ('a', 'b', 'c')
 CREATE TABLE e (a int REFERENCES a, k text, p int CHECK (p IN (1, 2) OR length(k) > 1), w date CHECK (w BETWEEN '2026-01-01' AND DATE '2027-01-01'), UNIQUE (a, k))
 INSERT INTO e VALUES (1, 'x', 1), (1, NULL, 2), (1, NULL, 2), (NULL, 'yy', 3), (2, 'x', NULL)
 INSERT INTO e VALUES (99)
@@ -152,3 +161,4 @@ ALTER TABLE uc DROP CONSTRAINT uc_a_key
 CREATE UNIQUE INDEX uc_a_key ON uc (a)
 DROP INDEX uc_a_key
 INSERT INTO uc VALUES (1, 'a', 1, 1), (2, 'a', 2, 1) RETURNING *
+!0A000 UPDATE uc SET id = 99 WHERE id = 2

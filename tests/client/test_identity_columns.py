@@ -160,3 +160,23 @@ async def test_a_write_reports_the_erased_rows_of_its_input(client, sql, table):
             (part,) = [each async for each in target.run(Statement(f"INSERT INTO {table}_sum {source}"))]
             assert part.erased == erased
     await transaction.abort()
+
+
+async def test_a_row_gets_another_key_once_and_with_its_undeclared_fields(cluster, client, sql, table):
+    ledger, attempts = client.ledger("books"), count()
+    await ledger.put(table, "7", {"id": 7, "code": "a", "extra": 1})
+
+    async def losing(request, body, forward):
+        response = await forward()
+        return drop(request) if b"UPDATE" in body and next(attempts) % 2 == 0 else response
+
+    async with (
+        proxying(cluster.nodes[0].url, losing) as url,
+        Client(url, token=cluster.token, only_these=True) as other,
+    ):
+        for returning, rows in (("", []), ("RETURNING id", [["9"]])):
+            found = await run(other.ledger("books").postgres(), f"UPDATE {table} SET id = id + 1 {returning}")
+            assert found == (rows, "UPDATE 1")
+    assert [(each.key, each.data["extra"]) async for each in ledger.scan(table)] == [("9", 1)]
+    await run(sql, f"ALTER TABLE {table} SET (write_once = true)")
+    assert await sqlstate(run(sql, f"UPDATE {table} SET id = 1")) == "42501"

@@ -225,7 +225,8 @@ class ChangeCompiler:
                 return updated((*row, stored.document, stored.key, proposed.document, proposed.key))
 
             for each in node.resolve(value(row), row, update):
-                yield returned((*row, None, each.key), MISSING, each)
+                # A delete is the first half of a change of the key.
+                yield each if each.document is MISSING else returned((*row, None, each.key), MISSING, each)
 
         return changes
 

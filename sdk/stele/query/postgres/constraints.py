@@ -23,7 +23,7 @@ from stele.query.values.ranges import Range
 from stele.rules.declaration import Declaration, field_named
 from stele.rules.documents import rules_of
 from stele.rules.errors import ConstraintViolated
-from stele.rules.keys import check_key
+from stele.rules.keys import check_key, document_key
 from stele.rules.references import References, Target
 from stele.rules.table import TableEntry
 
@@ -155,21 +155,29 @@ class Constraints:
                 yield change
                 continue
             valid = known or self.valid(change.document)
-            self._check_key(change.key, valid)
+            # A new row has its key already. A key that does not fit is reported next.
+            key = change.key if known else document_key(self._declaration, valid.stored) or change.key
+            self._check_key(key, valid)
+            if self._declaration.primary_key and (change.table, key) in written:
+                raise self.uniques[0].violated(self.table.name)
+            if key != change.key:
+                self._check_moved(key, row)
             for unique in uniques:
                 holder, mark = self.holder(unique, valid, row), mark_of(unique, valid.typed)
                 if (holder is not None and holder[0] != change.key) or (mark is not None and mark in marks):
                     raise unique.violated(self.table.name)
                 marks.add(mark)
-            written.add((change.table, change.key))
+            written.add((change.table, key))
             if put := self._references.referring(self._entry, "", valid.stored):
                 targets |= {each: None for each in put.targets if is_set(path[0] for path in each[2].fields)}
-            yield change
+            if key != change.key:
+                yield Change(change.table, change.key, MISSING)
+            yield change._replace(key=key)
         deferred = noted_names(self._declaration, "deferred") if targets else ()
-        for table, key, reference in targets:
+        for table, target, reference in targets:
             if reference.name in deferred:
                 continue
-            if (table, key) not in written and not (key and row[0].tables[table].has_key(key)):
+            if (table, target) not in written and not (target and row[0].tables[table].has_key(target)):
                 what = f'insert or update on table "{self.table.name}"'
                 message = f'{what} violates foreign key constraint "{reference.name}"'
                 raise Violation(FOREIGN_KEY_VIOLATION, message, self.table.name, reference.name)
@@ -179,6 +187,13 @@ class Constraints:
             check_key(self._declaration, key or "", valid.stored)
         except ConstraintViolated as error:
             raise self._failed(error) from None
+
+    def _check_moved(self, key: str | None, row: Row) -> None:
+        """A row gets another primary key by a delete and an insert."""
+        if self._references.referrers.get(self.table.name):
+            raise Failed(NOT_SUPPORTED, "the primary key of a referenced table cannot be updated")
+        if any(row[0].tables[self.table.name].document(key)):
+            raise self.uniques[0].violated(self.table.name)
 
     def _check_deleted(self) -> None:
         for entry, reference in self._references.referrers.get(self.table.name, ()):

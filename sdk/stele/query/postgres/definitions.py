@@ -310,7 +310,7 @@ class _Parser(IdentityParser):
             self.need("DELETE", "UPDATE")
             if not (self.take("RESTRICT") or self.take_all("NO", "ACTION")):
                 raise self.error(
-                    NOT_SUPPORTED, "a referenced table refuses deletes, and keys never change: omit ON"
+                    NOT_SUPPORTED, "a referenced table refuses deletes and changes of keys: omit ON"
                 )
 
     # Indexes.
