@@ -6,22 +6,18 @@ SQLSTATEs of an overdraft and of a repeated transfer, the accounts, and the last
 
 import os
 import shutil
-import subprocess
 import sys
 from pathlib import Path
 
 import psycopg
 import pytest
-from psycopg.conninfo import conninfo_to_dict
 
+from tests.drivers.programs import CLIENTS, environment_of, java_source, needs, node_script, psql_script, run
 from tests.gateway.conftest import database, gateway  # noqa: F401
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
-from tests.required import lacking
 
 pytestmark = pytest.mark.system
 
-CLIENTS = Path(__file__).with_name("clients")
-JDBC = Path("/usr/share/java/postgresql.jar")
 GO_PACKAGES = Path("/usr/share/gocode")
 DEBIAN_PYTHON = "/usr/bin/python3"
 TABLES = (
@@ -40,20 +36,8 @@ PRINTED = """\
 """
 
 
-def run(*command, **options):
-    done = subprocess.run(command, capture_output=True, text=True, timeout=200, check=False, **options)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done
-
-
-def needs(found, packages):
-    if not found:
-        lacking(f"needs Debian's {packages}")
-
-
 def psql(_folder):
-    needs(shutil.which("psql"), "postgresql-client")
-    return "psql", "-XAtq", "-f", CLIENTS / "transfer.psql"
+    return psql_script("transfer.psql")
 
 
 def psycopg3(_folder):
@@ -65,17 +49,11 @@ def asyncpg(_folder):
 
 
 def node_postgres(folder):
-    needs(shutil.which("npm"), "npm")
-    package = shutil.copytree(CLIENTS, folder / "clients")
-    run("npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline", cwd=package)
-    return "node", package / "transfer.mjs"
+    return node_script("transfer.mjs", folder)
 
 
 def jdbc(_folder):
-    needs(shutil.which("javac") and JDBC.exists(), "default-jdk-headless and libpostgresql-jdbc-java")
-    # The driver makes this zone the session's.
-    options = "-ea", "-XX:TieredStopAtLevel=1", "-Duser.timezone=Europe/Berlin"
-    return "java", *options, "-cp", JDBC, CLIENTS / "Transfer.java"
+    return java_source("Transfer.java", "Europe/Berlin")
 
 
 def odbc(_folder):
@@ -100,7 +78,5 @@ def test_a_client_transfers_and_reads_exact_values(client, server, request, tmp_
     with psycopg.connect(dsn, autocommit=True) as connection:
         for statement in TABLES:
             connection.execute(statement)
-    names = {"host": "PGHOST", "port": "PGPORT", "user": "PGUSER", "dbname": "PGDATABASE"}
-    environment = {names[name]: value for name, value in conninfo_to_dict(dsn).items()}
-    done = run(*command, env={"PATH": os.environ["PATH"], "LANG": "C.UTF-8", "TZ": "UTC", **environment})
+    done = run(*command, env=environment_of(dsn))
     assert done.stdout == PRINTED, done.stderr

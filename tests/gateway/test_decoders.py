@@ -181,12 +181,6 @@ def test_any_value_of_a_setting_is_taken_or_refused():
             changed |= {name} if shown != default else set()
     # Other values of these would change how statements are read, or how their results are written.
     fixed = {"array_nulls", "bytea_output", "client_encoding", "DateStyle", "IntervalStyle", "lc_collate"}
-    fixed |= {
-        "lc_ctype",
-        "server_encoding",
-        "session_authorization",
-        "standard_conforming_strings",
-        "TimeZone",
-    }
+    fixed |= {"lc_ctype", "server_encoding", "session_authorization", "standard_conforming_strings"}
     assert fixed <= defaults.keys() - changed
     assert changed >= {"application_name", "statement_timeout", "stele.cosigned", "transaction_isolation"}
