@@ -34,7 +34,10 @@ nav:
       - develop/python.md
       - develop/typescript.md
       - develop/http.md
+      - develop/dialects.md
       - develop/postgres-clients.md
+      - develop/postgres-tools.md
+      - develop/postgres-copy.md
       - develop/exactly-once.md
       - develop/tables.md
       - develop/queries.md
