@@ -15,7 +15,7 @@ from stele.query.plan.changes import Change
 from stele.query.postgres.key_names import key_name, noted_names
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, Failed, Violation
 from stele.query.syntax.schema import Table, path_of
-from stele.query.values.answers import document_of
+from stele.query.values.answers import Encoded, document_of
 from stele.query.values.documents import read
 from stele.query.values.model import MISSING, Value
 from stele.query.values.order import order_key
@@ -50,6 +50,7 @@ class Valid(NamedTuple):
 
     stored: dict[str, Any]
     typed: dict[str, Value]
+    payload: bytes
 
 
 def uniques_of(table: Table) -> list[Unique]:
@@ -100,7 +101,8 @@ class Constraints:
         """Check what depends on a document alone. Raises Failed."""
         try:
             payload = document_of(document, self._declaration)
-            return Valid(rules_of(self._declaration).check_payload(payload), read(payload, self._declaration))
+            stored = rules_of(self._declaration).check_payload(payload)
+            return Valid(stored, read(payload, self._declaration), payload)
         except CanonicalError as error:
             if error.code == "number-out-of-range":
                 message = (
@@ -172,7 +174,7 @@ class Constraints:
                 targets |= {each: None for each in put.targets if is_set(path[0] for path in each[2].fields)}
             if key != change.key:
                 yield Change(change.table, change.key, MISSING)
-            yield change._replace(key=key)
+            yield Change(change.table, key, Encoded(change.document, valid.payload), change.returned)
         deferred = noted_names(self._declaration, "deferred") if targets else ()
         for table, target, reference in targets:
             if reference.name in deferred:

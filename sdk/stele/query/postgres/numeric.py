@@ -101,7 +101,9 @@ def read_numeric(text: str) -> Decimal:
         raise unsupported_value(_TOO_LONG)
     if not is_numeric(digits):
         raise invalid_text("numeric", text)
-    if abs(int(digits.lower().partition("e")[2] or 0)) > DIGITS_MAX:
+    if not (exponent := digits.lower().partition("e")[2]):
+        return numeric(Decimal(digits))
+    if abs(int(exponent)) > DIGITS_MAX:
         raise unsupported_value(_TOO_LONG)
     value = Decimal(digits)
     return numeric(value.quantize(Decimal((0, (1,), -scale_of(value))), context=EXACT))

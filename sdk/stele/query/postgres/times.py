@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from calendar import monthrange
+from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta, tzinfo
 
 from stele.query.postgres import zones
@@ -44,6 +45,7 @@ _iso = re.compile(
     r"|([A-Z]+(?:/[\w/+-]+)?))?",
     re.ASCII | re.IGNORECASE,
 ).fullmatch
+_is_plain_date = re.compile(r"\d{4}-\d\d-\d\d", re.ASCII).fullmatch
 _COMPACT = re.compile(r"\A(\d{4})(\d\d)(\d\d)\Z")
 _may_be_time = re.compile(r"\d|now|today|tomorrow|yesterday|infinity|epoch", re.IGNORECASE).search
 
@@ -134,6 +136,9 @@ def midnight(year: int, month: int, day_of_month: int) -> datetime:
 
 def read(name: str, zone: tzinfo, text: str) -> Timestamp:
     """Parse ISO 8601. Only timestamptz heeds the text's offset or zone, or else `zone`."""
+    if name == "date" and _is_plain_date(text):
+        with suppress(ValueError):  # The general way gives the error.
+            return Timestamp.declared(text)
     if text.strip(SPACES).lower() == "epoch":
         return day(EPOCH) if name == "date" else timestamp(EPOCH)
     found = _iso(_COMPACT.sub(r"\1-\2-\3", text.strip(SPACES))) if len(text) <= TEXT_LENGTH_MAX else None

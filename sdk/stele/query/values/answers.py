@@ -87,12 +87,22 @@ def undeclared_decimals(value: Value, fields: Sequence[Field], path: str = "") -
                 yield from undeclared_decimals(each, inner, f"{path}.{quoted(name)}".removeprefix("."))
 
 
+class Encoded(dict[str, Value]):
+    """A new document that a check has encoded for its table, so that it need not be encoded again."""
+
+    def __init__(self, document: dict[str, Value], payload: bytes) -> None:
+        super().__init__(document)
+        self.payload = payload
+
+
 def document_of(value: Value, declaration: Declaration | None = None) -> bytes:
     """Encode a new document in its stored, canonical form, without rounding.
 
     Raises ConstraintViolated if a value does not fit its declared type, and CanonicalError if it cannot be
     stored.
     """
+    if type(value) is Encoded:
+        return value.payload
     document = _storable(value, None if declaration is None else Field("OBJECT", fields=declaration.fields))
     if declaration is not None:
         document = rules_of(declaration).stored(document)
