@@ -1,5 +1,6 @@
 """Measures COPY through the gateway: inwards beside `stele bulk`, and outwards beside a streamed query."""
 
+import json
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -7,9 +8,9 @@ from time import perf_counter
 from typing import Any
 
 from bench import limits, processes, throughput
-from bench.connection import BenchmarkError
+from bench.connection import BenchmarkError, ask, request
 from bench.report import aim_line
-from bench.stele import Stele
+from bench.stele import LEDGER, Stele
 
 _CREATE = "CREATE TABLE postings (id int PRIMARY KEY, account text, booked date, amount numeric(12, 2))"
 _HEAD = "| case | seconds | rows per second |\n|:--|--:|--:|"
@@ -18,8 +19,6 @@ _PIECE_SIZE_BYTES = 64 << 10
 
 async def run(stele: Stele, connection: Any, rows: int, report: Callable[[str], None]) -> list[str]:
     """Fill the table `postings` through a connection of psycopg, and return the lines of the aims."""
-    import psycopg
-
     file, seconds = stele.folder / "postings.csv", {}
     _write(file, rows)
     report(_HEAD)
@@ -32,12 +31,19 @@ async def run(stele: Stele, connection: Any, rows: int, report: Callable[[str], 
         report(f"| {case} | {seconds[case]:.1f} | {rows / seconds[case]:,.0f} |")
 
     connection.execute(_CREATE)
-    with psycopg.connect(connection.info.dsn, dbname="bulk", autocommit=True) as other:
-        other.execute(_CREATE)
-    bulk = ("bulk", "bulk", "postings", file, "--endpoints", (await stele.leader()).url)
-    with timed("stele bulk"):
-        processes.run_stele(bulk, stele.folder / "bulk.log")
-    await throughput.rest([stele])
+    other = Stele(stele.folder / "bulk")  # A cluster of its own, because a filled store is slower.
+    other.folder.mkdir()
+    try:
+        await other.start()
+        leader, body = await other.leader(), json.dumps({"statement": _CREATE, "dialect": "postgres"})
+        status, answer = await ask(leader, request("POST", f"{LEDGER}/query", body.encode()))
+        if status != 200:
+            raise BenchmarkError(f"the table was not created: {answer[:300]!r}")
+        with timed("stele bulk"):
+            bulk = ("bulk", "bench", "postings", file, "--endpoints", leader.url)
+            processes.run_stele(bulk, other.folder / "bulk.log")
+    finally:
+        other.stop()
     connection.execute("SET stele.commit_in_parts = on; SET statement_timeout = 0")
     inwards = connection.cursor().copy("COPY postings FROM STDIN (FORMAT csv, HEADER)")
     with timed("COPY FROM"), inwards as copy, file.open("rb") as source:
