@@ -162,3 +162,12 @@ CREATE UNIQUE INDEX uc_a_key ON uc (a)
 DROP INDEX uc_a_key
 INSERT INTO uc VALUES (1, 'a', 1, 1), (2, 'a', 2, 1) RETURNING *
 !0A000 UPDATE uc SET id = 99 WHERE id = 2
+CREATE TABLE ra (id int PRIMARY KEY GENERATED ALWAYS AS IDENTITY (SEQUENCE NAME "ra_id_seq" START WITH 1), name varchar(9), born timestamp, up int REFERENCES ra ON DELETE CASCADE ON UPDATE SET NULL)
+INSERT INTO ra (name, born, up) VALUES (N'Rock  ', '1962/2/18', NULL), (n'it''s', '2004/12/4 10:30', 1) RETURNING *, length(name), name = N'Rock '
+INSERT INTO ra (born) VALUES ('1962/2/30')
+!23503 DELETE FROM ra WHERE id = 1
+!0A000 CREATE TABLE sx (id int GENERATED ALWAYS AS IDENTITY (SEQUENCE NAME other))
+CREATE TABLE vk (id int PRIMARY KEY, u text UNIQUE)
+INSERT INTO vk VALUES (7, 'a')
+!0A000 INSERT INTO vk VALUES (8, 'a'), (7, 'z') ON CONFLICT (u) DO UPDATE SET id = excluded.id
+!0A000 INSERT INTO vk VALUES (7, 'q'), (7, 'r') ON CONFLICT (id) DO UPDATE SET id = 31

@@ -3,13 +3,15 @@
 # ruff: noqa: F811, S608
 
 import asyncio
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from itertools import count
 
 import psycopg
 import pytest
 
-from stele.client import Client, Put
+from node.service.counters import Counters
+from stele.client import Client, Put, SteleError
 from stele.client.queries.postgres import Statement
 from stele.rules.system import COUNTERS_TABLE
 from tests.client.postgres_identity import differences
@@ -74,6 +76,23 @@ async def test_a_leader_that_returns_forgets_its_range(cluster, sql, table):
         numbers += await insert(sql, table)
     assert numbers == sorted(set(numbers))
     assert await sqlstate(run(sql, f"ALTER SEQUENCE {table}_id_seq RESTART WITH {numbers[-1]}")) == "0A000"
+
+
+async def test_a_reservation_fails_if_another_has_overtaken_it(sql, table, monkeypatch):
+    write, numbers = Counters._write, []
+
+    async def overtaken(self, view, *arguments):
+        monkeypatch.undo()
+        # As another leader would, or this one after it has forgotten the range.
+        numbers.extend(await Counters(self._writer)._advance(view, table, "id", 1))
+        await write(self, view, *arguments)
+
+    monkeypatch.setattr(Counters, "_write", overtaken)
+    with suppress(SteleError):
+        numbers += await insert(sql, table)
+    numbers += await insert(sql, table)
+    assert numbers[0] == 1
+    assert numbers == sorted(set(numbers))
 
 
 async def test_a_counter_stays_with_its_table(client, sql, table):

@@ -174,11 +174,34 @@ def test_the_lines_before_a_bad_row_are_committed(connection, small_parts, bad, 
     assert ids(connection) == [*range(1, 35)]
 
 
+@pytest.mark.parametrize("end", ["\n", "\r\n"])
+def test_the_committed_lines_include_every_line_break_within_a_value(connection, small_parts, end):
+    connection.execute(IN_PARTS)
+    text = "".join(f'{n},"{n}\n\n",1{end}' for n in range(1, 25)) + f"x,x,1{end}"
+    assert refusal(connection, text).message_detail.startswith("Lines 1 to 72 are committed, with 24 rows")
+
+
+def test_a_part_that_fails_at_its_commit_ends_the_copy(connection, small_parts):
+    connection.execute(
+        "CREATE TABLE child (id int PRIMARY KEY, t int REFERENCES t DEFERRABLE INITIALLY DEFERRED)"
+    )
+    connection.execute(IN_PARTS)
+    connection.execute("BEGIN; INSERT INTO child VALUES (1, 50)")
+    refused = refusal(connection, lines(1, 50))
+    connection.execute("COMMIT")
+    assert (refused.sqlstate, refused.message_detail, ids(connection)) == (
+        "23503",
+        "No line is committed.",
+        [],
+    )
+
+
 def test_a_row_may_reference_a_later_one(connection):
     connection.execute("CREATE TABLE tree (id int PRIMARY KEY, parent int REFERENCES tree)")
     text = "COPY tree FROM STDIN CSV"
     assert refusal(connection, "1,4\n2,1\n2,1\n4,\n", text).context == "COPY tree, line 3"
-    assert refusal(connection, "1,4\n2,1\n", text).sqlstate == "23503"
+    refused = refusal(connection, "1,4\n2,1\n", text)
+    assert (refused.sqlstate, refused.context) == ("23503", "COPY tree, lines 1 to 2")
     assert copy_in(connection, "1,4\n2,1\n4,\n", text) == 3
 
 
@@ -192,6 +215,17 @@ def test_an_unknown_outcome_names_its_lines(connection, small_parts, monkeypatch
     assert refused.sqlstate == "08007"
     assert "Lines 1 to 10 are committed" in refused.message_detail
     assert "lines 11 to 20 is unknown" in refused.message_detail
+
+
+def test_a_rollback_does_not_deny_a_part_whose_outcome_is_unknown(client, monkeypatch):
+    async def lost(_):
+        raise OutcomeUnknown("no answer in time")
+
+    client.query(IN_PARTS)
+    client.query("BEGIN; INSERT INTO t VALUES (1)")
+    monkeypatch.setattr(PostgresTransaction, "commit", lost)
+    assert errors(client.query("CREATE TABLE u (id int)")) == ["08007"]
+    assert errors(client.query("ROLLBACK")) == ["08007"]
 
 
 def test_an_interruption_waits_for_the_commit_of_a_part(client, connection, small_parts, monkeypatch):

@@ -97,8 +97,8 @@ def test_a_long_insert_is_committed_in_order_up_to_its_bad_part(parts, other):
     parts.commit()
     sqlstate, message = failure(parts.execute, values(2001, 3100) + ", (1, 'twice')")
     assert (sqlstate, "(1000 rows inserted)" in message.replace(",", "")) == ("23505", True)
-    assert failure(parts.commit)[0] == "25000"
-    assert count(other) == 2500
+    sqlstate, message = failure(parts.commit)
+    assert (sqlstate, "t_pkey" in message, count(other)) == ("25000", True, 2500)
 
 
 def test_an_insert_whose_parts_would_read_each_other_is_not_split():

@@ -156,6 +156,7 @@ SEARCH_PATH = [
     *("""SET search_path TO "$user", Other, 'public'""", "SHOW search_path; SELECT current_schema()", ALL),
     *("SET search_path = 'other, public'", "SHOW search_path", ALL, "SET SCHEMA 'public'", ALL),
     *("SELECT set_config('search_path', 'a,,b', false)", "RESET search_path; SHOW search_path"),
+    "CREATE SCHEMA IF NOT EXISTS public",
 ]
 ZONES = [
     "CREATE TABLE z (at timestamptz)",

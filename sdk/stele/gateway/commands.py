@@ -10,12 +10,12 @@ from stele.gateway.binary import OIDS
 from stele.gateway.catalogue import Column
 from stele.gateway.errors import Refusal, unsupported
 from stele.gateway.functions import selection_of
-from stele.gateway.parts import PARTLY_COMMITTED
 from stele.gateway.prepared import Batch, Row
 from stele.gateway.session import Command, Session
 from stele.gateway.settings import ISOLATION_LEVELS, spelling
 from stele.gateway.transactions import IN_TRANSACTION, NO_TRANSACTION
 from stele.gateway.words import Words
+from stele.query.postgres.quoting import quote_ident
 
 _first_word = re.compile(r"[A-Za-z]+\b").match
 _PHRASES = {
@@ -31,6 +31,8 @@ def command_of(statement: str) -> Command | None:
     first = found[0].lower() if (found := _first_word(statement)) else ""
     if first == "select":
         return selection_of(statement)
+    if first == "create" and (command := _public_schema(statement)):
+        return command
     if first not in _PARSERS:
         return None
     words = Words(statement)
@@ -96,11 +98,8 @@ def _end(tag: str, words: Words) -> Command:
             session.notify("WARNING", NO_TRANSACTION, "there is no transaction in progress")
         parts = session.transactions.committed
         has_committed = await session.transactions.end(commit=tag == "COMMIT", chain=chain)
-        if parts.statements and not has_committed:
-            raise Refusal(
-                PARTLY_COMMITTED,
-                f"the transaction's first parts stay committed ({parts}); only the rest was rolled back",
-            )
+        if not has_committed:
+            parts.check_rolled_back()
         return Batch(tag="COMMIT" if has_committed else "ROLLBACK")
 
     return Command(run, ends_failure=True)
@@ -157,13 +156,9 @@ def _set(words: Words) -> Command:
     elif not (words.accept("default") or (alias and words.accept("local"))):
         while not items or words.accept(","):
             item = words.accept("-", "+") + words.take("name", "quoted", "text", "number")
-            items.append(_quoted(item) if name == "search_path" else item)
+            items.append(quote_ident(item) if name == "search_path" else item)
     text = ", ".join(items) if items else None
     return _doing("SET", lambda session: session.transactions.set(name, text, is_local=is_local))
-
-
-def _quoted(name: str) -> str:
-    return name if re.fullmatch("[a-z_][a-z0-9_]*", name) else '"' + name.replace('"', '""') + '"'
 
 
 def _reset(words: Words) -> Command:
@@ -230,6 +225,15 @@ def _close(words: Words) -> Command:
         return Batch(tag="CLOSE CURSOR")
 
     return Command(run)
+
+
+def _public_schema(statement: str) -> Command | None:
+    """Tools for migrations begin with CREATE SCHEMA IF NOT EXISTS."""
+    words = Words(statement)
+    if not words.accept("create schema if not exists") or words.name() != "public" or not words.is_at_end:
+        return None
+    notice = 'schema "public" already exists, skipping'
+    return _doing("CREATE SCHEMA", lambda session: session.notify("NOTICE", "42P06", notice))
 
 
 def _unlisten(words: Words) -> Command:

@@ -1,16 +1,20 @@
-"""The syntax of DECLARE, FETCH and MOVE, and the rows that a portal reads ahead."""
+"""DECLARE, FETCH and MOVE, and the rows that a portal reads ahead."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from dataclasses import dataclass
+from typing import Protocol
 
 import msgspec
 
 from stele.gateway.errors import EXPECTED, LIMIT_EXCEEDED, SYNTAX_ERROR, Refusal, refusal_of, unsupported
 from stele.gateway.limits import EARLY_ROWS_MEMORY_BYTES_MAX
 from stele.gateway.memory import Account
-from stele.gateway.prepared import Batch, Declare, Fetch, Portal, Prepared
+from stele.gateway.prepared import Batch, Declare, Fetch, Portal, Prepared, Row
+from stele.gateway.session import Session
 from stele.gateway.words import Words
+from stele.query.postgres.tokens import may_change
 
 _QUERIES = ("select", "values", "table", "with", "(")
 _COUNT_DIGITS_MAX = 18
@@ -52,6 +56,56 @@ def fetch_of(text: str) -> Fetch:
     if direction not in ("", "next", "forward") or (count is not None and count < 1):
         raise unsupported(f"{verb} other than forward")
     return Fetch(verb, name, count)
+
+
+class Fill(Protocol):
+    async def __call__(self, portal: Portal, *, is_last: bool) -> None: ...
+
+
+@dataclass
+class Cursors:
+    """`fill` gives a portal its next batch. Methods raise the errors in EXPECTED."""
+
+    session: Session
+    fill: Fill
+    count_erased: Callable[[Portal], Awaitable[int]]
+
+    async def declare(self, declare: Declare, parameters: Row, *, is_alone: bool) -> None:
+        """Run the query, and read ahead, so that a slow client does not keep a node's worker."""
+        held = self.session.held
+        if is_alone and not declare.is_held:
+            self.session.transactions.check_in_block("DECLARE CURSOR")
+        if may_change(declare.query.text):
+            raise Refusal(SYNTAX_ERROR, "a cursor needs a query that does not write")
+        cursor = Portal(declare.query, parameters, scope="held" if declare.is_held else "cursor")
+        held.add_portal(declare.name, cursor)
+        async with held.closing_on_failure(declare.name):
+            if declare.is_held:
+                cursor.erased = await self.count_erased(cursor)
+            await self.fill(cursor, is_last=is_alone)
+            await read_ahead(cursor, held.memory, must_end=declare.is_held and not is_alone)
+
+    def named(self, name: str) -> Portal:
+        cursor = self.session.held.portal(name)
+        if cursor.scope == "portal" and not cursor.statement.is_query:
+            raise Refusal("55000", f'portal "{name}" does not belong to a query')
+        return cursor
+
+    async def fetched(self, fetch: Fetch) -> AsyncGenerator[Batch, None]:
+        cursor, count = self.named(fetch.name), 0
+        if cursor.scope == "session":  # Its rows may be days old.
+            async with self.session.held.closing_on_failure(fetch.name):
+                if await self.count_erased(cursor) != cursor.erased:
+                    raise Refusal("55000", f'cursor "{fetch.name}" may have erased rows: declare it again')
+        while True:
+            if not cursor.rows and cursor.tag is None:
+                async with self.session.held.closing_on_failure(fetch.name):
+                    await self.fill(cursor, is_last=False)
+            wanted = len(cursor.rows) if fetch.rows_max is None else fetch.rows_max - count
+            rows = [cursor.rows.popleft() for _ in range(min(wanted, len(cursor.rows)))]
+            count += len(rows)
+            tag = f"{fetch.verb} {count}" if count == fetch.rows_max or cursor.tag is not None else None
+            yield Batch(cursor.columns or (), rows, tag) if fetch.verb == "FETCH" else Batch(tag=tag)
 
 
 async def read_ahead(portal: Portal, memory: Account, *, must_end: bool) -> None:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from stele.client.errors import ConstraintViolation, OutcomeUnknown, SteleError
 from stele.client.queries.postgres import sqlstate_of
 from stele.gateway.catalogue import CatalogueError
+from stele.query.errors import QueryInvalid
+from stele.query.postgres.sqlstates import Invalid
 from stele.wire.postgres import OUTCOME_UNKNOWN
 
 NOT_SUPPORTED = "0A000"
@@ -50,6 +52,12 @@ def refusal_of(error: Refusal | SteleError | CatalogueError, offset: int = 0) ->
             f"Look whether {f'transaction {tx}' if tx else 'it'} was committed before you repeat it."
         )
     return Refusal(sqlstate, str(error), **fields)
+
+
+def refusal_of_syntax(error: QueryInvalid, offset: int) -> Refusal:
+    """The response to an error of the dialect's lexer or parser."""
+    sqlstate = error.sqlstate if isinstance(error, Invalid) else SYNTAX_ERROR
+    return Refusal(sqlstate, str(error), P=str(offset + error.at + 1))
 
 
 def unsupported(what: str) -> Refusal:

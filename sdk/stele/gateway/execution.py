@@ -20,6 +20,7 @@ from stele.gateway.errors import (
     SYNTAX_ERROR,
     Refusal,
     refusal_of,
+    refusal_of_syntax,
     unsupported,
 )
 from stele.gateway.limits import PARAMETERS_MAX
@@ -31,7 +32,6 @@ from stele.gateway.settings import COSIGNED
 from stele.gateway.transactions import DEFINITION_NOT_ALONE, IN_TRANSACTION
 from stele.query.errors import QueryInvalid
 from stele.query.postgres.session import SESSION_FUNCTIONS
-from stele.query.postgres.sqlstates import Invalid
 from stele.query.postgres.statement import locks_table, parse, reads_table
 from stele.query.postgres.syntax import Query
 from stele.query.postgres.tokens import may_change
@@ -49,6 +49,7 @@ class Executor:
     def __init__(self, session: Session, catalogue: Catalogue) -> None:
         self._session, self._catalogue, self._statements = session, catalogue, session.statements
         self._settings, self._transactions = session.settings, session.transactions
+        self._cursors = cursors.Cursors(session, self.fill, self._count_erased)
 
     def prepare(self, text: str, offset: int, parameter_oids: Sequence[int] = ()) -> Prepared:
         """Sends nothing. `text` is one statement, or empty."""
@@ -109,7 +110,7 @@ class Executor:
             await self.describe(prepared.of_cursor.query)
             prepared.columns = ()
         elif prepared.columns is None and isinstance(prepared.of_cursor, Fetch):
-            cursor = self._cursor(prepared.of_cursor.name)
+            cursor = self._cursors.named(prepared.of_cursor.name)
             columns = cursor.columns or await self.describe(cursor.statement)
             prepared.columns = columns if prepared.of_cursor.verb == "FETCH" else ()
         elif prepared.columns is None:
@@ -165,10 +166,10 @@ class Executor:
         prepared, transactions = portal.statement, self._transactions
         is_alone = is_last and not transactions.in_block and not transactions.has_begun
         if isinstance(prepared.of_cursor, Declare):
-            await self._declare(prepared.of_cursor, portal.parameters, is_alone=is_alone)
+            await self._cursors.declare(prepared.of_cursor, portal.parameters, is_alone=is_alone)
             yield Batch(tag="DECLARE CURSOR")
         elif isinstance(prepared.of_cursor, Fetch):
-            async with aclosing(self._fetched(prepared.of_cursor)) as batches:
+            async with aclosing(self._cursors.fetched(prepared.of_cursor)) as batches:
                 async for batch in batches:
                     yield batch
         elif (answer := await self._of_catalogue(prepared, portal.parameters)) is not None:
@@ -210,7 +211,7 @@ class Executor:
             raise Refusal("25006", f"cannot execute {command} in a read-only transaction")
         await self._free_transaction()
         for each in self._session.held.unread_portals():
-            if each.batches is None and _is_query(each.statement) and not each.statement.is_of_catalogue:
+            if each.batches is None and each.statement.is_query and not each.statement.is_of_catalogue:
                 each.batches = self._run(each, is_last=False)
                 await cursors.read_ahead(each, self._session.held.memory, must_end=True)
 
@@ -264,36 +265,16 @@ class Executor:
             self._session.held.memory.add(portal.rows, memory_bytes_of(part.rows))
         return part._replace(rows=rows, tag=wire.command_tag("INSERT", count))
 
-    async def _declare(self, declare: Declare, parameters: Row, *, is_alone: bool) -> None:
-        """Run the query, and read ahead, so that a slow client does not keep a node's worker."""
-        held = self._session.held
-        if is_alone and not declare.is_held:
-            self._transactions.check_in_block("DECLARE CURSOR")
-        if may_change(declare.query.text):
-            raise Refusal(SYNTAX_ERROR, "a cursor needs a query that does not write")
-        cursor = Portal(declare.query, parameters, scope="held" if declare.is_held else "cursor")
-        held.add_portal(declare.name, cursor)
-        async with held.closing_on_failure(declare.name):
-            await self.fill(cursor, is_last=is_alone)
-            await cursors.read_ahead(cursor, held.memory, must_end=declare.is_held and not is_alone)
-
-    def _cursor(self, name: str) -> Portal:
-        cursor = self._session.held.portal(name)
-        if cursor.scope == "portal" and not _is_query(cursor.statement):
-            raise Refusal("55000", f'portal "{name}" does not belong to a query')
-        return cursor
-
-    async def _fetched(self, fetch: Fetch) -> AsyncGenerator[Batch, None]:
-        cursor, count = self._cursor(fetch.name), 0
-        while True:
-            if not cursor.rows and cursor.tag is None:
-                async with self._session.held.closing_on_failure(fetch.name):
-                    await self.fill(cursor, is_last=False)
-            wanted = len(cursor.rows) if fetch.rows_max is None else fetch.rows_max - count
-            rows = [cursor.rows.popleft() for _ in range(min(wanted, len(cursor.rows)))]
-            count += len(rows)
-            tag = f"{fetch.verb} {count}" if count == fetch.rows_max or cursor.tag is not None else None
-            yield Batch(cursor.columns or (), rows, tag) if fetch.verb == "FETCH" else Batch(tag=tag)
+    async def _count_erased(self, portal: Portal) -> int:
+        """The erased rows in the tables of a query. Raises an error if they may no longer be read."""
+        prepared = portal.statement
+        await self.describe(prepared)  # A mistake gets its own position, and parameters their types.
+        if prepared.command is not None or prepared.is_of_catalogue:
+            return 0
+        types, zone = _type_names(prepared), self._settings["TimeZone"]
+        empty = Statement(f"SELECT 1 FROM ({prepared.text}\n) AS q LIMIT 0", portal.parameters, types, zone)  # noqa: S608
+        [part] = [each async for each in self._statements.run(empty)]
+        return part.erased or 0
 
     def _batch(self, part: Part) -> Batch:
         for warning in part.warnings:
@@ -328,14 +309,7 @@ def _syntax(prepared: Prepared) -> Query | Write:
     try:
         return parse(prepared.text)
     except QueryInvalid as error:
-        sqlstate = error.sqlstate if isinstance(error, Invalid) else SYNTAX_ERROR
-        raise Refusal(sqlstate, str(error), P=str(prepared.offset + error.at + 1)) from error
-
-
-def _is_query(prepared: Prepared) -> bool:
-    """Whether it reads the ledger or the catalogue."""
-    is_own = prepared.command or prepared.of_cursor or first_word(prepared.text) in ("", "COPY")
-    return not is_own and not may_change(prepared.text)
+        raise refusal_of_syntax(error, prepared.offset) from error
 
 
 def _locks_rows(prepared: Prepared) -> bool:

@@ -14,6 +14,7 @@ from stele.wire.postgres import OUTCOME_UNKNOWN, SERIALIZATION_FAILURE
 
 ADVICE = f"SET {COMMIT_IN_PARTS} = on, which commits in parts"
 PARTLY_COMMITTED = "25000"
+FAILED_TRANSACTION = "25P02"
 PART_ROWS_MAX = 1_000
 """The nodes' limit for a transaction."""
 
@@ -32,6 +33,9 @@ class Tally:
 
     statements: int = 0
     counts: Counter[str] = field(default_factory=Counter)
+    failure: str = ""
+    is_uncertain: bool = False
+    """Whether the outcome of a further part is unknown."""
 
     def note(self, tag: str) -> None:
         verb, *rest = tag.split()
@@ -51,13 +55,28 @@ class Tally:
         )
 
     def explain(self, refusal: Refusal) -> Refusal:
-        """An error of a transaction whose committed parts have this tally."""
+        """An error of a transaction whose committed parts have this tally. A rollback repeats it."""
+        if refusal.sqlstate != FAILED_TRANSACTION:
+            self.failure = str(refusal)
+        self.is_uncertain |= refusal.sqlstate == OUTCOME_UNKNOWN
         if not self.statements:
             return refusal
         sqlstate = PARTLY_COMMITTED if refusal.sqlstate in _RETRIED else refusal.sqlstate
-        rest = "the next part may be committed, too" if sqlstate == OUTCOME_UNKNOWN else "the rest has failed"
-        message = f"the transaction's first parts stay committed ({self}); {rest}: {refusal}"
-        return Refusal(sqlstate, message, **refusal.fields)
+        rest = "the next part may be committed, too" if self.is_uncertain else "the rest has failed"
+        return Refusal(sqlstate, f"{self._kept}; {rest}: {refusal}", **refusal.fields)
+
+    def check_rolled_back(self) -> None:
+        """Raise Refusal if a rollback has not undone all writes."""
+        cause = f" after this error: {self.failure}" if self.failure else ""
+        if self.is_uncertain:
+            kept = f"{self._kept}, and the next part" if self.statements else "a part of the transaction"
+            raise Refusal(OUTCOME_UNKNOWN, f"{kept} may be committed; the rest was rolled back{cause}")
+        if self.statements:
+            raise Refusal(PARTLY_COMMITTED, f"{self._kept}; only the rest was rolled back{cause}")
+
+    @property
+    def _kept(self) -> str:
+        return f"the transaction's first parts stay committed ({self})"
 
 
 def parts_of(insert: Statement) -> list[Statement]:

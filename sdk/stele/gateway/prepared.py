@@ -13,6 +13,8 @@ from stele.gateway import limits
 from stele.gateway.catalogue import Column
 from stele.gateway.errors import LIMIT_EXCEEDED, Refusal
 from stele.gateway.memory import Account
+from stele.query.postgres.tokens import may_change
+from stele.query.syntax.tokens import first_word
 
 Row = Sequence[str | None]
 Columns = tuple[Column, ...]
@@ -62,6 +64,12 @@ class Prepared:
     of_cursor: Declare | Fetch | None = None
 
     @property
+    def is_query(self) -> bool:
+        """Whether it reads the ledger or the catalogue."""
+        is_own = self.command or self.of_cursor or first_word(self.text) in ("", "COPY")
+        return not is_own and not may_change(self.text)
+
+    @property
     def size_bytes(self) -> int:
         return len(self.text) + 8 * len(self.parameter_oids)
 
@@ -91,6 +99,8 @@ class Portal:
     """Whether `batches` come from the ledger's transaction, which runs one statement at a time."""
     scope: Literal["portal", "cursor", "held", "session"] = "portal"
     """A cursor WITH HOLD is "held" until its transaction has committed."""
+    erased: int = 0
+    """The erased rows in the tables of a cursor WITH HOLD, before its query ran."""
 
     @property
     def size_bytes(self) -> int:

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from itertools import pairwise
 
-from stele.gateway.errors import INVALID_VALUE, SYNTAX_ERROR, Refusal, unsupported
+from stele.gateway.errors import INVALID_VALUE, Refusal, refusal_of_syntax, unsupported
 from stele.query.postgres import syntax
 from stele.query.postgres.sqlstates import Invalid
 from stele.query.postgres.statement import nodes_of
@@ -44,7 +44,7 @@ def check_qualified(text: str, node: syntax.Node | None, offset: int) -> None:
     try:
         tokens = [*scan(text)]
     except Invalid as error:
-        raise Refusal(SYNTAX_ERROR, str(error)) from error
+        raise refusal_of_syntax(error, offset) from error
     places = set(_tables_of_definition(tokens) if node is None else _tables_of(node))
     for before, token, after in zip(tokens, tokens[1:], [*tokens[2:], tokens[0]], strict=False):
         if token.word == "CURRENT_SCHEMA":  # The nodes know no search_path.

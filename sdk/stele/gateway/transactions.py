@@ -16,9 +16,9 @@ from stele.client.queries.postgres import (
     sqlstate_of,
 )
 from stele.gateway.cancellation import Cancellation
-from stele.gateway.errors import LIMIT_EXCEEDED, NOT_SUPPORTED, Refusal
+from stele.gateway.errors import LIMIT_EXCEEDED, NOT_SUPPORTED, Refusal, refusal_of
 from stele.gateway.limits import SAVEPOINTS_MAX
-from stele.gateway.parts import ADVICE, PART_ROWS_MAX, Tally
+from stele.gateway.parts import ADVICE, FAILED_TRANSACTION, PART_ROWS_MAX, Tally
 from stele.gateway.prepared import Held, Portal
 from stele.gateway.settings import COMMIT_IN_PARTS, OF_TRANSACTION, Settings, Values
 from stele.query.syntax.tokens import DEFINING, first_word
@@ -81,7 +81,8 @@ class Transactions:
     def check_not_failed(self) -> None:
         if self.status is TransactionStatus.ERROR_TRANSACTION:
             raise Refusal(
-                "25P02", "current transaction is aborted, commands ignored until end of transaction block"
+                FAILED_TRANSACTION,
+                "current transaction is aborted, commands ignored until end of transaction block",
             )
 
     def check_in_block(self, command: str) -> None:
@@ -177,7 +178,12 @@ class Transactions:
         # If the commit fails, a savepoint must not revive the transaction without its writes.
         savepoints, self._savepoints = self._savepoints, []
         with self._cancellation.committing_part():
-            await ended.commit()
+            try:
+                await ended.commit()
+            except TransactionEnded:
+                raise
+            except SteleError as error:  # It is not the next statement's, so no caller may try that again.
+                raise refusal_of(error) from error
             self._savepoints = savepoints
             self._note_committed(written, is_notable=False)
 
@@ -206,7 +212,7 @@ class Transactions:
 
     @property
     def _written(self) -> int:
-        return self.committed.statements + self.writes
+        return self.committed.statements + self.committed.is_uncertain + self.writes
 
     def release(self, name: str) -> None:
         self.check_in_block("RELEASE SAVEPOINT")
@@ -224,6 +230,7 @@ class Transactions:
                 H="Roll back the whole transaction.",
             )
         del self._savepoints[place + 1 :]
+        self.committed.failure = ""
         self._settings.values = self._savepoints[place].settings
         for each, cursor in self._held.cursors().items():
             if self._savepoints[place].cursors.get(each) is not cursor:

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable
 from typing import Literal, cast
 
-NoteName = Literal["mirrors", "type", "key", "unique", "deferred", "identity"]
+NoteName = Literal["mirrors", "type", "key", "unique", "deferred", "actions", "identity"]
 Note = tuple[NoteName, str]
 
 _TYPE = r"\w+(?:\(\d{1,9}(?:,\d{1,9})?\))?"
@@ -21,6 +21,7 @@ _FORMS: dict[NoteName, str] = {
     "key": _NAME,  # The name of the primary key that begins with this column.
     "unique": _NAME,  # An index that begins with this column, and belongs to a UNIQUE constraint.
     "deferred": _NAME,  # A foreign key that begins with this column, and is checked only at the commit.
+    "actions": f"[acdnr]{{2}} {_NAME}",  # A foreign key's ON UPDATE and ON DELETE, and its name.
     "identity": r"(?:serial|always|default) -?\d{1,19} [1-9]\d{0,18} -?\d{1,19} -?\d{1,19}",
 }
 _ANY_FORM = "|".join(f"{name} {form}" for name, form in _FORMS.items())

@@ -38,7 +38,9 @@ class Order(Base):
     __tablename__ = "orders"
     __table_args__ = (sa.CheckConstraint("total > 0", name="total_is_positive"),)
     id: Mapped[int] = mapped_column(sa.BigInteger, sa.Identity(start=100), primary_key=True)
-    customer_id: Mapped[int] = mapped_column(sa.ForeignKey("customers.id"), index=True)
+    customer_id: Mapped[int] = mapped_column(
+        sa.ForeignKey("customers.id", ondelete="CASCADE", onupdate="RESTRICT"), index=True
+    )
     total: Mapped[Decimal] = mapped_column(sa.Numeric(12, 2))
 
 

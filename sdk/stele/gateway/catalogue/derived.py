@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from stele.gateway.catalogue.rows import SCHEMAS, Rows
+from stele.query.postgres.key_names import ACTIONS
 from stele.query.postgres.quoting import quote_ident
 
 _PUBLIC = SCHEMAS["public"]
@@ -35,6 +36,9 @@ def _add_statistics(rows: Rows) -> None:
             if not each["relhasindex"]:
                 row |= {"idx_scan": None, "idx_tup_fetch": None}
             rows.of["pg_stat_user_tables"].append(row)
+            rows.of["pg_statio_all_tables"].append(
+                {name: row[name] for name in ("relid", "schemaname", "relname")}
+            )
 
 
 def _add_constraint_views(rows: Rows) -> None:
@@ -49,9 +53,9 @@ def _add_constraint_views(rows: Rows) -> None:
         constraint, table, numbers = named("constraint", each["conname"]), each["conrelid"], each["conkey"]
         if each["contype"] == "f":
             table, numbers = each["confrelid"], each["confkey"]
-            rules = {"match_option": "NONE", "update_rule": "NO ACTION", "delete_rule": "NO ACTION"}
+            rules = {"update_rule": ACTIONS[each["confupdtype"]], "delete_rule": ACTIONS[each["confdeltype"]]}
             key = named("unique_constraint", names[each["conindid"]])
-            rows.of["referential_constraints"].append(constraint | key | rules)
+            rows.of["referential_constraints"].append(constraint | key | rules | {"match_option": "NONE"})
         rows.of["constraint_column_usage"] += [
             constraint | named("table", names[table]) | {"column_name": columns[table, number]}
             for number in numbers

@@ -74,6 +74,8 @@ pg_sequence=2224 seqrelid:oid seqtypid seqstart:int8 seqincrement seqmax seqmin 
 pg_settings=12104 name:text setting unit category short_desc extra_desc context vartype source min_val max_val
   enumvals:_text boot_val:text reset_val sourcefile sourceline:int4 pending_restart:bool
 pg_shdescription=2396 objoid:oid classoid description:text
+pg_statio_all_tables=12169 relid:oid schemaname:name relname heap_blks_read:int8 heap_blks_hit idx_blks_read
+  idx_blks_hit toast_blks_read toast_blks_hit tidx_blks_read tidx_blks_hit
 pg_stat_user_tables=12161 relid:oid schemaname:name relname seq_scan:int8 seq_tup_read idx_scan idx_tup_fetch
   n_tup_ins n_tup_upd n_tup_del n_tup_hot_upd n_live_tup n_dead_tup n_mod_since_analyze n_ins_since_vacuum
   last_vacuum:timestamptz last_autovacuum last_analyze last_autoanalyze vacuum_count:int8 autovacuum_count

@@ -12,7 +12,7 @@ from stele.gateway.catalogue.relations import RELATIONS
 from stele.gateway.catalogue.system_types import TYPES, element_of, format_type, input_and_output
 from stele.query.postgres.default_times import as_shown
 from stele.query.postgres.identity import MAXIMA, Identity, identity_of, sequence_name
-from stele.query.postgres.key_names import key_name, noted_names
+from stele.query.postgres.key_names import ACTIONS, NO_ACTIONS, key_name, noted_actions, noted_names
 from stele.query.postgres.quoting import KEYWORDS, quote_ident
 from stele.query.postgres.types import JSONB, TEXT, Type, of_column
 from stele.rules.conditions import condition_text
@@ -305,9 +305,12 @@ class Rows:
             if target is None or len(target.key) != len(names) or any(each[1:] for each in reference.fields):
                 continue
             text = f"({_listed(names)}) REFERENCES {self._shown(target)}({_listed(target.key)})"
+            update, delete = tuple(next(iter(noted_actions(declaration, reference.name)), NO_ACTIONS)[:2])
+            for event, code in (("UPDATE", update), ("DELETE", delete)):
+                text += "" if code in NO_ACTIONS else f" ON {event} {ACTIONS[code]}"
             self._add_constraint(
                 table, reference.name, "f", text, names, conindid=target.key_oid, confrelid=target.oid,
-                confkey=target.numbers(target.key), confupdtype="a", confdeltype="a", confmatchtype="s",
+                confkey=target.numbers(target.key), confupdtype=update, confdeltype=delete, confmatchtype="s",
             )  # fmt: skip
 
     def _add_constraint(

@@ -37,6 +37,10 @@ class TextDecoder:
     def line(self) -> int:
         return self._lines.number
 
+    @property
+    def lines_read(self) -> int:
+        return self._lines.count
+
     def feed(self, content: bytes, *, is_last: bool = False) -> Iterator[Values]:
         """Yield the rows that are complete. Raises Refusal."""
         for text in self._lines.feed(content, is_last=is_last):

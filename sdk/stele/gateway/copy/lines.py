@@ -20,7 +20,10 @@ def check_row_size(size_bytes: int) -> None:
 
 
 class Lines:
-    """`number` is that of the line being read, or of the last line of the row that was yielded."""
+    """`number` is that of the line being read, or of the last line of the row that was yielded.
+
+    As in PostgreSQL, it skips some line breaks within values. `count` has all lines of the yielded rows.
+    """
 
     def __init__(self, options: Options) -> None:
         self._is_csv, self._quote = options.format == "csv", options.quote
@@ -34,7 +37,7 @@ class Lines:
         self._undecoded, self._unread, self._line_end = b"", "", ""
         self._row, self._breaks = bytearray(), 0
         self._is_quoted = self._has_ended = False
-        self.number = 1
+        self.number, self.count = 1, 0
 
     def feed(self, content: bytes, *, is_last: bool) -> Iterator[str]:
         """Yield the rows that are complete, without their line ends. Raises Refusal."""
@@ -92,6 +95,7 @@ class Lines:
     def _take_row(self) -> str:
         row, self.number = self._row.decode(), self.number + self._breaks
         self._row, self._breaks = bytearray(), 0
+        self.count += 1 + row.count("\r" if self._line_end == "\r" else "\n")
         return row
 
     def _take_line_end(self, ahead: str) -> int:

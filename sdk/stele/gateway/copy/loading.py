@@ -32,7 +32,10 @@ _SHOWN_LENGTH_MAX = 100
 
 
 class _Line(NamedTuple):
+    """`number` is for an error's context, and `end` is the row's last line in the input."""
+
     number: int
+    end: int
     values: Row
 
 
@@ -41,7 +44,7 @@ class _Progress(NamedTuple):
     line: int = 0
 
     def after(self, lines: Sequence[_Line]) -> _Progress:
-        return _Progress(self.rows + len(lines), lines[-1].number)
+        return _Progress(self.rows + len(lines), lines[-1].end)
 
 
 class Loader:
@@ -85,13 +88,13 @@ class Loader:
             self._session.settings["TimeZone"],
         )
 
-    async def add(self, line: int, values: Row) -> None:
+    async def add(self, line: int, end: int, values: Row) -> None:
         length = sum(map(len, filter(None, values))) + _VALUE_OVERHEAD * len(values)
         self.rows += 1
         self._total_length += length
         if len(self._waiting) == PART_ROWS_MAX or self.length + length > limits.COPY_BATCH_LENGTH_MAX:
             await self._write_waiting()
-        self._waiting.append(_Line(line, values))
+        self._waiting.append(_Line(line, end, values))
         self.length += length
 
     async def flush(self) -> None:
@@ -114,7 +117,7 @@ class Loader:
             part, earlier = self._parts[0]
             if await part.is_valid():
                 self._begin_part(lines)
-                self._last_line_sent = earlier[-1].number
+                self._last_line_sent = earlier[-1].end
                 if await part.commit():
                     del self._parts[0]
                     self._written = self._committed = self._written.after(earlier)
@@ -129,7 +132,14 @@ class Loader:
 
     async def _write_all(self, lines: list[_Line]) -> None:
         if lines and (orphans := await self._write([], lines)):
-            await self._send(orphans)
+            try:
+                await self._send(orphans)
+            except SteleError as error:
+                refusal = refusal_of(error)
+                refusal.fields["W"] = (
+                    f"COPY {self._copy.table}, lines {orphans[0].number} to {orphans[-1].number}"
+                )
+                raise refusal from error
 
     async def _write(self, orphans: list[_Line], lines: list[_Line]) -> list[_Line]:
         """Write both. After a fault, write the halves of `lines` in turn, down to its first bad row.
@@ -144,7 +154,7 @@ class Loader:
             if self._references_itself and sqlstate_of(error) == FOREIGN_KEY_VIOLATION:
                 return orphans + lines
             if len(lines) == 1:
-                raise await self.located(refusal_of(error), *lines[0]) from error
+                raise await self.located(refusal_of(error), lines[0].number, lines[0].values) from error
         else:
             return []
         half = len(lines) // 2
@@ -155,7 +165,7 @@ class Loader:
         transactions, statement = self._session.transactions, self._insert(lines)
         is_large = self.rows > PART_ROWS_MAX or self._total_length > limits.COPY_ATOMIC_LENGTH_MAX
         is_part = is_large and self._session.settings.commits_in_parts
-        committed_before, self._last_line_sent = transactions.committed.statements, lines[-1].number
+        committed_before, self._last_line_sent = transactions.committed.statements, lines[-1].end
         try:
             await (transactions.write_part if is_part else transactions.write)(statement)
         finally:

@@ -6,9 +6,9 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from stele.gateway.copy.options import Argument, Options, options_of
-from stele.gateway.errors import NOT_SUPPORTED, SYNTAX_ERROR, Refusal
+from stele.gateway.errors import NOT_SUPPORTED, Refusal, refusal_of_syntax
 from stele.query.errors import QueryInvalid
-from stele.query.postgres.sqlstates import Invalid
+from stele.query.postgres.quoting import quote_ident
 from stele.query.postgres.token_reader import TokenReader
 from stele.query.syntax.tokens import first_word
 
@@ -27,7 +27,7 @@ class Copy(NamedTuple):
 
 def quoted(names: Iterable[str]) -> str:
     """A list of names in SQL."""
-    return ", ".join(['"' + each.replace('"', '""') + '"' for each in names])
+    return ", ".join(map(quote_ident, names))
 
 
 def is_copy(text: str) -> bool:
@@ -39,8 +39,7 @@ def parse(text: str, offset: int) -> Copy:
     try:
         return _Parser(text).copy()
     except QueryInvalid as error:
-        sqlstate = error.sqlstate if isinstance(error, Invalid) else SYNTAX_ERROR
-        raise Refusal(sqlstate, str(error), P=str(offset + error.at + 1)) from error
+        raise refusal_of_syntax(error, offset) from error
 
 
 class _Parser(TokenReader):

@@ -140,7 +140,8 @@ class Transfer:
                     ) from None
                 if values is None:
                     break
-                await loader.add(decoder.line, values)
+                end = decoder.lines_read if isinstance(decoder, TextDecoder) else decoder.line
+                await loader.add(decoder.line, end, values)
                 row_size_bytes = 0
             self.metrics.rows_received.inc(loader.rows - rows_before)
         await loader.flush()

@@ -13,6 +13,7 @@ from stele.query.postgres.identity import has_identity, numbered
 from stele.query.postgres.sqlstates import Failed, unsupported_value
 from stele.query.values.model import MISSING, Value
 from stele.query.values.ranges import Range
+from stele.rules.declaration import Declaration
 from stele.rules.keys import document_key
 
 _LOOKUPS_AT_ONCE = 256
@@ -67,10 +68,14 @@ class Insertion:
         self, rows: Iterable[Value], row: Row, updated: Updated
     ) -> Iterator[tuple[Change, Valid | None]]:
         constraints, table = self.constraints, self.constraints.table.name
+        primary_key = (constraints.table.declaration or Declaration()).primary_key
         keyed = [each for each in constraints.uniques if each.is_key]
         written: set[object] = set()
+        vacated: set[str | None] = set()
         for change, valid, stored in self._looked_up(iter(rows), row):
             key = change.key
+            if key in vacated:
+                raise unsupported_value("a key that another row of the statement has given up")
             marks = {each: key if each.is_key else mark_of(each, valid.typed) for each in constraints.uniques}
             if any(marks[each] in written for each in self.arbiters):
                 if self.updates:
@@ -88,6 +93,8 @@ class Insertion:
                 new = updated(Change(table, *holder), Change(table, key, valid.typed))
                 if new is None or new is MISSING:
                     continue
+                if any(new.get(name) != holder[1].get(name) for name in primary_key):
+                    vacated.add(holder[0])
                 change, marks = Change(table, holder[0], new), {each: marks[each] for each in self.arbiters}
             written.update(each for each in marks.values() if each is not None)
             yield change, valid if holder is None else None

@@ -196,6 +196,9 @@ class Constraints:
             raise Failed(NOT_SUPPORTED, "the primary key of a referenced table cannot be updated")
         if any(row[0].tables[self.table.name].document(key)):
             raise self.uniques[0].violated(self.table.name)
+        row[0].context.warn(
+            f"a row of {self.table.name} has a new key; its history, holds and files stay under the old key"
+        )
 
     def _check_deleted(self) -> None:
         for entry, reference in self._references.referrers.get(self.table.name, ()):

@@ -11,6 +11,7 @@ from stele.query.postgres.columns import type_of
 from stele.query.postgres.default_times import as_defined
 from stele.query.postgres.identity import MAXIMA, Identity, identity_of, sequence_name, with_identity
 from stele.query.postgres.identity_parser import SERIALS, IdentityParser
+from stele.query.postgres.key_names import ACTIONS, NO_ACTIONS
 from stele.query.postgres.schema_steps import SchemaSteps, Step
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, WRONG_TYPE
 from stele.query.postgres.syntax import Identifier
@@ -165,7 +166,7 @@ class _Parser(IdentityParser):
             return
         verb = self.need("SET", "DROP", "ADD", "RESET").word
         if verb == "ADD" and self.take("GENERATED"):
-            draft.add_identity(name, self.identity(draft.column(name)))
+            draft.add_identity(name, self.identity(draft.column(name), draft.table.name, name.text))
         elif verb == "SET" and self.take("GENERATED"):
             identity = draft.identity(name)._replace(kind=self.generated())
             draft.change_column(name, with_identity(draft.column(name), identity))
@@ -241,7 +242,7 @@ class _Parser(IdentityParser):
             if token := self.take("GENERATED"):
                 if identity is not None:
                     raise self.error("42601", f'column "{name.text}" is numbered twice', token.at)
-                identity = self.identity(field)
+                identity = self.identity(field, draft.table.name, name.text)
             elif self.take("COLLATE"):
                 if self.label().text not in ("C", "POSIX", "default") or field.type != "STRING":
                     raise self.unsupported('a collation other than "C"')
@@ -291,9 +292,9 @@ class _Parser(IdentityParser):
             own = columns()
             self.need("REFERENCES")
             add = partial(draft.add_reference, name, own, self.table_name(), self.names())
-            self._referential_actions()
+            actions = self._referential_actions()
             is_deferred = self.take_all("DEFERRABLE", "INITIALLY", "DEFERRED")
-            self._constraints.append(partial(add, is_deferred=is_deferred))
+            self._constraints.append(partial(add, actions=actions, is_deferred=is_deferred))
         else:
             return False
         self._count()
@@ -304,14 +305,18 @@ class _Parser(IdentityParser):
             raise self.unsupported("NOT VALID")
         return True
 
-    def _referential_actions(self) -> None:
+    def _referential_actions(self) -> str:
+        """The codes of ON UPDATE and ON DELETE."""
         self.take_all("MATCH", "SIMPLE")
+        codes = dict(zip(("UPDATE", "DELETE"), NO_ACTIONS, strict=True))
         while self.take("ON"):
-            self.need("DELETE", "UPDATE")
-            if not (self.take("RESTRICT") or self.take_all("NO", "ACTION")):
-                raise self.error(
-                    NOT_SUPPORTED, "a referenced table refuses deletes and changes of keys: omit ON"
-                )
+            event = self.need("DELETE", "UPDATE").word
+            codes[event] = next((code for code, each in ACTIONS.items() if self.take_all(*each.split())), "")
+            if not codes[event]:
+                raise self.wrong()
+            if self.next_is("("):
+                raise self.unsupported("an action with columns")
+        return "".join(codes.values())
 
     # Indexes.
 

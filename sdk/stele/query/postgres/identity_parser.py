@@ -26,13 +26,13 @@ class IdentityParser(QueryParser):
         self.need("ALWAYS")
         return "always"
 
-    def identity(self, field: Field) -> Identity:
+    def identity(self, field: Field, table: str, column: str) -> Identity:
         """Parse what follows GENERATED in the definition of this column."""
         at, kind = self.token.at, self.generated()
         self.need("AS")
         if not self.take("IDENTITY"):
             raise self.unsupported("a generated column")
-        given = self._sequence_options() if self.take("(") else {}
+        given = self._sequence_options(f"{table}_{column}_seq") if self.take("(") else {}
         if (limit := MAXIMA.get(of_field(field).name)) is None:
             message = "identity column type must be smallint, integer, or bigint"
             raise self.error(INVALID_ARGUMENT, message, at)
@@ -47,13 +47,17 @@ class IdentityParser(QueryParser):
             raise self.error(INVALID_ARGUMENT, "INCREMENT and CACHE must be greater than zero", at)
         return Identity(kind, start, step, least, most)
 
-    def _sequence_options(self) -> dict[str, int]:
+    def _sequence_options(self, sequence: str) -> dict[str, int]:
         given: dict[str, int] = {}
         named: set[str] = set()
         while not (named and self.take(")")):
-            if self.next_is("CYCLE", "SEQUENCE", "AS", "OWNED", "RESTART"):
+            if self.next_is("CYCLE", "AS", "OWNED", "RESTART"):
                 raise self.unsupported(f"{self.token.word} for an identity column")
-            if self.take("NO"):
+            if self.take("SEQUENCE"):
+                option = self.need("NAME")
+                if self.table_name().text != sequence:
+                    raise self.unsupported(f"a SEQUENCE NAME other than {sequence}", option.at)
+            elif self.take("NO"):
                 option = self.need("MINVALUE", "MAXVALUE", "CYCLE")
             else:
                 option = self.need("START", "INCREMENT", "MINVALUE", "MAXVALUE", "CACHE")

@@ -6,6 +6,10 @@ from stele.rules.declaration import Declaration
 from stele.rules.field_notes import NoteName
 from stele.rules.keys import key_fields
 
+ACTIONS = {"a": "NO ACTION", "r": "RESTRICT", "c": "CASCADE", "n": "SET NULL", "d": "SET DEFAULT"}
+"""A foreign key's actions never run, because a referenced table refuses deletes and changes of keys."""
+NO_ACTIONS = "aa"
+
 
 def key_name(table: str, declaration: Declaration | None) -> str:
     key = key_fields(declaration)
@@ -15,3 +19,8 @@ def key_name(table: str, declaration: Declaration | None) -> str:
 def noted_names(declaration: Declaration | None, note: NoteName) -> set[str]:
     """The names of unique constraints, whose indexes may no longer exist, or of deferred foreign keys."""
     return {name for each in (declaration.fields if declaration else ()) for name in each.notes(note)}
+
+
+def noted_actions(declaration: Declaration | None, name: str) -> list[str]:
+    """The note of a foreign key's actions, if it has one."""
+    return [each for each in noted_names(declaration, "actions") if each.partition(" ")[2] == name]

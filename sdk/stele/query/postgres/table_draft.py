@@ -15,7 +15,7 @@ from stele.query.postgres.checks import condition_of
 from stele.query.postgres.columns import assigned, default_of
 from stele.query.postgres.default_times import as_defined
 from stele.query.postgres.identity import MAXIMA, Identity, identity_of, sequence_name, with_identity
-from stele.query.postgres.key_names import key_name, noted_names
+from stele.query.postgres.key_names import NO_ACTIONS, key_name, noted_actions, noted_names
 from stele.query.postgres.schema_steps import ABSENT, EMPTY, Redeclare, Restart, Step, without_documents
 from stele.query.postgres.sqlstates import INVALID_ARGUMENT, NOT_SUPPORTED, WRONG_TYPE, Invalid, unsupported
 from stele.query.postgres.syntax import Identifier
@@ -252,6 +252,7 @@ class TableDraft:
         target: Identifier,
         key: Sequence[Identifier],
         *,
+        actions: str = NO_ACTIONS,
         is_deferred: bool = False,
     ) -> None:
         own = self._listed(columns)
@@ -275,6 +276,8 @@ class TableDraft:
         self.declared = _renoted(
             self.declared, "deferred", [made.name], {made.name: own[0]} if is_deferred else {}
         )
+        added = {} if actions == NO_ACTIONS else {f"{actions} {made.name}": own[0]}
+        self.declared = _renoted(self.declared, "actions", noted_actions(self.declared, made.name), added)
 
     def add_index(
         self,
@@ -301,6 +304,7 @@ class TableDraft:
             references=tuple([each for each in before.references if each.name != name.text]),
         )
         self.declared = _renoted(self.declared, "deferred", [name.text], {})
+        self.declared = _renoted(self.declared, "actions", noted_actions(before, name.text), {})
         if before.primary_key and name.text == key_name(self.table.name, before):
             self._name_key("")
             self.change(primary_key=())

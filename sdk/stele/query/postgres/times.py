@@ -46,7 +46,7 @@ _iso = re.compile(
     re.ASCII | re.IGNORECASE,
 ).fullmatch
 _is_plain_date = re.compile(r"\d{4}-\d\d-\d\d", re.ASCII).fullmatch
-_COMPACT = re.compile(r"\A(\d{4})(\d\d)(\d\d)\Z")
+_COMPACT = re.compile(r"\A(\d{4})(?:(\d\d)(\d\d)\Z|/(\d\d?)/(\d\d?)(?= |\Z))")
 _may_be_time = re.compile(r"\d|now|today|tomorrow|yesterday|infinity|epoch", re.IGNORECASE).search
 
 
@@ -141,7 +141,7 @@ def read(name: str, zone: tzinfo, text: str) -> Timestamp:
             return Timestamp.declared(text)
     if text.strip(SPACES).lower() == "epoch":
         return day(EPOCH) if name == "date" else timestamp(EPOCH)
-    found = _iso(_COMPACT.sub(r"\1-\2-\3", text.strip(SPACES))) if len(text) <= TEXT_LENGTH_MAX else None
+    found = _iso(_COMPACT.sub(r"\1-\2\4-\3\5", text.strip(SPACES))) if len(text) <= TEXT_LENGTH_MAX else None
     if found is None or (found[13] and not zones.is_known(found[13])):
         if _may_be_time(text):
             raise unsupported_value(f'the time "{text:.80}", which is not like 2026-12-31 23:59:59+01,')

@@ -129,6 +129,8 @@ def scan(text: str) -> Iterator[Token]:
                 yield Token("text", _unescaped(value, at), at)
             case "quoted" if value:
                 yield Token("quoted", value.replace('""', '"'), at)
+            case "prefixed" if value in "nN":  # As in PostgreSQL, N'…' is a constant of type character.
+                yield Token("name", "bpchar", at, "BPCHAR")
             case "prefixed":
                 raise Invalid(
                     "0A000", f"a constant that begins with {text[at : end + 1]} is not supported", at
