@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Awaitable, Callable
+from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -68,7 +68,6 @@ class Cursors:
 
     session: Session
     fill: Fill
-    count_erased: Callable[[Portal], Awaitable[int]]
 
     async def declare(self, declare: Declare, parameters: Row, *, is_alone: bool) -> None:
         """Run the query, and read ahead, so that a slow client does not keep a node's worker."""
@@ -80,8 +79,6 @@ class Cursors:
         cursor = Portal(declare.query, parameters, scope="held" if declare.is_held else "cursor")
         held.add_portal(declare.name, cursor)
         async with held.closing_on_failure(declare.name):
-            if declare.is_held:
-                cursor.erased = await self.count_erased(cursor)
             await self.fill(cursor, is_last=is_alone)
             await read_ahead(cursor, held.memory, must_end=declare.is_held and not is_alone)
 
@@ -93,9 +90,10 @@ class Cursors:
 
     async def fetched(self, fetch: Fetch) -> AsyncGenerator[Batch, None]:
         cursor, count = self.named(fetch.name), 0
-        if cursor.scope == "session":  # Its rows may be days old.
+        if cursor.scope == "session" and cursor.sent and cursor.read_seq is not None:
+            # Its rows may be days old. The node also refuses a reader who has lost the right.
             async with self.session.held.closing_on_failure(fetch.name):
-                if await self.count_erased(cursor) != cursor.erased:
+                if await self.session.statements.erased(cursor.sent, cursor.read_seq) > cursor.erased:
                     raise Refusal("55000", f'cursor "{fetch.name}" may have erased rows: declare it again')
         while True:
             if not cursor.rows and cursor.tag is None:

@@ -49,7 +49,7 @@ class Executor:
     def __init__(self, session: Session, catalogue: Catalogue) -> None:
         self._session, self._catalogue, self._statements = session, catalogue, session.statements
         self._settings, self._transactions = session.settings, session.transactions
-        self._cursors = cursors.Cursors(session, self.fill, self._count_erased)
+        self._cursors = cursors.Cursors(session, self.fill)
 
     def prepare(self, text: str, offset: int, parameter_oids: Sequence[int] = ()) -> Prepared:
         """Sends nothing. `text` is one statement, or empty."""
@@ -179,6 +179,7 @@ class Executor:
         else:
             async with aclosing(self._read(portal, is_alone=is_alone)) as parts:
                 async for part in parts:
+                    portal.read_seq, portal.erased = part.read_seq, part.erased or 0
                     yield self._batch(part)
 
     async def _read(self, portal: Portal, *, is_alone: bool) -> AsyncGenerator[Part, None]:
@@ -187,6 +188,7 @@ class Executor:
         is_cosigned = self._settings[COSIGNED] == "on" and first_word(prepared.text) != "EXPLAIN"
         if self._settings["transaction_read_only"] == "on" and _locks_rows(prepared):
             raise Refusal("25006", "cannot execute SELECT FOR UPDATE or FOR SHARE in a read-only transaction")
+        portal.sent = statement
         if not is_alone:
             await self._free_transaction()
             portal.is_in_transaction = True
@@ -264,17 +266,6 @@ class Executor:
             count += int(str(part.tag).rpartition(" ")[2])
             self._session.held.memory.add(portal.rows, memory_bytes_of(part.rows))
         return part._replace(rows=rows, tag=wire.command_tag("INSERT", count))
-
-    async def _count_erased(self, portal: Portal) -> int:
-        """The erased rows in the tables of a query. Raises an error if they may no longer be read."""
-        prepared = portal.statement
-        await self.describe(prepared)  # A mistake gets its own position, and parameters their types.
-        if prepared.command is not None or prepared.is_of_catalogue:
-            return 0
-        types, zone = _type_names(prepared), self._settings["TimeZone"]
-        empty = Statement(f"SELECT 1 FROM ({prepared.text}\n) AS q LIMIT 0", portal.parameters, types, zone)  # noqa: S608
-        [part] = [each async for each in self._statements.run(empty)]
-        return part.erased or 0
 
     def _batch(self, part: Part) -> Batch:
         for warning in part.warnings:

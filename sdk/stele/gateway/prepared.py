@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from itertools import chain
 from typing import Literal, NamedTuple
 
+from stele.client.queries.postgres import Statement
 from stele.gateway import limits
 from stele.gateway.catalogue import Column
 from stele.gateway.errors import LIMIT_EXCEEDED, Refusal
@@ -99,8 +100,10 @@ class Portal:
     """Whether `batches` come from the ledger's transaction, which runs one statement at a time."""
     scope: Literal["portal", "cursor", "held", "session"] = "portal"
     """A cursor WITH HOLD is "held" until its transaction has committed."""
+    sent: Statement | None = None
+    read_seq: int | None = None
     erased: int = 0
-    """The erased rows in the tables of a cursor WITH HOLD, before its query ran."""
+    """A query as the ledger got it; once it has ended, its block and the erased rows of its tables."""
 
     @property
     def size_bytes(self) -> int:

@@ -12,6 +12,7 @@ import aiohttp
 import msgspec
 
 from stele.client.documents.open_transaction import Habits, Transaction
+from stele.client.documents.single import view_query
 from stele.client.encoding import encode_json
 from stele.client.errors import (
     Conflict,
@@ -152,6 +153,19 @@ class PostgresStatements:
             async with aclosing(_streamed(self._session, path, body, timeout_s, repeat=True)) as parts:
                 async for part in parts:
                     yield part
+
+    async def erased(self, query: Statement, as_of_seq: int) -> int:
+        """The erased documents that a query's tables have as of a block. Reads no rows."""
+        empty = query._replace(text=f"SELECT 1 FROM ({query.text}\n) AS q LIMIT 0")  # noqa: S608
+        request = Request(
+            "POST",
+            f"{self._session.path}/query",
+            view_query(Moment(seq=as_of_seq), "strong", None),
+            encode_json(empty.members()),
+            attempt_timeout_s=QUERY_TIMEOUT_S,
+            only_reads=True,
+        )
+        return (await self._session.fetch(request, TextRows)).erased or 0
 
     async def _write(self, statement: Statement, path: str, body: bytes, timeout_s: float | None) -> Part:
         _check_unsigned(self._session)
