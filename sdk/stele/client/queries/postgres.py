@@ -156,7 +156,7 @@ class PostgresStatements:
 
     async def erased(self, query: Statement, as_of_seq: int) -> int:
         """The erased documents that a query's tables have as of a block. Reads no rows."""
-        empty = query._replace(text=f"SELECT 1 FROM ({query.text}\n) AS q LIMIT 0")  # noqa: S608
+        empty = query._replace(text=f"SELECT CASE WHEN false THEN EXISTS ({query.text}\n) END")
         request = Request(
             "POST",
             f"{self._session.path}/query",
