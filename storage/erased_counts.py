@@ -47,6 +47,14 @@ def erased_count(disk: Rows, ledger: int, table: int, since_seq: int, until_seq:
     return spans[until_seq].begun - spans[min(since_seq, until_seq)].ended
 
 
+def erased_sides(disk: Rows, ledger: int, table: int, first_seq: int, last_seq: int) -> int:
+    """The erased puts that some blocks wrote, plus those that they replaced or deleted."""
+    if disk.get(keys.erased_counts(ledger, table, _LEVELS, 0)) is None or first_seq > last_seq:
+        return 0
+    before, after = (_up_to(disk, ledger, table, seq) for seq in (first_seq - 1, last_seq))
+    return after.begun - before.begun + after.ended - before.ended
+
+
 def _up_to(disk: Rows, ledger: int, table: int, seq: int) -> _Spans:
     found, end = _NONE, seq + 1
     for level in range(_LEVELS):

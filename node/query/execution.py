@@ -15,7 +15,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from node import limits
-from node.query.canonical_rows import canonical_result, canonical_texts, check_repeatable
+from node.query.canonical_rows import canonical_pieces, check_repeatable
 from node.query.codec import Codec, CodecName, codec
 from node.query.messages import Answer, Ask, Lacks, Postgres, Read, Refusal, Rows, Write
 from node.query.pages import ReadAhead
@@ -29,7 +29,7 @@ from stele.query.execute.run import Row, Run, RunContext
 from stele.query.plan.advice import Observed
 from stele.query.plan.changes import Change
 from stele.query.plan.explain import Reading
-from stele.query.plan.past import Past
+from stele.query.plan.past import History, JournalRange, Moment, Past, Snapshot
 from stele.query.plan.statement import Plan, past_sources, plan
 from stele.query.syntax.other_databases import instead_of_renaming
 from stele.query.syntax.schema import Table
@@ -219,8 +219,19 @@ def execute(
     prefers_speed = ask.prefers_speed and not ask.strict  # A join that scans can meet documents that fail.
     warn = None if is_limited else context.warn
     readers = Tables(
-        tables, read_on, values, lacking, ask.scanned_max, warn, read_ahead, prefers_speed=prefers_speed
+        tables,
+        read_on,
+        values,
+        lacking,
+        ask.scanned_max,
+        warn,
+        read_ahead,
+        prefers_speed=prefers_speed,
+        warn_of_erasure=context.warn,
     )
+    if planned.past_tables or ask.as_of_us is not None:
+        for warning in _lag_warnings(ask, planned.sources(parameters, context), read_pages):
+            context.warn(warning)
     if ask.rows_max is None:  # The client may end a stream early, and with it a worker.
         used = [each for each in _observed(planned.readings, readers) if each.index is not None]
         send(Read([replace(each, statements=0) for each in used]))
@@ -242,11 +253,11 @@ def execute(
                 changed, documents_read=context.rows, statement=shown, warnings=tuple(context.warnings)
             )
         rows = planned.rows(readers, parameters, context)
-        if ask.is_cosigned and postgres is not None:
-            names = [each.name for each in postgres.description.columns]
-            lines = postgres.columns_line + canonical_texts(planned, names, found.counted(rows))
-        elif ask.is_cosigned:
-            lines = canonical_result(planned, found.counted(rows))
+        if ask.is_cosigned:
+            names = None if postgres is None else [each.name for each in postgres.description.columns]
+            for piece in canonical_pieces(planned, found.counted(rows), names):
+                send(Rows(found.take() + piece))
+            lines = b""
         else:
             for value in rows:
                 found.add(value)
@@ -265,6 +276,23 @@ def execute(
         return Refusal("query-too-large", str(error), rule=PAGE_RULE if may_stream else UNSET)
     finally:
         send(Read(_observed(planned.readings, readers)))
+
+
+def _lag_warnings(ask: Ask, sources: Iterable[Past], read_pages: ReadPages) -> list[str]:
+    """The warnings for times at which mirrored tables may lack commits of their source."""
+    is_mirrored = any(each.is_beside_source for each in ask.tables)
+    found: set[str] = set()
+    for source in sources:
+        is_dated = isinstance(source, Snapshot) and source.moment is None and ask.as_of_us is not None
+        past = Snapshot(source.table, Moment(time_us=ask.as_of_us)) if is_dated else source
+        moment = past.moment if isinstance(past, Snapshot) else past.end
+        if moment is None or moment.seq is not None or isinstance(past, History):
+            continue
+        # Replicas of 0.3.0 must sign the same warnings for AS OF TIME.
+        is_asked = is_mirrored and (isinstance(past, JournalRange) or not ask.is_cosigned)
+        if is_asked or moment.source_time_us is not None:
+            found.update(read_pages([Wanted(past.table, past=past, is_lag=True)])[0].warnings)
+    return sorted(found)
 
 
 def _observed(readings: Sequence[Reading], readers: Tables) -> list[Observed]:

@@ -97,6 +97,9 @@ class Ask(msgspec.Struct, frozen=True, tag=True):
     ledger: str = ""
     """The authenticated principal and the ledger's name, for current_user and current_database()."""
 
+    as_of_us: int | None = None
+    """The time as of which the request reads all tables, for warnings about mirrored ones."""
+
 
 class Wants(msgspec.Struct, frozen=True, tag=True):
     """Worker to node: a request for documents."""

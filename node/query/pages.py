@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 from stele.format.limits import INTEGER_MAX
+from stele.query.plan.journal import Walk
 from stele.query.plan.past import Past
 from stele.query.values.indexed import Contents
 from stele.rules.declaration import Declaration
@@ -58,6 +59,10 @@ class Wanted(msgspec.Struct, frozen=True):
     version: int | None = None
     numbered: str | None = None
     """Asks only for `rows` numbers from the counter of this column."""
+    walk: Walk | None = None
+    """For `changes()`, whose used columns are the `members`."""
+    is_lag: bool = False
+    """Asks only for warnings about commits of a source that `past` may lack."""
 
 
 def history_after(key: str, seq: int = INTEGER_MAX, leaf_index: int = 0) -> str:
@@ -90,6 +95,7 @@ class Page(msgspec.Struct, frozen=True):
     has_key: bool = False
     prefers_scan: bool = False
     numbers: Sequence[int] = ()
+    warnings: Sequence[str] = ()
 
     @property
     def count(self) -> int:

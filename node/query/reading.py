@@ -3,28 +3,33 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 
 from msgspec.structs import replace
 
 from node import limits
+from node.query.changes import ChangeReader
 from node.query.codec import Codec, JsonCodec
 from node.query.pages import Page as Page
 from node.query.pages import ReadAhead
 from node.query.pages import ReadPages as ReadPages
 from node.query.pages import Wanted as Wanted
-from node.query.table_reader import Link, TableReader
+from node.query.table_reader import Link, TableReader, is_key
 from stele.format import index_keys
 from stele.format.deprecation import moved
+from stele.query.errors import QueryError
 from stele.query.execute.run import Table as Documents
 from stele.query.plan.index_entries import declared_in, entries_in
 from stele.query.plan.index_reading import IndexedTable
-from stele.query.plan.past import Past, Snapshot
+from stele.query.plan.journal import JournalTable, Walk
+from stele.query.plan.past import JournalRange, Past, Snapshot
 from stele.query.syntax.schema import Table
 from stele.query.values.indexed import ANYTHING, Contents, Declared, IndexField
-from stele.query.values.projection import Projection
+from stele.query.values.model import Value
+from stele.query.values.projection import WHOLE, Paths, Projection, below
 from stele.query.values.ranges import Range
+from stele.query.values.static_types import CHANGE
 from stele.rules.declaration import Declaration
 from stele.rules.index_layout import Layout, layout_of
 from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
@@ -68,6 +73,7 @@ class Tables(dict[str | Past, Documents]):
         read_ahead: ReadAhead = lambda wanted: None,
         *,
         prefers_speed: bool = False,
+        warn_of_erasure: Callable[[str], None] = lambda warning: None,
     ) -> None:
         """`missing_indexes` maps a table to the statement that creates its missing index.
 
@@ -80,6 +86,7 @@ class Tables(dict[str | Past, Documents]):
         self._missing_indexes = missing_indexes
         self._scanned_max = scanned_max
         self._warn = warn
+        self._warn_of_erasure = warn_of_erasure
         self._prefers_speed = prefers_speed
         self._scanned: Counter[str] = Counter()
         self.documents_read: Counter[tuple[str, str | None]] = Counter()
@@ -90,11 +97,31 @@ class Tables(dict[str | Past, Documents]):
             self[each.name] = self._documents(Wanted(each.name), each.documents, is_counted=each.is_counted)
 
     def __missing__(self, past: Past) -> Documents:
+        if isinstance(past, JournalRange):
+            return self._journal(past)
         schema = self._schemas.get(past.table)
         is_indexed = schema is not None and isinstance(past, Snapshot) and past.moment is not None
         return self._documents(
             Wanted(past.table, past=past), schema.documents if schema and is_indexed else 0
         )
+
+    def _journal(self, past: JournalRange) -> JournalTable:
+        if not isinstance(self._link.values, JsonCodec):
+            raise QueryError("QLDB's protocol has no changes(): use history(), or Stele's own clients")
+
+        def walked(walk: Walk, used: Paths) -> Iterator[tuple[str, Value]]:
+            if walk.keys is not None:
+                walk = replace(walk, keys=frozenset(filter(is_key, walk.keys)))
+            members = frozenset([each for each in CHANGE.fields if below(used, each)])
+            wanted = Wanted(past.table, past=past, walk=walk, members=members)
+            reader = ChangeReader(wanted, self._link, None, _Indexes(Table(past.table), self._ask, past))
+            reader.warn = self._warn_of_erasure
+            return reader.all()
+
+        found = JournalTable(lambda: walked(Walk(), WHOLE), lambda key: ())
+        found.walked = walked
+        found.has_field = lambda name, is_in: is_in(dict.fromkeys(CHANGE.fields))
+        return found
 
     def _read_pages(self, wanted: Sequence[Wanted]) -> Sequence[Page]:
         pages = self._ask(wanted)

@@ -17,7 +17,7 @@ from stele.format.errors import InvalidName
 from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX
 from stele.format.names import check_document_key
 from stele.query.plan.index_entries import entries_in
-from stele.query.plan.past import History
+from stele.query.plan.past import History, Snapshot
 from stele.query.syntax.tree import Name
 from stele.query.values import ranges
 from stele.query.values.documents import read_page
@@ -75,7 +75,7 @@ class TableReader:
         projection: Projection | None = None,
     ) -> None:
         past = wanted.past
-        self._of_revisions = isinstance(past, History) or (past is not None and past.committed)
+        self._of_revisions = isinstance(past, History) or (isinstance(past, Snapshot) and past.committed)
         if projection is not None and self._of_revisions:
             wanted = replace(wanted, members=members_in(projection.used))
         self._wanted = wanted
@@ -145,13 +145,7 @@ class TableReader:
 
     def _with_key(self, key: Value) -> list[Wanted]:
         """The request for a document with this key; none for an invalid key."""
-        if type(key) is not str:
-            return []
-        try:
-            check_document_key(key)
-        except InvalidName:
-            return []
-        return [replace(self._wanted, key=key)]
+        return [replace(self._wanted, key=key)] if type(key) is str and is_key(key) else []
 
     def _within_keys(self, wanted: Range) -> Iterator[_Pair]:
         keys = keys_of(wanted)
@@ -248,6 +242,14 @@ class TableReader:
         ((_, whole),) = self._whole(page, page.declarations[0] if page.declarations else self._declaration)
         revision.clear()
         revision.update(whole)
+
+
+def is_key(text: str) -> bool:
+    try:
+        check_document_key(text)
+    except InvalidName:
+        return False
+    return True
 
 
 def _within_index(page: Page, layout: Layout, parts: Sequence[Wanted], seen: Container[str]) -> Page:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import cached_property
 from itertools import islice
 
 import msgspec
@@ -19,20 +20,32 @@ from node.query.messages import Ask
 from node.query.pages import Page, Wanted, history_after
 from node.query.revisions import MEMBERS
 from node.service.counters import Counters
+from node.service.journal_changes import Extent, JournalChanges
 from node.service.query_workers import ReadPage
 from node.service.revision_texts import RevisionTexts
 from node.service.scan_choice import prefers_scan
 from node.service.sender import Sender
+from node.service.source_times import Reach, SourceTimes
 from node.service.statement_columns import columns_page
 from node.service.statement_tables import hold_tables
 from node.service.statement_tables import tables_of as tables_of
 from node.service.views import Views
 from stele.format.index_keys import Range
 from stele.format.names import is_table_id, make_table_id, table_name
-from stele.query.plan.past import INFORMATION_SCHEMA, USER_TABLES, History, Moment, Past, Snapshot
+from stele.query.plan.past import (
+    INFORMATION_SCHEMA,
+    USER_TABLES,
+    History,
+    JournalRange,
+    Moment,
+    Past,
+    Snapshot,
+)
 from stele.query.syntax.declarations import definitions_of
 from stele.query.syntax.schema import Table
+from stele.rules.contexts import SOURCE_TABLE
 from stele.rules.declaration import Declaration
+from stele.rules.system import CONTEXTS_TABLE
 from storage.errors import BlockUnknown, TableUnknown
 from storage.index.reading import IndexInfo, IndexRange
 from storage.index.subtotals import Addend, Subtotals
@@ -47,6 +60,11 @@ TOTALS_AT_ONCE = 16
 
 SUBTOTAL_STEPS_AT_ONCE = 64
 """Nodes of a tree, or changed documents, that one turn adds to subtotals."""
+
+COMMIT_DISORDER_US = 2_000_000
+"""PostgreSQL reads its clock before it writes a commit, so commit times ascend only roughly."""
+
+_NOT_REACHED = "the source has not yet recorded a commit after that time"
 
 _decode_entry = msgspec.json.Decoder(CatalogueEntry).decode
 
@@ -72,6 +90,8 @@ class StatementReads:
     _subtotals: dict[tuple[str, str], Subtotals | None] = field(default_factory=dict, init=False)
     _addends: Iterator[list[Addend] | None] | None = field(default=None, init=False)
     """The rest of the subtotals that are being read."""
+    _journals: dict[JournalRange, JournalChanges] = field(default_factory=dict, init=False)
+    _reaches: dict[int, Reach] = field(default_factory=dict, init=False)
 
     async def check(self) -> None:
         """Raise Problem if the sender may no longer read what the statement has read."""
@@ -111,7 +131,11 @@ class StatementReads:
 
         async def noted(wanted: Wanted) -> Page:
             page = await self.page(wanted)
-            if page.documents and wanted.table not in INFORMATION_SCHEMA:
+            if isinstance(wanted.past, JournalRange):
+                keys = None if wanted.walk is None or wanted.walk.keys is None else sorted(wanted.walk.keys)
+                for name in dict(page.documents):
+                    notes.examined(self.view.ledger, name, ask.statement, keys)
+            elif page.documents and wanted.table not in INFORMATION_SCHEMA:
                 is_scan = wanted.key is None and wanted.index is None and not wanted.prefix
                 keys = None if is_scan else [key for key, _ in page.documents]
                 notes.examined(self.view.ledger, self._table(wanted.table), ask.statement, keys)
@@ -141,6 +165,12 @@ class StatementReads:
             numbers = await self.counters.take(self.transaction, wanted.table, wanted.numbered, wanted.rows)
             return Page([], numbers=numbers)
         past = wanted.past
+        if isinstance(past, JournalRange):
+            return await self._changes(wanted, past)
+        if isinstance(past, Snapshot):
+            if wanted.is_lag:
+                return Page([], warnings=await self._lag_warnings(past))
+            past = await self._in_ledger(past)
         if wanted.is_declaration and past is not None:
             return Page([], declarations=[await self._declaration(wanted.table, past)])
         if wanted.table not in INFORMATION_SCHEMA:
@@ -178,7 +208,7 @@ class StatementReads:
             return msgspec.structs.replace(page, declarations=[await self._declaration(wanted.table, past)])
         return page
 
-    async def _revisions(self, view: View, wanted: Wanted, past: Past) -> Page:
+    async def _revisions(self, view: View, wanted: Wanted, past: Snapshot | History) -> Page:
         if isinstance(past, History):
             return await self._history(view, wanted, past)
         if wanted.index is not None:
@@ -341,9 +371,14 @@ class StatementReads:
         if sources is None:
             return None
         counts: dict[tuple[str, int | None, int], int] = {}
-        for each in sources:
-            if each.table in INFORMATION_SCHEMA or not self._may_read(table_name(each.table)):
+        sides = 0
+        for given in dict.fromkeys(sources):
+            if isinstance(given, JournalRange):
+                sides += await self._erased_sides(given)
                 continue
+            if given.table in INFORMATION_SCHEMA or not self._may_read(table_name(given.table)):
+                continue
+            each = await self._in_ledger(given) if isinstance(given, Snapshot) else given
             # A query that needs no document of a source succeeds even if its table or moment does not exist.
             with suppress(TableUnknown, BlockUnknown, NotPast, TimeAhead):
                 table, since = each.table, None
@@ -358,11 +393,118 @@ class StatementReads:
                     counts.setdefault(source, self.transaction.erased(table))
                 else:
                     counts[source] = view.erased(table, since)
-        return sum(counts.values())
+        return sum(counts.values()) + sides
+
+    # The journal.
+
+    async def _changes(self, wanted: Wanted, past: JournalRange) -> Page:
+        if wanted.is_declaration:
+            return Page([])
+        changes = await self._journal(past)
+        if wanted.is_lag:
+            end_us = changes.extent.end_us
+            is_mirrored = any(map(self._may_read, self._source_times.tables))
+            if end_us is None or not is_mirrored or (await self._reach(end_us)).is_reached:
+                return Page([])
+            return Page([], warnings=[f"changes() may lack changes of mirrored tables: {_NOT_REACHED}"])
+        if self.transaction is not None and not wanted.after and (past.end is None or past.end.seq is None):
+            self.transaction.read_catalogue()
+            for table in tables_of(self.view):
+                if table.state == "active" and self._may_read(table.name):
+                    self.transaction.remember_keys(table.name)
+        async with self.views.reads.turn():
+            page = changes.page(wanted)
+        self.names.update(dict(page.documents))
+        return page
+
+    async def _journal(self, past: JournalRange) -> JournalChanges:
+        if past not in self._journals:
+            extent, store = await self._extent(past), self.views.store
+            view = store.view(self.view.ledger, max(self.view.seq, extent.last_seq))
+            journal, tables = store.journal(view.ledger), (*former_tables_of(view), *tables_of(view))
+            self._journals[past] = JournalChanges(journal, view, extent, tables, self._may_read)
+        return self._journals[past]
+
+    async def _extent(self, past: JournalRange) -> Extent:
+        start, end = past.start or Moment(seq=0), past.end or Moment(seq=self.view.seq)
+        if past.end is not None and _is_before(end, start):
+            raise Problem("query-invalid", "changes() takes the earlier moment first")
+        first_seq, last_seq = start.seq or 0, await self._seq_of(end) or 0
+        if start.time_us is not None:
+            first_seq = await self._seq_of(Moment(time_us=start.time_us - 1)) or 0
+        if self.view.table(SOURCE_TABLE) is not None:
+            if start.time_us is not None:
+                first_seq = min(first_seq, (await self._reach(start.time_us - COMMIT_DISORDER_US)).seq)
+            if end.time_us is not None:
+                last_seq = max(last_seq, (await self._reach(end.time_us + COMMIT_DISORDER_US)).seq)
+        return Extent(first_seq, last_seq, start.time_us, end.time_us)
+
+    async def _erased_sides(self, past: JournalRange) -> int:
+        """The erased contents before and after the changes, and the contexts for a reader of all contexts."""
+        changes = await self._journal(past)
+        view, (first_seq, last_seq, _, _) = changes.view, changes.extent
+        tables, contexts = [*changes.tables], view.table(CONTEXTS_TABLE)
+        if contexts is not None and contexts.is_system and self._may_read(CONTEXTS_TABLE):
+            tables.append(contexts.id)
+        journal = self.views.store.journal(view.ledger)
+        return sum(journal.erased_sides(each, first_seq, last_seq) for each in tables)
+
+    # The time of a source.
+
+    async def _lag_warnings(self, past: Snapshot) -> list[str]:
+        """The warnings if a mirrored table lacks commits that its source had made by a time."""
+        table, moment = table_name(past.table), past.moment or Moment()
+        if moment.source_time_us is not None:
+            await self._in_ledger(past)
+            if (await self._reach(moment.source_time_us)).is_exact:
+                return []
+            return [
+                f"table {table!r} may lack commits up to that time: the next changes in the ledger have no "
+                "commit time, because they were copied, reconciled or replicated, or their context is erased"
+            ]
+        if moment.time_us is None or not self._is_mirrored(table):
+            return []
+        store, ledger = self.views.store, self.view.ledger
+        # The statement's own view may be as of that time, and so lack the late blocks.
+        reach = await SourceTimes(store, self.views.reads, store.view(ledger)).reach(moment.time_us)
+        if reach.seq > (store.seq_at(ledger, moment.time_us) or 0):
+            return [
+                f"table {table!r} is mirrored, and commits before that time were recorded later: for "
+                "PostgreSQL's rows at that time, read it AS OF SOURCE TIME"
+            ]
+        if reach.is_reached and reach.is_exact:
+            return []
+        reason = "the next changes in the ledger have no commit time" if reach.is_reached else _NOT_REACHED
+        return [f"table {table!r} is mirrored, and may lack commits before that time: {reason}"]
+
+    async def _in_ledger(self, past: Snapshot) -> Snapshot:
+        """Replace the time of a source with its block. Raises Problem."""
+        if past.moment is None or past.moment.source_time_us is None:
+            return past
+        if not self._is_mirrored(table_name(past.table)):
+            detail = f"AS OF SOURCE TIME needs a mirrored table, and {past.table!r} is none: use AS OF TIME"
+            raise Problem("query-invalid", detail)
+        reach = await self._reach(past.moment.source_time_us)
+        if not reach.is_reached:
+            detail = f"table {past.table!r} cannot be read as of that source time yet: {_NOT_REACHED}"
+            raise Problem("query-invalid", f"{detail}. Give an earlier time, or check that the source runs")
+        return msgspec.structs.replace(past, moment=Moment(seq=reach.seq))
+
+    def _is_mirrored(self, table: str) -> bool:
+        return self._may_read(table) and table in self._source_times.tables
+
+    async def _reach(self, time_us: int) -> Reach:
+        if time_us not in self._reaches:
+            self._reaches[time_us] = await self._source_times.reach(time_us)
+        return self._reaches[time_us]
+
+    @cached_property
+    def _source_times(self) -> SourceTimes:
+        return SourceTimes(self.views.store, self.views.reads, self.view)
 
     # The past.
 
-    async def _declaration(self, table: str, past: Past) -> Declaration | None:
+    async def _declaration(self, table: str, past: Snapshot | History) -> Declaration | None:
         """As `declaration_of`."""
         if table in INFORMATION_SCHEMA or not self._may_read(table_name(table)):
             return None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import islice
 
 import msgspec
 
@@ -12,8 +13,10 @@ from stele.format.signed_write import Signed
 from stele.wire.journal import Departure
 from storage import keys, rows
 from storage.disk import Disk
+from storage.erased_counts import erased_sides
 from storage.errors import BlockUnknown, InvariantBroken
 from storage.ledger_state import LedgerState, stored_block
+from storage.scans import LEAF_MAX, revision_of
 from storage.view import Revision
 
 
@@ -129,16 +132,47 @@ class Journal:
         leaves = enumerate(map(decode_leaf, block.leaves))
         return [(leaf, self._stored_revision(leaf, seq, index)) for index, leaf in leaves if wanted(leaf)]
 
+    def with_previous(self, leaf: Leaf, seq: int, index: int) -> tuple[Revision, Revision | None]:
+        """The revision of a leaf, and the one before it, which may be in the same block."""
+        stem = self._stem(leaf.table, leaf.key)
+        place = stem + keys.revision_suffix(seq, index)
+        if not leaf.version:
+            stored = self._disk.get(place)
+            found = [] if stored is None else [(place, stored)]
+        else:
+            found = [*islice(self._disk.walk(place, keys.end_of(stem)), 2)]
+        if not found or found[0][0] != place:
+            raise self._missing(leaf, seq)
+        own, *previous = [revision_of(leaf.key, *each) for each in found]
+        return own, previous[0] if previous else None
+
+    def nearest_seq(self, table_id: str, key: str, seq: int, *, descending: bool) -> int | None:
+        """The first block from `seq` on, in either direction, with a revision of a document."""
+        stem = self._stem(table_id, key)
+        if descending:
+            row = next(self._disk.walk(stem + keys.revision_suffix(seq, LEAF_MAX), keys.end_of(stem)), None)
+        else:
+            row = self._disk.last(stem, stem + keys.revision_suffix(seq, 0) + b"\0")
+        return None if row is None else keys.place_of(row[0][len(stem) :])[0]
+
+    def erased_sides(self, table_id: str, first_seq: int, last_seq: int) -> int:
+        """The number of erased contents before and after the changes of a table in some blocks."""
+        return erased_sides(self._disk, self._state.number, table_number(table_id), first_seq, last_seq)
+
     def _stored_revision(self, leaf: Leaf, seq: int, index: int) -> rows.RevisionRow:
-        number = table_number(leaf.table)
-        stem = keys.revisions_of_table(self._state.number, number) + leaf.key.encode() + b"\0"
-        row = self._disk.get(stem + keys.revision_suffix(seq, index))
+        row = self._disk.get(self._stem(leaf.table, leaf.key) + keys.revision_suffix(seq, index))
         if row is None:
-            raise InvariantBroken(
-                f"ledger {self._state.name!r}: block {seq} names revision {leaf.version} of document"
-                f" {leaf.key!r} in {leaf.table!r}, whose row is missing"
-            )
+            raise self._missing(leaf, seq)
         return rows.decode_revision(row)
+
+    def _stem(self, table_id: str, key: str) -> bytes:
+        return keys.revisions_of_table(self._state.number, table_number(table_id)) + key.encode() + b"\0"
+
+    def _missing(self, leaf: Leaf, seq: int) -> InvariantBroken:
+        return InvariantBroken(
+            f"ledger {self._state.name!r}: block {seq} names revision {leaf.version} of document"
+            f" {leaf.key!r} in {leaf.table!r}, whose row is missing"
+        )
 
     @property
     def shared_size(self) -> int:

@@ -67,6 +67,8 @@ def _tables_of(node: syntax.Node) -> Iterator[int]:
         match each:
             case syntax.Table(name, is_qualified=False) if name.text in named:
                 continue
+            case syntax.PastTable(kind="CHANGES"):
+                continue
             case syntax.Table(name) | syntax.PastTable(name):
                 yield name.at
 

@@ -173,7 +173,7 @@ def _relations(tokens: list[Token]) -> Iterator[tuple[str, ...]]:
             end = place
             while tokens[end + 1] == ("sign", ".") and _is_name(tokens[end + 2]):
                 end += 2
-            if tokens[end + 1] != ("sign", "(") or tokens[end][1] == "history":
+            if tokens[end + 1] != ("sign", "(") or tokens[end][1] in ("history", "changes"):
                 yield tuple([text for _, text in tokens[place : end + 1 : 2]])
 
 

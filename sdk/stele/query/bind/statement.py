@@ -20,7 +20,7 @@ from stele.query.bind.mistakes import misspelt
 from stele.query.bind.scope import Scope, Variable, normal, variables
 from stele.query.syntax import tree
 from stele.query.syntax.tree import Node
-from stele.query.values.static_types import ANY, BOOL, INT, STRING, Type, of_declaration
+from stele.query.values.static_types import ANY, BOOL, CHANGE, INT, STRING, Type, of_declaration
 from stele.rules.declaration import quoted
 
 _Columns = tuple[tree.Column, ...] | tree.Star | tree.OnlyValue | tree.Pivot
@@ -77,6 +77,8 @@ class _StatementBinder:
         declaration = self._binder.declarations.get(table or "")
         found = ANY if declaration is None else of_declaration(declaration)
         past = self._past_tables.get(table or "")
+        if past is not None and past.is_changes:
+            return CHANGE
         if past is None or not (past.is_history or past.is_committed):
             return found
         return Type("OBJECT", fields={"data": found, "metadata": _METADATA})

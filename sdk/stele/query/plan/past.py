@@ -1,12 +1,13 @@
 """Sources in FROM other than the present documents of a table.
 
-`cars AS OF SEQ 5`, `_ql_committed_cars`, `history(cars, …)` and those of `information_schema` are tables
-of their own in the tree. The keys defined below identify them among a run's tables.
+`cars AS OF SEQ 5`, `_ql_committed_cars`, `history(cars, …)`, `changes(…)` and those of `information_schema`
+are tables of their own in the tree. The keys defined below identify them among a run's tables.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import ClassVar
 
 import msgspec
 
@@ -30,10 +31,11 @@ _EPOCH_NS = Timestamp(1970).instant_ns
 
 
 class Moment(msgspec.Struct, frozen=True):
-    """A block, or a time in microseconds since the epoch."""
+    """A block, or a time in microseconds since the epoch: the ledger's, or the commit time of its source."""
 
     seq: int | None = None
     time_us: int | None = None
+    source_time_us: int | None = None
 
 
 class Snapshot(msgspec.Struct, frozen=True, tag=True):
@@ -58,7 +60,15 @@ class History(msgspec.Struct, frozen=True, tag=True):
     end: Moment | None = None
 
 
-Past = Snapshot | History
+class JournalRange(msgspec.Struct, frozen=True, tag=True):
+    """The changes of all readable tables from `start` to `end`, inclusive."""
+
+    table: ClassVar[str] = "changes()"
+    start: Moment | None = None
+    end: Moment | None = None
+
+
+Past = Snapshot | History | JournalRange
 
 
 def with_committed(
@@ -81,10 +91,13 @@ def past_of(
     In AS OF, a name means the table that had it at that moment; in history(), the last one that had it. Both
     may be `dropped`.
     """
+    if node.is_changes:
+        bounds = [_bound(each, compiler) for each in node.moments]
+        return lambda row: JournalRange(*[each(row) for each in bounds])
     if node.moments or node.is_history:
         scope = Scope((*scope.tables, *dropped))
     table = USER_TABLES if node.table is None else _table(node.table, compiler, scope)
-    moments = [_moment(each, compiler) for each in node.moments]
+    moments = [_moment(each, compiler, is_source_time=node.is_source_time) for each in node.moments]
     if node.is_history:
         return lambda row: History(table, *[each(row) for each in moments])
     moment = moments[0] if moments else lambda row: None
@@ -103,20 +116,27 @@ def _table(node: Node, compiler: Compiler, scope: Scope) -> str:
     return found
 
 
-def _moment(node: Node, compiler: Compiler) -> Callable[[Row], Moment]:
+def _bound(node: Node, compiler: Compiler) -> Callable[[Row], Moment | None]:
+    """A moment, or None for null."""
+    evaluate, moment = compiler.compile(node, Scope(())), _moment(node, compiler)
+    return lambda row: None if plain(evaluate(row)) is None else moment(row)
+
+
+def _moment(node: Node, compiler: Compiler, *, is_source_time: bool = False) -> Callable[[Row], Moment]:
     evaluate = compiler.compile(node, Scope(()))
 
     def moment(row: Row) -> Moment:
         value = plain(evaluate(row))
-        if type(value) is int and 0 <= value <= INTEGER_MAX:
+        if type(value) is int and 0 <= value <= INTEGER_MAX and not is_source_time:
             return Moment(seq=value)
         try:
             found = Timestamp.parse(value) if isinstance(value, str) else value
         except ValueError:
             found = None
         if not isinstance(found, Timestamp):
-            message = "expected the number of a block, or a time such as '2026-12-22T18:00:00Z'"
-            raise compiler.binder.failed(message, node)
-        return Moment(time_us=(found.instant_ns - _EPOCH_NS) // 1000)
+            expected = "a time" if is_source_time else "the number of a block, or a time"
+            raise compiler.binder.failed(f"expected {expected} such as '2026-12-22T18:00:00Z'", node)
+        time_us = (found.instant_ns - _EPOCH_NS) // 1000
+        return Moment(source_time_us=time_us) if is_source_time else Moment(time_us=time_us)
 
     return moment

@@ -31,6 +31,7 @@ from stele.query.plan.join_order import (
     is_recursion,
     reads_working_table,
 )
+from stele.query.plan.journal import JournalTable, is_descending, walk_of
 from stele.query.plan.primary_key import with_key_term
 from stele.query.plan.provable_table import FirstRows, ProvableTable
 from stele.query.plan.terms import Condition, Term, Terms
@@ -53,7 +54,7 @@ from stele.query.syntax.tree import (
 )
 from stele.query.values.model import MISSING, Bag, Value
 from stele.query.values.order import MIRRORED
-from stele.query.values.projection import Paths, Projection
+from stele.query.values.projection import WHOLE, Paths, Projection
 from stele.rules.declaration import Declaration, field_at
 
 Element = tuple[Value, Value, Value]
@@ -304,6 +305,8 @@ class SourcePlanner:
         terms = self._terms(node, table, own)
         found = self._with_key(table, _usable(terms.of(wishes.where), wishes.is_kept))
         past = self._past_tables.get(table)
+        if past is not None and past.is_changes:
+            return self._journal(node, table, terms, inner, wishes)
         # The documents of several sides of an OR are merged by key, which is not unique in a history.
         ors = [] if past is not None and past.is_history else terms.alternatives(wishes.where)
         order = self._order_of(table, terms, wishes.order, inner, may_stop=wishes.may_stop)
@@ -350,6 +353,20 @@ class SourcePlanner:
             is_repeated=len(scope.levels) > 1 or any(scope.levels),
         )
         return Found(rows, access.slots, access.is_ordered, not found, totals)
+
+    def _journal(self, node: Source, table: str, terms: Terms, inner: Scope, wishes: Wishes) -> Found:
+        """Plan `changes()`."""
+        found, alternatives = terms.of(wishes.where), terms.alternatives(wishes.where)
+        descending = is_descending(order_of(terms, wishes.order, inner, may_stop=wishes.may_stop))
+        used = self.used_fields.get(table, WHOLE)
+        self.steps.add(f"WALK {table} BACKWARDS" if descending else f"WALK {table}")
+
+        def rows(row: Row) -> Iterable[Row]:
+            journal: JournalTable = row[0].tables[table]
+            walk = walk_of(found, alternatives, row, descending=bool(descending))
+            return _with_documents(node, row, journal.walked(walk, used))
+
+        return Found(rows, frozenset(), descending is not None, not found)
 
     def _with_key(self, table: str, terms: Sequence[Term]) -> list[Term]:
         """Add the term on the primary key. Revisions in a history may be older than that key."""

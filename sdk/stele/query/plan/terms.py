@@ -388,7 +388,7 @@ def _any_of(terms: Sequence[Term]) -> Term:
         terms[0].path,
         text,
         slots,
-        spans=lambda row, held: [each for term in terms for each in _spans_of(term, row, held)],
+        spans=lambda row, held: [each for term in terms for each in spans_of(term, row, held)],
     )
 
 
@@ -397,7 +397,7 @@ def _all_of(found: Sequence[Matches]) -> Matches:
     return Matches([value for each in found for value in each.values], spans)
 
 
-def _spans_of(term: Term, row: Row, held: IndexField) -> list[Span]:
+def spans_of(term: Term, row: Row, held: IndexField) -> list[Span]:
     if term.values is None:
         return [] if term.spans is None else term.spans(row, held)
     values, spans = term.values(row, held)

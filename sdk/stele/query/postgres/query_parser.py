@@ -213,6 +213,12 @@ class QueryParser(ExpressionParser):
                 raise self.error("42883", "history takes a table, and optionally a start and an end", at)
             self.need(")")
             return self._past(name, "HISTORY", moments, at)
+        if self.take_all("CHANGES", "("):
+            moments = () if self.next_is(")") else self.listed(self.expression)
+            if len(moments) > 2:
+                raise self.error("42883", "changes takes optionally a start and an end", at)
+            self.need(")")
+            return self._past(Identifier("changes", at=at), "CHANGES", moments, at)
         if self.next_is("(", ahead=1) or (self.next_is("PG_CATALOG") and self.next_is("(", ahead=3)):
             call = self.primary()
             if not isinstance(call, syntax.Call) or self.next_is("ORDINALITY", ahead=1):
@@ -226,6 +232,8 @@ class QueryParser(ExpressionParser):
         name = self.table_name()
         if self.next_is("SEQ", "TIME", ahead=2) and self.take_all("AS", "OF"):
             return self._past(name, self.advance().word, (self.operand(),), at)
+        if self.take_all("AS", "OF", "SOURCE", "TIME"):
+            return self._past(name, "SOURCE", (self.operand(),), at)
         return syntax.Table(name, self.alias(), is_qualified, at=at)
 
     def _past(self, name: Identifier, kind: Any, moments: tuple[Node, ...], at: int) -> Node:

@@ -44,6 +44,7 @@ from stele.query.syntax import tree
 from stele.query.values.model import Value
 from stele.query.values.names import fold
 from stele.query.values.routines import Routine
+from stele.query.values.static_types import CHANGE
 from stele.rules.declaration import UNFIT, Declaration, Field
 
 SERIES_LENGTH_MAX = 1_000_000
@@ -51,6 +52,7 @@ SERIES_LENGTH_MAX = 1_000_000
 From = tree.Source | tree.Join
 
 _METADATA = {"id": TEXT, "version": INT8, "txTime": TIMESTAMPTZ, "txId": TEXT}
+_OF_CHANGE = {"INT": INT8, "STRING": TEXT, "TIMESTAMP": TIMESTAMPTZ, "ARRAY": TEXT.array, "ANY": JSONB}
 
 
 class SourceAnalyzer(ExpressionAnalyzer):
@@ -170,23 +172,39 @@ class SourceAnalyzer(ExpressionAnalyzer):
 
     def note_past(self, node: syntax.PastTable) -> None:
         """Add an entry to `past_tables`."""
-        self._check_readable(node.name, (*self.tables, *self.dropped))
+        is_changes = node.kind == "CHANGES"
+        if not is_changes:
+            self._check_readable(node.name, (*self.tables, *self.dropped))
         moments = []
         for each in self.each(node.moments, Scope().within("a moment")):
-            is_seq = node.kind == "SEQ" or (node.kind == "HISTORY" and each.type.name in INTEGERS)
+            is_seq = node.kind == "SEQ" or (
+                node.kind in ("HISTORY", "CHANGES") and each.type.name in INTEGERS
+            )
             type_ = INT8 if is_seq else TIMESTAMPTZ
             moments.append(casts.coerce(each, type_, "implicit" if is_seq else "explicit").node)
         if any(map(tree.has_query, moments)):
             raise unsupported("a subquery in a moment", node.at)
-        name, is_history = exact(node.name.text, node.at), node.kind == "HISTORY"
-        self.past_tables[node.text] = tree.PastTable(name, tuple(moments), is_history=is_history, at=node.at)
+        self.past_tables[node.text] = tree.PastTable(
+            None if is_changes else exact(node.name.text, node.at),
+            tuple(moments),
+            is_history=node.kind == "HISTORY",
+            is_changes=is_changes,
+            is_source_time=node.kind == "SOURCE",
+            at=node.at,
+        )
 
     def _past(self, node: syntax.PastTable) -> tuple[From, Namespace]:
         self.note_past(node)
         alias = node.alias or syntax.Alias(node.name.text)
-        if node.kind != "HISTORY":
+        if node.kind not in ("HISTORY", "CHANGES"):
             return self.table(syntax.Identifier(node.text, at=node.at), alias)
         source = self.source(exact(node.text, node.at), alias.name)
+        if node.kind == "CHANGES":
+            columns = [
+                Column(name, self._column(read(source, name), _OF_CHANGE[each.kind]))
+                for name, each in CHANGE.fields.items()
+            ]
+            return source, _entry(source, alias, columns)
         fields = (self.declarations.get(node.text) or Declaration()).fields
         members = {
             "blockAddress": {},

@@ -214,10 +214,10 @@ class Table(Node):
 
 @dataclass(frozen=True, slots=True)
 class PastTable(Node):
-    """`history(table, moments)`, or `table AS OF SEQ moment` or TIME. `text` is its name in the plan."""
+    """`history(table, moments)`, `changes(moments)` or `table AS OF …`. `text` is its name in the plan."""
 
     name: Identifier
-    kind: Literal["HISTORY", "SEQ", "TIME"]
+    kind: Literal["HISTORY", "CHANGES", "SEQ", "TIME", "SOURCE"]
     moments: tuple[Node, ...]
     text: str
     alias: Alias | None = None

@@ -513,6 +513,12 @@ class QueryParser(Parser):
                     "history takes a table, and optionally a start and an end: history(t, '2026-12-22', 17)"
                 )
                 raise QueryInvalid(detail, self.text, expression.at)
+            case Call(function="CHANGES", arguments=bounds):
+                if len(bounds) > 2:
+                    detail = "changes takes optionally a start and an end: changes('2026-12-22', 17)"
+                    raise QueryInvalid(detail, self.text, expression.at)
+                found = PastTable(None, tuple(bounds), is_changes=True, at=at)
+                name = Name("changes", text="changes")
             case Path(
                 root=Name(folded="information_schema"), steps=(Field(name=Name(folded="user_tables")),)
             ):
@@ -525,13 +531,15 @@ class QueryParser(Parser):
                 table_name = text.removeprefix(COMMITTED)
                 table = Name(fold(table_name), text=table_name, at=at)
                 found, name = PastTable(table, is_committed=True, at=at), expression
-        if self.next_is("AS") and self.next_is("OF", ahead=1) and self.next_is("SEQ", "TIME", ahead=2):
+        is_as_of = self.next_is("AS") and self.next_is("OF", ahead=1)
+        of_source = is_as_of and self.next_is("SOURCE", ahead=2) and self.next_is("TIME", ahead=3)
+        if of_source or (is_as_of and self.next_is("SEQ", "TIME", ahead=2)):
             if found is None and isinstance(expression, Name):
                 found, name = PastTable(expression, at=at), expression
-            if found is None or found.is_history:
+            if found is None or found.is_history or found.is_changes:
                 raise self.wrong("the name of a table before AS OF", self.tokens[self.place - 1])
-            self.place += 3
-            found = replace(found, moments=(self.expression(),))
+            self.place += 4 if of_source else 3
+            found = replace(found, moments=(self.expression(),), is_source_time=of_source)
         if found is None:
             return expression, None
         text = " ".join(self.text[at : self.token.at].split())

@@ -99,8 +99,10 @@ def spans(text: str) -> Iterator[tuple[str, int, int]]:
 
 
 def may_read_past(text: str) -> bool:
-    """Whether a statement may have AS OF or history(). It is quick, and also true for such words in texts."""
+    """Whether a statement may have AS OF, history() or changes(). It is quick, and also true for texts."""
     upper = text.upper()
+    if "CHANGES" in upper and re.search(r"\bCHANGES\s*[(/-]", upper):  # A comment may follow the name.
+        return True
     return "HISTORY" in upper or ("OF" in upper and re.search(r"\bOF\b", upper) is not None)
 
 

@@ -229,13 +229,15 @@ class Source(Node):
 class PastTable(Node):
     """A table as of a moment, or its history between two moments (stele.query.plan.past).
 
-    `table` is a name or an id, None for the table of tables.
+    `table` is a name or an id, None for the table of tables and for `changes()`.
     """
 
     table: Node | None
     moments: tuple[Node, ...] = ()
     is_committed: bool = False
     is_history: bool = False
+    is_changes: bool = False
+    is_source_time: bool = False
 
 
 @dataclass(frozen=True, slots=True)

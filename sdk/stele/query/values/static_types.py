@@ -73,6 +73,31 @@ BOOL: Final = Type("BOOL")
 INT: Final = Type("INT")
 STRING: Final = Type("STRING")
 
+CHANGE: Final = Type(
+    "OBJECT",
+    fields={
+        "block": INT,
+        "ordinal": INT,
+        "tx": STRING,
+        "time": Type("TIMESTAMP"),
+        "time_from": STRING,
+        "recorded": Type("TIMESTAMP"),
+        "principal": STRING,
+        "claimed_user": STRING,
+        "context": ANY,
+        "table_name": STRING,
+        "key": STRING,
+        "version": INT,
+        "operation": STRING,
+        "before": ANY,
+        "after": ANY,
+        "changed": Type("ARRAY", items=STRING),
+        "erased": STRING,
+    },
+    is_closed=True,
+)
+"""A row of `changes()`."""
+
 
 @lru_cache(DECLARATIONS_CACHED)
 def of_declaration(declaration: Declaration) -> Type:

@@ -1,0 +1,158 @@
+"""PostgreSQL's commit times in a mirrored ledger, and the blocks that they correspond to."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import cached_property
+from itertools import islice
+from typing import Any, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from node.ledger.reads import Reads
+from node.query.changes import Commit
+from node.service.authors import Authors
+from stele.format.errors import InvalidTime
+from stele.format.times import parse_time
+from stele.rules.contexts import SOURCE_POSITION, SOURCE_TABLE
+from storage.store import Store
+from storage.view import Revision, View
+
+UNTIMED_BLOCKS_MAX = 256
+"""Successive blocks of a source without a commit time that one step of a search skips."""
+
+
+class _Author(msgspec.Struct, frozen=True):
+    principal: str
+    context: msgspec.Raw = msgspec.Raw()
+    context_erased: int | None = None
+
+
+_decode_author = msgspec.json.Decoder(_Author).decode
+
+
+def commit_of(revision: Revision, authors: Authors, *, is_of_source: bool) -> Commit:
+    """The commit of a revision. Only in a block of the source does the context give a time and a user."""
+    author = _decode_author(b"{%b}" % authors.members(revision).removeprefix(b","))
+    found = Commit(
+        revision.seq,
+        revision.tx,
+        revision.at,
+        revision.at,
+        principal=author.principal,
+        context=bytes(author.context),
+        is_context_erased=author.context_erased is not None,
+    )
+    context = members_of(found.context) if is_of_source else {}
+    match context:
+        case {"claimed": {"user": str(user)}}:
+            found = replace(found, claimed_user=user)
+    match context:
+        case {"committed_at": str(text)}:
+            with suppress(InvalidTime):  # The block's time stands in.
+                time_from = "origin" if "origin" in context else "source"
+                return replace(found, time_us=parse_time(text), time_from=time_from)
+    return found
+
+
+def members_of(payload: bytes) -> dict[str, Any]:
+    """The members of a context or a document; none if it is erased or not an object."""
+    found = msgspec.json.decode(payload) if payload else None
+    return found if isinstance(found, dict) else {}
+
+
+class Reach(NamedTuple):
+    """Block `seq` ends the last transaction that is known to have committed by some time.
+
+    `is_reached`: the ledger has a later commit, and so all earlier ones. `is_exact`: no block without a
+    reliable commit time lies between `seq` and that commit.
+    """
+
+    seq: int
+    is_reached: bool
+    is_exact: bool
+
+
+class SourceTimes:
+    """Searches the revisions of the source's position, as of `view`."""
+
+    def __init__(self, store: Store, reads: Reads, view: View) -> None:
+        self._store, self._reads, self._view = store, reads, view
+        self._authors = Authors(store.journal(view.ledger), view)
+        self._table = view.table(SOURCE_TABLE)
+
+    @cached_property
+    def tables(self) -> set[str]:
+        """The names of the mirrored tables."""
+        found = [] if self._table is None else self._view.history(SOURCE_TABLE, "settings", None, 1)
+        tables = members_of(found[0].payload).get("tables") if found else None
+        return {*tables} if isinstance(tables, dict) else set()
+
+    async def reach(self, time_us: int) -> Reach:
+        """A binary search, whose steps stay the same while the ledger grows."""
+        found = None
+        low = 0
+        for bit in reversed(range(self._view.seq.bit_length())):
+            middle = low | 1 << bit
+            if middle > self._view.seq:
+                continue
+            async with self._reads.turn():
+                is_earlier, position = self._probe(middle, time_us)
+            if is_earlier:
+                low, found = middle, position
+        async with self._reads.turn():
+            seq = 0 if found is None else self._whole(found)
+            following = self._first_commits(seq)
+            newest = (each for _, each in self._backwards(self._view.seq) if each.time_from == "source")
+            is_reached = any(
+                each.time_from == "source" and each.time_us > time_us
+                for each in (*following[-1:], *islice(newest, 1))
+            )
+        return Reach(seq, is_reached, all(each.time_from == "source" for each in following))
+
+    def _probe(self, seq: int, time_us: int) -> tuple[bool, Revision | None]:
+        """Whether no commit up to a block is later than a time, and the last block that shows this."""
+        count = 0
+        for position, commit in self._backwards(seq):
+            if commit.time_from == "source":
+                return commit.time_us <= time_us, position
+            if commit.recorded_us <= time_us:
+                return True, position
+            count += 1
+        return count < UNTIMED_BLOCKS_MAX, None
+
+    def _backwards(self, seq: int) -> Iterator[tuple[Revision, Commit]]:
+        """The last blocks of the source up to `seq`, newest first."""
+        for _ in range(UNTIMED_BLOCKS_MAX):
+            if self._table is None or seq < self._table.created_seq:
+                return
+            found = self._store.view(self._view.ledger, seq).history(SOURCE_TABLE, SOURCE_POSITION, None, 1)
+            if not found:
+                return
+            yield found[0], commit_of(found[0], self._authors, is_of_source=True)
+            seq = found[0].seq - 1
+
+    def _first_commits(self, seq: int) -> list[Commit]:
+        """The blocks of the source that have a context, after `seq` and up to the first commit time."""
+        found: list[Commit] = []
+        if self._table is None:
+            return found
+        page = self._view.revisions(SOURCE_TABLE, seq, limit=UNTIMED_BLOCKS_MAX, key=SOURCE_POSITION)
+        for position in page.revisions:
+            commit = commit_of(position, self._authors, is_of_source=True)
+            if position.seq > seq and (commit.context or commit.is_context_erased):
+                found.append(commit)
+                if commit.time_from == "source":
+                    break
+        return found
+
+    def _whole(self, position: Revision) -> int:
+        """The block of a position, or the one before the transaction of which it has only some parts."""
+        for _ in range(UNTIMED_BLOCKS_MAX):
+            parts = members_of(position.payload).get("parts")
+            if type(parts) is not int or not 0 < parts <= position.version:
+                break
+            position = self._view.version(SOURCE_TABLE, SOURCE_POSITION, position.version - parts) or position
+        return position.seq

@@ -1,0 +1,93 @@
+"""Plan `changes()`: the part of the journal that conditions leave, and the direction in which to walk it."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+import msgspec
+
+from stele.format.limits import INTEGER_MAX
+from stele.query.errors import EvaluationFailed
+from stele.query.execute.run import Documents, Row, Table, Unbound
+from stele.query.plan.access_path import Arms, Order
+from stele.query.plan.terms import Term, spans_of
+from stele.query.values import ranges
+from stele.query.values.indexed import Contents, Declared, IndexField
+from stele.query.values.names import fold
+from stele.query.values.order import ABSENT, TEXT, order_key
+from stele.query.values.projection import Paths
+from stele.query.values.ranges import Span
+
+Place = tuple[int, int]
+"""The `block` and `ordinal` of a change."""
+
+_ORDER = [("block",), ("ordinal",)]
+
+
+class Walk(msgspec.Struct, frozen=True):
+    """The changes from `first` to `last`, inclusive, of some `tables` and `keys`; None means all."""
+
+    first: Place = (0, 0)
+    last: Place = (INTEGER_MAX, INTEGER_MAX)
+    tables: frozenset[str] | None = None
+    keys: frozenset[str] | None = None
+    descending: bool = False
+
+
+class JournalTable(Table):
+    """The rows of `changes()`. `walked` may leave out the columns that are not among the paths."""
+
+    walked: Callable[[Walk, Paths], Documents]
+
+
+def is_descending(order: Order | None) -> bool | None:
+    """The direction of the walk that provides an order; None if neither does."""
+    if order is None or order.known or len({each.descending for each in order.fields}) != 1:
+        return None
+    paths = [tuple(map(fold, each.path)) for each in order.fields]
+    return order.fields[0].descending if paths == _ORDER[: len(paths)] else None
+
+
+def walk_of(terms: Sequence[Term], alternatives: Sequence[Arms], row: Row, *, descending: bool) -> Walk:
+    """A walk that finds all changes which meet the conditions, and possibly others."""
+    first, last = _places(terms, row)
+    for arms in alternatives:
+        firsts, lasts = zip(*[_places([*terms, *arm], row) for arm in arms], strict=True)
+        first, last = max(first, min(firsts)), min(last, max(lasts))
+    return Walk(first, last, _texts(terms, "table_name", row), _texts(terms, "key", row), descending)
+
+
+def _places(terms: Sequence[Term], row: Row) -> tuple[Place, Place]:
+    first, last = zip(_integers(terms, "block", row), _integers(terms, "ordinal", row), strict=True)
+    return first, last
+
+
+def _integers(terms: Sequence[Term], column: str, row: Row) -> tuple[int, int]:
+    """The least and the greatest value that a column may have."""
+    spans = ranges.intersection(_spans(terms, column, "number", row), [ranges.like_type(0)])
+    low, high = (bisect_left(range(INTEGER_MAX), each, key=order_key) for each in ranges.hull(spans))
+    return low, high - 1
+
+
+def _texts(terms: Sequence[Term], column: str, row: Row) -> frozenset[str] | None:
+    """The values that a column may have, if the conditions list them."""
+    spans = _spans(terms, column, "", row)
+    are_listed = all(len(low) == 2 and low[0] == TEXT and high == (*low, True) for low, high in spans)
+    return frozenset([low[1] for low, _ in spans]) if are_listed else None
+
+
+def _spans(terms: Sequence[Term], column: str, declared: Declared, row: Row) -> list[Span]:
+    found, field = [ranges.ANY], IndexField(declared, lambda is_needed: Contents())
+    for term in terms:
+        if term.slots or tuple(map(fold, term.path)) != (column,):
+            continue
+        # The condition is evaluated again with each change, which reports its errors.
+        with suppress(EvaluationFailed, Unbound):
+            spans = spans_of(term, row, field)
+            # A term that admits null may mean another field, and a value of another type may convert.
+            kind = order_key(0 if declared else "")[0]
+            if all(low[:1] == (kind,) and high <= (ABSENT,) for low, high in spans):
+                found = ranges.intersection(found, spans)
+    return found
