@@ -88,12 +88,19 @@ def add_log_key(settings: Config, *, config: ConfigFile = None, uri: Uri = None)
 
 
 @keys_app.command
-def rotate_log(settings: Config, *, config: ConfigFile = None) -> int:
+def rotate_log(
+    settings: Config, *, config: ConfigFile = None, stolen: Annotated[bool, Parameter(negative="")] = False
+) -> int:
     """Switch the log to its new key. The current key and the new one sign the change.
 
     This changes the secrets of QLDB drivers: run `stele token aws` again for each.
+
+    Parameters
+    ----------
+    stolen
+        The log's key or a former key may have been stolen: updated policies keep no keys from before now.
     """
-    return _run(lambda: key_rotation.rotate_log(settings))
+    return _run(lambda: key_rotation.rotate_log(settings, stolen=stolen))
 
 
 @keys_app.command

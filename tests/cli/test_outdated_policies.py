@@ -53,12 +53,12 @@ def test_a_recovery(stele, tmp_path):
     check_offline(stele, before, after, "recovery")
 
 
-def test_a_rotation_and_a_move(stele, tmp_path, tmp_path_factory):
+def test_a_stolen_log_key_and_a_move(stele, tmp_path, tmp_path_factory):
     with ServedNode(tmp_path) as node:
         node.ledger("l", "t")
         before = evidence(stele, node, tmp_path / "before")
         add_log_key(node.config)
-        rotate_log(node.config)
+        rotate_log(node.config, stolen=True)
         remove_former(node.config)
     with ServedNode(tmp_path) as node:
         rotated = evidence(stele, node, tmp_path / "rotated")

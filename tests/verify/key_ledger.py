@@ -5,7 +5,7 @@ from __future__ import annotations
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from stele.format.cosignature import Cosigner
-from stele.format.key_statement import retire_replica_text, set_log_text, set_replica_text
+from stele.format.key_statement import ROUTINE, retire_replica_text, set_log_text, set_replica_text
 from stele.format.note import SigningKey, sign_note
 from stele.verify.note import VerifierKey
 from stele.verify.policy import TrustPolicy
@@ -44,12 +44,18 @@ class Keys:
         text = set_replica_text(name[:2], [str(each) for each in (cosigner_key(name), second) if each])
         self.state(sign_note(text, self.log, *map(plain, also_signed_by), plain(name)))
 
-    def retire(self, name: str) -> None:
-        self.state(sign_note(retire_replica_text(name[:2], [str(cosigner_key(name))]), self.log))
+    def retire(self, name: str, *, routine: bool = False) -> None:
+        text = retire_replica_text(name[:2], [str(cosigner_key(name))])
+        self.state(sign_note(text, self.log, *self._mark(routine)))
 
-    def rotate_log(self, name: str) -> None:
+    def _mark(self, routine: bool) -> list[SigningKey]:
+        return [SigningKey(ROUTINE, self.log.private_key)] if routine else []
+
+    def rotate_log(self, name: str, *, routine: bool = False) -> None:
         following = SigningKey(self.log.name, private(name))
-        self.state(sign_note(set_log_text(following.verifier_key()), self.log, following))
+        self.state(
+            sign_note(set_log_text(following.verifier_key()), self.log, following, *self._mark(routine))
+        )
         self.log = self.journal.key = following
 
     def seal(self, *signers: str) -> None:

@@ -24,7 +24,7 @@ from node.notices import Stated, encode_notice
 from node.trust.hardware import failures, sign_with
 from node.trust.keys.key_journal import KeyJournal
 from node.trust.keys.own_keys import LogKeys, ReplicaKeys
-from stele.format.key_statement import retire_replica_text, set_log_text, set_replica_text
+from stele.format.key_statement import ROUTINE, retire_replica_text, set_log_text, set_replica_text
 from stele.format.note import SigningKey, sign_note
 from stele.hardware import HardwareKey, HardwareKeyError
 from stele.verify.errors import VerificationError
@@ -226,7 +226,8 @@ class KeyPublishing:
         for node_id in (*self._speaker.membership.retired, *sorted(self._speaker.membership.standby_ids)):
             keys = history.replicas.get(node_id)
             if keys:
-                return _Unsigned(retire_replica_text(node_id, [str(key) for key in keys]), [signer])
+                signers = [signer, SigningKey(ROUTINE, signer.private_key)]
+                return _Unsigned(retire_replica_text(node_id, [str(key) for key in keys]), signers)
         return None
 
     async def _record_checkpoints(self) -> None:

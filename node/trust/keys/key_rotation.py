@@ -18,7 +18,7 @@ from node.trust.hardware import is_failing
 from node.trust.keys.own_keys import LogKeys
 from node.trust.keys.signing_keys import CosignerKeys, former_key_file, load_log_keys, next_key_file
 from stele.files import write_private
-from stele.format.key_statement import retire_replica_text, set_log_text, set_replica_text
+from stele.format.key_statement import ROUTINE, retire_replica_text, set_log_text, set_replica_text
 from stele.format.note import SigningKey, sign_note
 from stele.hardware import HardwareKey, HardwareKeyError
 from stele.private_keys import encode_private_key
@@ -169,10 +169,10 @@ def add_log_key(config: Config, uri: str | None = None) -> bool:
     return True
 
 
-def rotate_log(config: Config) -> str:
+def rotate_log(config: Config, *, stolen: bool = False) -> str:
     """Switch the log to the new key in log_key_file; return its verifier key.
 
-    Raises KeyRotationFailed, SigningKeyInvalid.
+    With `stolen`, policies keep no earlier key. Raises KeyRotationFailed, SigningKeyInvalid.
     """
     history = _history(config)
     following = _next_log_key(config, history)
@@ -181,8 +181,10 @@ def rotate_log(config: Config) -> str:
             f"{config.log_key_path} holds no new key, only keys that the log has already used. Make one "
             "with steled keys add-log-key, and bring the file to every node first"
         )
-    note = sign_note(set_log_text(following.verifier_key()), _log_signer(config, history), following)
-    _record(config, note)
+    signers = [_log_signer(config, history), following]
+    if not stolen:
+        signers.append(SigningKey(ROUTINE, following.private_key))
+    _record(config, sign_note(set_log_text(following.verifier_key()), *signers))
     return following.verifier_key()
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import accumulate
 from pathlib import Path
 from time import monotonic, sleep
 
@@ -10,14 +11,15 @@ from cyclopts import App
 
 from stele.cli.connection import CONNECTION, Connection, File, Flag, read_policy
 from stele.cli.exits import UsageError, complain
-from stele.client.errors import Unavailable
+from stele.client.errors import SteleError, Unavailable
 from stele.client.limits import FOLLOW_KEYS_PAUSE_S, FOLLOW_KEYS_TIMEOUT_S
 from stele.client.trust.key_changes import ledger_of
 from stele.client.trust.policy import parse_key
 from stele.files import destination
 from stele.verify.errors import Unsigned
+from stele.verify.limits import POLICY_SIZE_BYTES_MAX
 from stele.verify.origin import Origin
-from stele.verify.policy import Group, TrustPolicy, Witness
+from stele.verify.policy import FormerKeys, Group, TrustPolicy, Witness
 from stele.wire.cluster import ClusterKeys
 
 policy_app = App(name="policy", help="Trust policies: the signatures that a checkpoint must have.")
@@ -37,7 +39,8 @@ def make_policy(
     """Write a trust policy (C2SP tlog-policy) with the keys of the present voters.
 
     The keys are what the servers state: compare them with those that the operators of the replicas publish.
-    Waits a few seconds for a voter that has just been added, and has no key yet.
+    Waits a few seconds for a voter that has just been added, and has no key yet. The file also has the keys
+    that routine changes have replaced, for earlier receipts.
 
     Parameters
     ----------
@@ -75,8 +78,7 @@ def make_policy(
         raise UsageError(f"--required must be between 1 and {len(voters)}, the number of voters")
     group = Group(votes, tuple(witnesses))
     policy = TrustPolicy((log,), witnesses, {"replicas": group}, "replicas")
-    with destination(file) as out:
-        out.write(str(policy).encode())
+    _write(policy, file, connection)
     complain("the cluster stated these keys itself; compare them with those that its operators publish")
 
 
@@ -86,7 +88,7 @@ def update_policy(old: Path, /, *, file: File = None, connection: Connection = C
 
     These are proved by the keys in it. Nothing has to be compared by hand again. Ends with exit code 5 when
     replicas that have to sign are down, and with 6 when the present keys are not those that the policy's have
-    confirmed.
+    confirmed. The keys that routine changes have replaced stay in the file, for earlier receipts.
 
     Parameters
     ----------
@@ -106,13 +108,40 @@ def update_policy(old: Path, /, *, file: File = None, connection: Connection = C
                 )
             # Changed keys are cosigned within a moment.
             sleep(FOLLOW_KEYS_PAUSE_S)
-    with destination(file) as out:
-        out.write(str(present).encode())
+    _write(present, file, connection)
     if len(present.witnesses) < len(policy.witnesses):
         complain(
             f"the policy now needs {present.demand()}. It leaves out replicas that were removed, and in a "
             "policy of ML-DSA keys those without one"
         )
+
+
+def _write(policy: TrustPolicy, file: File, connection: Connection) -> None:
+    """Write a policy with the former keys that the cluster's history proves, and that fit into the file."""
+    former = _former_keys(policy, connection)
+    room_bytes = POLICY_SIZE_BYTES_MAX - len(str(policy).encode())
+    fitting = sum(size <= room_bytes for size in accumulate(len(f"{each}\n".encode()) for each in former))
+    if fitting < len(former):
+        complain(
+            f"warning: the keys that were replaced up to {former[fitting].replaced_at} do not fit into the "
+            "file: keep an earlier policy for their receipts"
+        )
+    with destination(file) as out:
+        out.write(str(replace(policy, former=former[:fitting])).encode())
+
+
+def _former_keys(policy: TrustPolicy, connection: Connection) -> tuple[FormerKeys, ...]:
+    """Wait for proved former keys. Without them the policy still serves live reads, so this only warns."""
+    late_s = monotonic() + FOLLOW_KEYS_TIMEOUT_S
+    with connection.open() as client:
+        while True:
+            try:
+                return client.former_keys(policy)
+            except SteleError as error:
+                if not isinstance(error, Unavailable) or monotonic() > late_s:
+                    complain(f"warning: the policy has no former keys; update it later to add them: {error}")
+                    return ()
+            sleep(FOLLOW_KEYS_PAUSE_S)
 
 
 def _check_met(connection: Connection, policy: TrustPolicy) -> None:

@@ -348,6 +348,7 @@ class BlockingClient(Bridged):
     remove_member = blocking(Client.remove_member)
     keys = blocking(Client.keys)
     follow_policy = blocking(Client.follow_policy)
+    former_keys = blocking(Client.former_keys)
     transfer_leadership = blocking(Client.transfer_leadership)
 
     whoami = blocking(Client.whoami)

@@ -18,10 +18,11 @@ from stele.client.ledger import Ledger
 from stele.client.limits import STATUS_TIMEOUT_S, TIMEOUT_S_DEFAULT
 from stele.client.transport.credentials import TokenSource, checked_token
 from stele.client.transport.http import Request, Transport, path_segment, routed_to
-from stele.client.trust.key_changes import follow_keys
+from stele.client.trust.key_changes import follow_keys, proved_former_keys
 from stele.client.trust.memory import CheckpointMemory, InProcessMemory
 from stele.client.trust.policy import TrustPolicy, is_key_of
 from stele.format.note import SigningKey
+from stele.verify.policy import FormerKeys
 from stele.verify.policy import TrustPolicy as Policy
 from stele.wire.cluster import ClusterKeys, ClusterStatus, DatabaseFile, MemberInfo, Readiness, Transferred
 from stele.wire.ledgers import LedgerInfo, LedgerList, TimeCorrection
@@ -246,6 +247,13 @@ class Client(AccessControl):
         with `usable` also if there is no change to follow, and a recovery has left too few of its replicas.
         """
         return await follow_keys(self._transport, policy, self._memory, usable=usable)
+
+    async def former_keys(self, policy: Policy) -> tuple[FormerKeys, ...]:
+        """The keys that routine changes have replaced, for the member `former` of an up-to-date policy.
+
+        Raises Unavailable until the policy's quorum has cosigned the last change, and VerificationFailed.
+        """
+        return await proved_former_keys(self._transport, policy)
 
     async def transfer_leadership(self, target: str | None = None) -> str:
         """Transfer leadership to `target`, by default the most up-to-date node.

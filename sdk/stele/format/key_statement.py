@@ -19,6 +19,9 @@ from typing import Final
 
 KEY_STATEMENT_HEADER: Final = "stele-keys/v1"
 
+ROUTINE: Final = "stele-keys/routine"
+"""The log's key also signs under this name if the keys that a statement ends were neither lost nor stolen."""
+
 
 def set_log_text(verifier_key: str) -> str:
     """The statement that sets or replaces the log key (type 01)."""

@@ -27,6 +27,7 @@ from stele.verify.note import COSIGNATURE_V1, ED25519, ML_DSA_44, VerifierKey, o
 KEYS_TABLE: Final = "keys"
 
 _HEADER: Final = "stele-keys/v1"
+_ROUTINE: Final = "stele-keys/routine"
 _KEYS_PER_STATEMENT_MAX: Final = 2
 
 
@@ -71,6 +72,11 @@ class RecordedStatement(NamedTuple):
     seq: int
     note: str
     statement: KeyStatement
+
+    @property
+    def is_marked_routine(self) -> bool:
+        """Whether the note says that the keys that it ends were neither lost nor stolen."""
+        return any(line.startswith(f"\u2014 {_ROUTINE} ") for line in split_note(self.note)[1])
 
 
 class _Document(msgspec.Struct, frozen=True):

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from datetime import datetime
 from typing import Final
 
 from stele.verify.errors import InvalidPolicy, InvalidVerifierKey, Mismatch, OtherKeys
@@ -17,8 +18,12 @@ from stele.verify.origin import Origin
 
 NO_QUORUM: Final = "none"
 
+_FORMER: Final = "#stele-former-keys"
+"""Starts a line of former keys, which is a comment to other readers of the format."""
+
 _forbidden = re.compile("[\x00-\x08\x0b-\x1f\x7f]").search
 _threshold_matches = re.compile("[1-9][0-9]{0,3}").fullmatch
+_time_matches = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ", re.ASCII).fullmatch
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,12 +43,36 @@ class Group:
 
 
 @dataclass(frozen=True, slots=True)
+class FormerKeys:
+    """Keys of a cluster's log and replicas that were valid together, until the first one was replaced."""
+
+    replaced_at: str
+    log: VerifierKey
+    replicas: tuple[VerifierKey, ...]
+
+    def __post_init__(self) -> None:
+        if _time_matches(self.replaced_at) is None:
+            raise InvalidPolicy(f"{self.replaced_at[:32]!r} is not a time like 2026-01-31T12:00:00Z")
+        try:
+            datetime.fromisoformat(self.replaced_at)
+        except ValueError as error:
+            raise InvalidPolicy(f"{self.replaced_at}: {error}") from None
+        if self.log.algorithm != ED25519 or len({key.name for key in self.replicas}) < len(self.replicas):
+            raise InvalidPolicy("former keys are the log's key, then one key for each replica")
+
+    def __str__(self) -> str:
+        return " ".join([_FORMER, self.replaced_at, *map(str, [self.log, *self.replicas])])
+
+
+@dataclass(frozen=True, slots=True)
 class TrustPolicy:
     """Accepts a checkpoint if one of `logs` signed it and `quorum` cosigned it.
 
     `logs` are keys whose names are the logs' origins. `witnesses` and `groups` are keyed by their names in
     the policy; `quorum` is one of these names, or "none". `log_urls` has the URLs of logs, by key, where
     stated. Create one with `parse`, or with `k_of_n` for the simple case.
+
+    `former` keys count only in stele.verify.former_keys. A policy that is derived from this one has none.
     """
 
     logs: tuple[VerifierKey, ...]
@@ -51,6 +80,7 @@ class TrustPolicy:
     groups: Mapping[str, Group] = field(default_factory=dict)
     quorum: str = NO_QUORUM
     log_urls: Mapping[VerifierKey, str] = field(default_factory=dict)
+    former: tuple[FormerKeys, ...] = ()
 
     def __post_init__(self) -> None:
         _check_keys(self.logs, "log")
@@ -86,7 +116,7 @@ class TrustPolicy:
             lines.append(" ".join(filter(None, ["witness", name, str(witness.key), witness.url])))
         for name, group in self.groups.items():
             lines.append(f"group {name} {group.required} {' '.join(group.members)}")
-        return "\n".join([*lines, f"quorum {self.quorum}", ""])
+        return "\n".join([*lines, f"quorum {self.quorum}", *map(str, self.former), ""])
 
     @property
     def keys(self) -> list[VerifierKey]:
@@ -142,6 +172,39 @@ class TrustPolicy:
                 groups[name] = Group(min(group.required, len(left)), left)
         quorum = self.quorum if self.quorum in witnesses or self.quorum in groups else NO_QUORUM
         return TrustPolicy(self.logs, witnesses, groups, quorum)
+
+    def with_keys(self, former: FormerKeys) -> TrustPolicy | None:
+        """The same demands on former keys, in place of the present ones. None if they cannot be met.
+
+        A group of all replicas gets the former replicas. It needs as many as before, and lets no more be
+        missing. In other policies, each replica gets its own former key.
+        """
+        cluster = Origin.parse(former.log.name).cluster
+        logs = [key for key in self.logs if Origin.parse(key.name).cluster == cluster]
+        if not logs:
+            return None
+        replicas = self.of_replicas(former.log.name).witnesses
+        algorithm = self.replica_algorithm(former.log.name)
+        keys = {key.name: Witness(key) for key in former.replicas if key.algorithm == algorithm}
+        witnesses = {name: each for name, each in self.witnesses.items() if name not in replicas}
+        groups = dict(self.groups)
+        whole = next((name for name, group in groups.items() if set(group.members) == replicas.keys()), None)
+        if whole is not None and self.quorum not in replicas:
+            # A name with a space differs from all names in the file.
+            members = {f"former {name}": each for name, each in keys.items()}
+            required = groups[whole].required + max(0, len(members) - len(replicas))
+            groups[whole] = Group(required, tuple(members))
+        else:
+            members = {name: keys[each.key.name] for name, each in replicas.items() if each.key.name in keys}
+        log = replace(logs[0], public_key=former.log.public_key)
+        try:
+            return TrustPolicy((log,), witnesses | members, groups, self.quorum)
+        except (InvalidPolicy, InvalidVerifierKey):  # Too few keys, or one that would count twice.
+            return None
+
+    def replica_algorithm(self, origin: str) -> int:
+        """The strongest type among the replicas' keys. Former keys of another type do not count."""
+        return max((each.key.algorithm for each in self.of_replicas(origin).witnesses.values()), default=0)
 
     def check_quorum(self, signers: Iterable[VerifierKey]) -> None:
         """Raise Unsigned unless these keys satisfy the quorum.
@@ -220,14 +283,15 @@ class _Reader:
         self._witnesses: dict[str, Witness] = {}
         self._groups: dict[str, Group] = {}
         self._quorum: str | None = None
+        self._former: list[FormerKeys] = []
 
     def policy(self) -> TrustPolicy:
         entries = 0
         for number, line in enumerate(self._lines, start=1):
             words = [word for word in re.split("[ \t]+", line) if word]
-            if not words or words[0].startswith("#"):
+            if not words or (words[0].startswith("#") and words[0] != _FORMER):
                 continue
-            entries += 1
+            entries += words[0] != _FORMER
             if entries > POLICY_ENTRIES_MAX:
                 raise InvalidPolicy("lines of a policy", expected=f"<= {POLICY_ENTRIES_MAX}", found=entries)
             try:
@@ -236,8 +300,9 @@ class _Reader:
                 raise InvalidPolicy(f"policy, line {number}: {error}") from None
         if self._quorum is None:
             raise InvalidPolicy("a policy has exactly one quorum line", found="none")
+        logs, former = tuple(self._logs), tuple(self._former)
         try:
-            return TrustPolicy(tuple(self._logs), self._witnesses, self._groups, self._quorum, self._log_urls)
+            return TrustPolicy(logs, self._witnesses, self._groups, self._quorum, self._log_urls, former)
         except InvalidVerifierKey as error:
             raise InvalidPolicy(f"policy: {error}") from None
 
@@ -261,6 +326,9 @@ class _Reader:
                 if name != NO_QUORUM:
                     _check_members([name], self._witnesses.keys() | self._groups.keys())
                 self._quorum = name
+            case [first, time, key, *keys] if first == _FORMER:
+                replicas = tuple(map(VerifierKey.parse, keys))
+                self._former.append(FormerKeys(time, VerifierKey.parse(key), replicas))
             case _:
                 raise InvalidPolicy(f"{' '.join(words)[:96]!r} is not a log, witness, group or quorum line")
 

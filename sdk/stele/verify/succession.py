@@ -85,8 +85,11 @@ class KeyReplay:
         self._history = KeyHistory()
         self.standings: dict[int, Standing] = {}
         self.notes: list[str] = []
-        self._lost: dict[str, str] = {}
+        self.lost: dict[str, str] = {}
         """By node id, the time of the recovery that left the node out."""
+        self.statements = self._history.recorded
+        self.times: dict[int, str] = {}
+        """The times of the blocks that have a statement."""
 
     def feed(self, line: bytes) -> None:
         """Check the next block, JSON text as served. Raises VerificationError."""
@@ -96,13 +99,13 @@ class KeyReplay:
         block = shape.decode(_block_decoder, line, "block")
         for revision in block.revisions:
             document = bytes(revision.data) if isinstance(revision.data, msgspec.Raw) else None
-            self._take(block.header.seq, revision.leaf, document)
+            self._take(block.header, revision.leaf, document)
             if revision.leaf.table.startswith("checkpoints@") and document is not None:
                 self._take_checkpoint(document)
             if revision.leaf.table.startswith("recoveries@") and document is not None:
                 with suppress(msgspec.DecodeError):  # The record only explains a failure.
                     lost = msgspec.json.decode(document, type=_Recovery).lost
-                    self._lost |= dict.fromkeys(lost, block.header.at)
+                    self.lost |= dict.fromkeys(lost, block.header.at)
         # Statements take effect once a seal covers them, because checkpoints are made only of seals.
         if block.header.kind == "seal":
             self._note_standing()
@@ -125,7 +128,7 @@ class KeyReplay:
     def recovery_without(self, policy: TrustPolicy) -> str | None:
         """The time of a recovery that has left too few of the policy's replicas. It is not proved."""
         clusters = {key.name.rpartition("/")[0] for key in policy.logs}
-        lost = {f"{cluster}/{node_id}": at for cluster in clusters for node_id, at in self._lost.items()}
+        lost = {f"{cluster}/{node_id}": at for cluster in clusters for node_id, at in self.lost.items()}
         cosigners = [each.key for each in policy.witnesses.values()]
         try:
             policy.check_quorum([key for key in cosigners if key.name not in lost])
@@ -138,9 +141,10 @@ class KeyReplay:
             key = self._history.successors[key]
         return key
 
-    def _take(self, seq: int, leaf: shape.Leaf, document: bytes | None) -> None:
+    def _take(self, header: shape.Header, leaf: shape.Leaf, document: bytes | None) -> None:
         try:
-            self._history.replay(seq, leaf.table, leaf.op, document)
+            if self._history.replay(header.seq, leaf.table, leaf.op, document) is not None:
+                self.times[header.seq] = header.at
         except Incomplete:
             raise
         except VerificationError:

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from contextlib import aclosing
+from dataclasses import replace
 
-from stele.client.errors import ClientOutdated, ServerFailed, SteleError, VerificationFailed
+from stele.client.errors import ClientOutdated, ServerFailed, SteleError, Unavailable, VerificationFailed
 from stele.client.journal.export import ExportHead, export_lines
 from stele.client.limits import KEY_CHECKPOINTS_MAX
 from stele.client.transport.http import Request, Transport, routed_to
 from stele.client.transport.response import following_page
+from stele.client.trust.key_periods import former_keys
 from stele.client.trust.memory import CarriedPolicy, CheckpointMemory
 from stele.verify.errors import NewerFormat, UnknownForm, Unsigned, VerificationError
 from stele.verify.note import VerifierKey
 from stele.verify.origin import Origin
-from stele.verify.policy import TrustPolicy
+from stele.verify.policy import FormerKeys, TrustPolicy
 from stele.verify.succession import KEY_LEDGER, KeyReplay, Succession, carry_over
 from stele.wire.journal import CheckpointPage
 
@@ -45,6 +47,7 @@ async def follow_keys(
     The result is remembered. Raises VerificationFailed when the quorum has signed a different history of keys
     than the server shows, and with `usable` when the keys end at a recovery.
     """
+    policy = replace(policy, former=())
     text = str(policy)
     known = memory.carried(text)
     since = None if known is None else _succession(known)
@@ -66,6 +69,24 @@ async def follow_keys(
     present = str(found.policy).encode("utf-8", "backslashreplace").decode()
     memory.carry(text, CarriedPolicy(present, list(map(str, found.logs)), found.size, found.root.hex()))
     return found.policy
+
+
+async def proved_former_keys(transport: Transport, policy: TrustPolicy) -> tuple[FormerKeys, ...]:
+    """The former keys for a policy of present keys, from a history that its quorum has cosigned.
+
+    Raises Unavailable until it has cosigned the last change of keys, and VerificationFailed.
+    """
+    replay, notes = await _history(transport, policy, 0)
+    former = former_keys(policy, replay)
+    if not former:
+        return ()
+    try:
+        found = carry_over(policy, replay.standings, notes)
+    except VerificationError as error:
+        raise VerificationFailed(f"the server shows another history of the keys: {error}") from error
+    if found is None or found.size <= replay.statements[-1].seq:
+        raise Unavailable("the policy's cosigners have not cosigned the last change of keys")
+    return former
 
 
 async def why_not_followed(transport: Transport, policy: TrustPolicy) -> str | None:
