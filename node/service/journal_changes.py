@@ -55,6 +55,11 @@ class _Block(NamedTuple):
     is_of_source: bool
 
 
+def is_listed(name: str) -> bool:
+    """Whether `changes()` lists a table that is not a system table."""
+    return name not in (CATALOGUE_TABLE, SOURCE_TABLE)
+
+
 class JournalChanges:
     """The changes in one extent, for one statement."""
 
@@ -68,11 +73,7 @@ class JournalChanges:
     ) -> None:
         """`tables` are all that users have had up to `view`."""
         self.view, self.extent = view, extent
-        self.tables = {
-            each.id: each.name
-            for each in tables
-            if each.name not in (CATALOGUE_TABLE, SOURCE_TABLE) and may_read(each.name)
-        }
+        self.tables = {each.id: each.name for each in tables if is_listed(each.name) and may_read(each.name)}
         """The names of the listed tables, by their ids."""
         self._journal, self._may_read = journal, may_read
         self._authors = Authors(journal, view)
@@ -130,8 +131,9 @@ class JournalChanges:
     def _blocks(self, walk: Walk, first_seq: int, last_seq: int) -> Iterator[int]:
         """The blocks that may have changes of the walk. Those of a few documents need no search."""
         tables = {table: name for table, name in self.tables.items() if _is_among(name, walk.tables)}
-        written_seq = max([self.view.table_use(name).last_seq for name in tables.values()], default=-1)
-        last_seq, step = min(last_seq, written_seq), -1 if walk.descending else 1
+        # A table that was never written says nothing of earlier tables with its name.
+        written = [self.view.table_use(name).last_seq or last_seq for name in tables.values()]
+        last_seq, step = min(last_seq, max(written, default=-1)), -1 if walk.descending else 1
         if walk.keys is None or len(tables) * len(walk.keys) > SOUGHT_DOCUMENTS_MAX:
             yield from range(first_seq, last_seq + 1)[::step]
             return
