@@ -10,7 +10,7 @@ from stele.client.errors import Invalid
 from stele.client.times import time_text
 
 COLUMNS = (
-    *("block", "tx", "time", "time_from", "recorded", "principal", "claimed_user", "context"),
+    *("block", "ordinal", "tx", "time", "time_from", "recorded", "principal", "claimed_user", "context"),
     *("table_name", "key", "version", "operation", "before", "after", "changed", "erased"),
 )
 
@@ -21,11 +21,12 @@ _UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days", "w": "weeks
 class ChangeFilter:
     """Which changes to list. `since` and `until` are inclusive, and come from `bound_of`.
 
-    `by` is a principal or a claimed user. `newest` reverses the order.
+    `by` is a principal or a claimed user. `newest` reverses the order. `last_block` is for paging.
     """
 
     since: int | str | None = None
     until: int | str | None = None
+    last_block: int | None = None
     table: str | None = None
     key: str | None = None
     by: str | None = None
@@ -34,20 +35,20 @@ class ChangeFilter:
 
     def statement(self) -> tuple[str, list[object]]:
         """The statement in PartiQL, and its parameters. No value becomes part of the text."""
-        bounds: list[object] = [self.since or 0] if self.until is None else [self.since or 0, self.until]
         filters = {
+            "c.block <= ?": self.last_block,
             "c.table_name = ?": self.table,
             'c."key" = ?': self.key,
             "? IN (c.principal, c.claimed_user)": self.by,
         }
         conditions = {text: value for text, value in filters.items() if value is not None}
         columns = ", ".join(f'c."{name}"' for name in COLUMNS)
-        text = f"SELECT {columns} FROM changes({', '.join('?' * len(bounds))}) AS c"  # noqa: S608
-        parameters = [*bounds, *conditions.values()]
+        text = f"SELECT {columns} FROM changes(?, ?) AS c"  # noqa: S608
+        parameters: list[object] = [self.since, self.until, *conditions.values()]
         if conditions:
             text += " WHERE " + " AND ".join(conditions)
         if self.newest:
-            text += " ORDER BY c.block DESC"
+            text += " ORDER BY c.block DESC, c.ordinal DESC"
         if self.limit is not None:
             text += " LIMIT ?"
             parameters.append(self.limit)
@@ -57,7 +58,7 @@ class ChangeFilter:
 def bound_of(text: str | None, *, is_end: bool = False) -> int | str | None:
     """A block or a time, from a block's number, a date, a time, or a duration before now such as 7d.
 
-    A date is a day in UTC, which an end includes. Raises Invalid.
+    A date is a day in UTC, which an end includes. An end in the future is None. Raises Invalid.
     """
     if text is None:
         return None
@@ -69,8 +70,9 @@ def bound_of(text: str | None, *, is_end: bool = False) -> int | str | None:
         except OverflowError:
             raise Invalid(f"the duration {text} begins before the year 1") from None
     if re.fullmatch(r"[0-9]{4}-[0-9]{2}-[0-9]{2}", text):
-        return time_text(text + ("T23:59:59.999999Z" if is_end else "T00:00:00Z"))
+        text += "T23:59:59.999999Z" if is_end else "T00:00:00Z"
     try:
-        return time_text(text)
+        time = time_text(text)
     except Invalid as error:
         raise Invalid(f"{error}; or give a block, a date, or a duration such as 7d or 12h") from error
+    return None if is_end and time > time_text(datetime.now(UTC)) else time
