@@ -30,10 +30,15 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from cryptography.hazmat.primitives.asymmetric.mldsa import MLDSA44PublicKey
 
 Object = dict[str, Any]
+Signatures = dict[tuple[str, bytes], bytes]
 
 
 class InvalidError(Exception):
     """The receipt does not prove its claim."""
+
+
+class UnsignedError(InvalidError):
+    """The receipt lacks signatures that the policy demands. Former keys may have made them."""
 
 
 class UncheckedError(Exception):
@@ -65,6 +70,26 @@ def canonical_number(number: float) -> str:
     return format(shortest, "f" if -7 < shortest.adjusted() < 21 else "e")
 
 
+def exact_integer(text: str) -> int | float:
+    if abs(int(text)) <= MAX_INTEGER:
+        return int(text)
+    require(canonical_number(float(text)) == text, "a 64-bit float would round an integer")
+    return float(text)
+
+
+def parse_json(content: bytes) -> Any:
+    value = json.loads(content.decode(), object_pairs_hook=unique_members, parse_int=exact_integer)
+    # This refuses lone surrogates and infinite numbers, also in members that are not hashed.
+    canonical(value)
+    return value
+
+
+def nesting(value: Any) -> int:
+    if isinstance(value, dict):
+        return nesting(list(value.values()))
+    return 1 + max(map(nesting, value), default=0) if isinstance(value, list) else 0
+
+
 def canonical(value: Any) -> bytes:
     if isinstance(value, dict):
         names = sorted(value, key=lambda name: name.encode("utf-16-be"))
@@ -73,8 +98,6 @@ def canonical(value: Any) -> bytes:
         return b"[" + b",".join(canonical(element) for element in value) + b"]"
     if isinstance(value, float):
         return canonical_number(value).encode()
-    if isinstance(value, int):
-        require(abs(value) <= MAX_INTEGER, "an integer is beyond 2^53 - 1")
     return json.dumps(value, ensure_ascii=False).encode()
 
 
@@ -95,11 +118,11 @@ def check_members(
             require(not isinstance(member, bool) and member >= 0, f"`{name}` of {what} is not a count")
 
 
-def check_time(text: str) -> None:
-    require(
-        re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z", text, re.ASCII), f"{text!r} is not a time"
-    )
-    datetime.fromisoformat(text)
+def parse_time(text: str, fraction: str = r"\.[0-9]{6}") -> int:
+    """Check the form of a time, and return it in whole seconds since 1970."""
+    form = "[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}" + fraction + "Z"
+    require(re.fullmatch(form, text), f"{text!r} is not a time")
+    return int(datetime.fromisoformat(text).replace(microsecond=0).timestamp())
 
 
 def sha256(data: bytes) -> bytes:
@@ -173,6 +196,13 @@ class Key:
             raise InvalidError(f"the signature of {self.name!r} is not valid") from None
 
 
+@dataclass(frozen=True)
+class FormerKeys:
+    until: str
+    log: Key
+    replicas: list[Key]
+
+
 @dataclass
 class Policy:
     logs: list[Key] = field(default_factory=list)
@@ -180,6 +210,19 @@ class Policy:
     with_url: set[str] = field(default_factory=set)
     groups: dict[str, tuple[int, list[str]]] = field(default_factory=dict)
     quorum: str = ""
+    former_keys: list[FormerKeys] = field(default_factory=list)
+    # Only a policy that is derived from former keys has an end, in seconds since 1970.
+    until: int | None = None
+
+    def check_time(self, seconds: int) -> None:
+        require(self.until is None or seconds <= self.until + 300, "former keys signed after their time")
+
+    def replicas(self, cluster: str) -> dict[str, Key]:
+        return {
+            name: key
+            for name, key in self.witnesses.items()
+            if name not in self.with_url and cluster_of(key.name) == cluster
+        }
 
     def defines(self, name: str) -> bool:
         return name == "none" or name in self.witnesses or name in self.groups
@@ -189,6 +232,14 @@ class Policy:
             threshold, members = self.groups[name]
             return sum(self.is_met(member, signers) for member in members) >= threshold
         return name == "none" or name in signers
+
+
+def cluster_of(name: str) -> str:
+    return name.rpartition("/")[0]
+
+
+def all_differ(values: list[Any]) -> bool:
+    return len(set(values)) == len(values)
 
 
 def parse_key(text: str, types: set[int]) -> Key:
@@ -201,13 +252,25 @@ def parse_key(text: str, types: set[int]) -> Key:
     return key
 
 
+def parse_former_keys(words: list[str]) -> FormerKeys:
+    until, log_key, *replica_keys = words
+    parse_time(until, fraction="")
+    log = parse_key(log_key, {ED25519})
+    replicas = [parse_key(key, {ED25519_COSIGNER, ML_DSA_COSIGNER}) for key in replica_keys]
+    require(log.name.endswith("/$system"), "a former log key is not named CLUSTER/$system")
+    require(all_differ([key.name for key in replicas]), "two former keys have the same name")
+    return FormerKeys(until, log, replicas)
+
+
 def parse_policy(text: str) -> Policy:
     policy = Policy()
     for line in text.split("\n"):
         words = re.findall("[^ \t]+", line)
-        if not words or words[0].startswith("#"):
-            continue
         match words:
+            case ["#stele-former-keys", *rest]:
+                policy.former_keys.append(parse_former_keys(rest))
+            case _ if not words or words[0].startswith("#"):
+                continue
             case ["log", key, *url] if len(url) <= 1:
                 policy.logs.append(parse_key(key, {ED25519}))
             case ["witness", name, key, *url] if len(url) <= 1 and not policy.defines(name):
@@ -224,12 +287,49 @@ def parse_policy(text: str) -> Policy:
             case _:
                 raise InvalidError(f"cannot use the line {line!r}")
 
-    keys = [key.public for key in [*policy.logs, *policy.witnesses.values()]]
-    grouped = ["none"] + [member for _, members in policy.groups.values() for member in members]
-    require(len(set(keys)) == len(keys), "a key is listed twice")
-    require(len(set(grouped)) == len(grouped), "a group lists `none`, or a name is listed twice")
+    grouped = [member for _, members in policy.groups.values() for member in members]
+    require(all_differ(["none", *grouped]), "a group lists `none`, or a name is listed twice")
+    require(all_differ([key.public for key in policy.logs]), "two logs have the same key")
+    require(all_differ([key.public for key in policy.witnesses.values()]), "two witnesses have the same key")
     require(policy.quorum, "there is no quorum")
     return policy
+
+
+def derive_policy(policy: Policy, former: FormerKeys) -> Policy | None:
+    """Return the policy with the keys of one line of former keys, or None if the line is skipped."""
+    cluster = cluster_of(former.log.name)
+    logs = [key for key in policy.logs if cluster_of(key.name) == cluster]
+    if not logs:
+        return None
+    replicas = policy.replicas(cluster)
+    derived = Policy(
+        logs=[Key(logs[0].name, ED25519, former.log.public)],
+        witnesses={name: key for name, key in policy.witnesses.items() if name not in replicas},
+        with_url=policy.with_url,
+        groups=dict(policy.groups),
+        quorum=policy.quorum,
+        until=parse_time(former.until, fraction=""),
+    )
+    highest_type = max((key.type for key in replicas.values()), default=None)
+    keys = {key.name: key for key in former.replicas if key.type == highest_type}
+
+    of_all_replicas = [name for name, (_, members) in policy.groups.items() if set(members) == set(replicas)]
+    if of_all_replicas and policy.quorum not in replicas:
+        group = of_all_replicas[0]
+        threshold = policy.groups[group][0] + max(0, len(keys) - len(replicas))
+        if threshold > len(keys):
+            return None
+        # No name in a policy has a space, so these names are new.
+        renamed = {f"{key.name} (former)": key for key in keys.values()}
+        derived.witnesses |= renamed
+        derived.groups[group] = (threshold, list(renamed))
+    else:
+        derived.witnesses |= {name: keys[key.name] for name, key in replicas.items() if key.name in keys}
+
+    used = [derived.quorum] + [member for _, members in derived.groups.values() for member in members]
+    if all(map(derived.defines, used)) and all_differ([key.public for key in derived.witnesses.values()]):
+        return derived
+    return None
 
 
 # Checkpoints (c2sp.org/tlog-checkpoint, c2sp.org/tlog-cosignature)
@@ -241,10 +341,6 @@ class Checkpoint:
     origin: str
     size: int
     root: bytes
-
-
-def cluster_of(name: str) -> str:
-    return name.rpartition("/")[0]
 
 
 def without_ledger_id(origin: str) -> str:
@@ -263,10 +359,10 @@ def log_keys(policy: Policy, origin: str) -> list[Key]:
     return [Key(origin, key.type, key.public) for key in of_cluster]
 
 
-def parse_signatures(text: str) -> dict[tuple[str, bytes], bytes]:
+def parse_signatures(text: str) -> Signatures:
     """Return the first signature of each key, by the key's name and id."""
     require(text.endswith("\n"), "the signatures do not end with a newline")
-    signatures: dict[tuple[str, bytes], bytes] = {}
+    signatures: Signatures = {}
     for line in text[:-1].split("\n"):
         require(re.fullmatch(r"— [^\s+]+ \S+", line), "a signature line is malformed")
         _, name, encoded = line.split(" ")
@@ -298,7 +394,8 @@ def verify_checkpoint(note: str, ledger: str, policy: Policy) -> Checkpoint:
     signatures = parse_signatures(signature_lines)
 
     signers = [key for key in log_keys(policy, ledger) if (key.name, key.id) in signatures]
-    require(signers, "no log key of the policy has signed the checkpoint")
+    if not signers:
+        raise UnsignedError("no log key of the policy has signed the checkpoint")
     for key in signers:
         key.verify(signatures[key.name, key.id], checkpoint.text.encode())
 
@@ -308,8 +405,10 @@ def verify_checkpoint(note: str, ledger: str, policy: Policy) -> Checkpoint:
             timestamp = int.from_bytes(signature[:8], "big")
             require(timestamp < 2**63, f"the cosignature of {key.name!r} has an impossible time")
             key.verify(signature[8:], cosigned_message(key, timestamp, checkpoint))
+            policy.check_time(timestamp)
             cosigners.add(name)
-    require(policy.is_met(policy.quorum, cosigners), "the checkpoint's cosigners are not a quorum")
+    if not policy.is_met(policy.quorum, cosigners):
+        raise UnsignedError("the checkpoint's cosigners are not a quorum")
     return checkpoint
 
 
@@ -378,6 +477,7 @@ def verify_state(state: Object, hashed: bytes, state_root: str) -> Row | None:
 
 # Blocks and revisions
 
+BLOCK_KINDS = ("genesis", "tx", "seal", "erasure", "correction")
 HEADER = {
     "format": int,
     "kind": str,
@@ -399,6 +499,7 @@ CONTENT = {"salt": str, "data": dict, "erasure": dict}
 class Log:
     """A verified checkpoint, with the header of its seal once that is verified."""
 
+    policy: Policy
     checkpoint: Checkpoint
     ledger_id: str
     seal: Object | None = None
@@ -419,16 +520,18 @@ def verify_header(log: Log, header: Object, path: str, kind: str) -> None:
     require(type(header.get("seq")) is int and header["seq"] >= 0, "a header has no `seq`")
     root = path_root(header, header["seq"], log.checkpoint.size, path)
     require(root == log.checkpoint.root, f"block {header['seq']} is not in the checkpoint")
-    if header.get("format") != 1:
-        raise UncheckedError("a header has a newer format")
-    require(header.get("kind") == kind, f"block {header['seq']} is not of the kind `{kind}`")
+    if header.get("format") != 1 or header.get("kind") not in BLOCK_KINDS:
+        raise UncheckedError("a header has a newer format or kind")
+    require(header["kind"] == kind, f"block {header['seq']} is not of the kind `{kind}`")
+    require(not header.keys() & {"name", "codec", "hash_profile"}, "a header has members of a genesis block")
     if kind == "seal":
         check_members(header, "a seal", HEADER | {"state_root": str}, {"corrections": list}, UncheckedError)
     else:
+        require(not header.keys() & {"state_root", "corrections"}, "a header has members of a seal")
         check_members(header, "a header", HEADER, {}, UncheckedError)
     require(header["ledger"] == log.ledger_id, "a block is of another ledger")
     require(len(canonical(header)) < 4096, "a header is too large")
-    check_time(header["at"])
+    parse_time(header["at"])
 
 
 def verify_seal(log: Log, seal: Object) -> None:
@@ -439,10 +542,11 @@ def verify_seal(log: Log, seal: Object) -> None:
     require(header.get("corrections") != [], "the seal has an empty list of corrections")
     last_seq, last_time = -1, ""
     for seq, time in header.get("corrections", []):
-        check_time(time)
+        parse_time(time)
         require(type(seq) is int and last_seq < seq < header["seq"], "a correction's block is out of order")
         require(last_time < time, "a correction's time is out of order")
         last_seq, last_time = seq, time
+    log.policy.check_time(parse_time(header["at"]))
     log.seal = header
 
 
@@ -471,7 +575,8 @@ def verify_leaf(log: Log, shown: Object, table_id: str, key: str, row: Row | Non
         raise UncheckedError("a revision has signatures of authors or approvers")
     check_members(leaf, "a leaf", LEAF, {}, UncheckedError)
     require(leaf["table"] == table_id and leaf["key"] == key, "a revision is of another document")
-    require(leaf["op"] in ("put", "delete"), "a revision is neither a put nor a deletion")
+    if leaf["op"] not in ("put", "delete"):
+        raise UncheckedError("a revision has a newer operation")
     require((leaf["prev_seq"] is None) == (leaf["version"] == 0), "`prev_seq` does not fit the version")
     require((leaf["prev_seq"] or 0) <= revision.seq, "a revision precedes its previous version")
     return revision
@@ -504,9 +609,12 @@ def verify_revision(log: Log, shown: Object, table_id: str, key: str, row: Row |
     """Check a leaf and its content, which is shown, erased or withheld."""
     check_members(shown, "a revision", {"leaf": dict}, {"place": dict} | CONTENT)
     revision = verify_leaf(log, shown, table_id, key, row)
+    if revision.at is not None:
+        log.policy.check_time(parse_time(revision.at))
     if "salt" in shown or "data" in shown:
         require("salt" in shown and "erasure" not in shown, "a revision's content lacks a salt, or is erased")
         require(("data" in shown) == (revision.leaf["op"] == "put"), "`data` does not fit the operation")
+        require(nesting(shown.get("data")) <= 64, "a document is more than 64 levels deep")
         document = canonical(shown["data"]) if "data" in shown else b""
         commitment = sha256(from_hex(shown["salt"], 32) + document)
         require(commitment.hex() == revision.leaf["commitment"], "the content differs from its commitment")
@@ -671,11 +779,12 @@ def verify_document_receipt(receipt: Object, policy: Policy) -> list[str]:
     proof = receipt["proof"]
     check_members(proof, "the proof", {"checkpoint": str, "document": dict, "table": dict}, {"seal": dict})
 
-    log = Log(verify_checkpoint(proof["checkpoint"], receipt["ledger"], policy), receipt["ledger_id"])
+    checkpoint = verify_checkpoint(proof["checkpoint"], receipt["ledger"], policy)
+    log = Log(policy, checkpoint, receipt["ledger_id"])
     if "seal" in proof:
         verify_seal(log, proof["seal"])
     if "as_of" in receipt:
-        check_time(receipt["as_of"])
+        parse_time(receipt["as_of"])
     require(receipt.get("as_of_seq", 0) < log.checkpoint.size, "`as_of_seq` is beyond the checkpoint")
     moment = receipt.get("as_of", receipt.get("as_of_seq"))
     revisions = verify_claim(log, receipt, moment)
@@ -696,7 +805,7 @@ CLAIM = {
     "ledger_id": str,
     "dialect": str,
     "statement": str,
-    "parameters": list | dict,
+    "parameters": list,
     "read_seq": int,
     "at": str,
     "sealed_at": str,
@@ -715,10 +824,7 @@ CLAIM_OPTIONAL = {
 
 def replica_policy(policy: Policy, cluster: str) -> Policy:
     """Reduce the policy's quorum to the replicas of a cluster."""
-    replicas = Policy(quorum=policy.quorum)
-    for name, key in policy.witnesses.items():
-        if name not in policy.with_url and cluster_of(key.name) == cluster:
-            replicas.witnesses[name] = key
+    replicas = Policy(witnesses=policy.replicas(cluster), quorum=policy.quorum)
     # A group names only earlier groups, so one pass suffices.
     for name, (threshold, members) in policy.groups.items():
         remaining = [member for member in members if replicas.defines(member)]
@@ -728,6 +834,34 @@ def replica_policy(policy: Policy, cluster: str) -> Policy:
     return replicas
 
 
+def replica_signers(replicas: Policy, signatures: Signatures, prefix: str, message: bytes) -> set[str]:
+    """Return the replicas that have a line named `prefix` and their key's name. Each must be valid."""
+    signers = set()
+    for name, key in replicas.witnesses.items():
+        if signature := signatures.get((prefix + key.name, key.id)):
+            key.verify(signature, message)
+            signers.add(name)
+    return signers
+
+
+def verify_tables(replicas: Policy, signatures: Signatures, answer: bytes) -> list[Object] | None:
+    """Return the tables that the statement read, or None if no quorum has signed a list."""
+    # The list has no key id, so the four bytes that were taken for one belong to it.
+    lists = [start + rest for (name, start), rest in signatures.items() if name == "stele.tables/v1"]
+    if not lists:
+        return None
+    require(len(lists) == 1, "the answer has two lists of tables")
+    message = f"stele.tables/v1\n{sha256(answer).hex()}\n{sha256(lists[0]).hex()}\n".encode()
+    signers = replica_signers(replicas, signatures, "stele.tables/v1:", message)
+    if not replicas.is_met(replicas.quorum, signers):
+        return None
+    listed = parse_json(lists[0])
+    check_members(listed, "the list of tables", {"tables": list}, {}, UncheckedError)
+    for table in listed["tables"]:
+        check_members(table, "a listed table", {"id": str, "block": int}, {"from_block": int}, UncheckedError)
+    return list(listed["tables"])
+
+
 def verify_cosigned_receipt(receipt: Object, policy: Policy) -> list[str]:
     proof = receipt["proof"]
     check_members(proof, "the proof", {"checkpoint": str, "signatures": str}, {})
@@ -735,51 +869,74 @@ def verify_cosigned_receipt(receipt: Object, policy: Policy) -> list[str]:
 
     result = {name: receipt[name] for name in ("columns", "rows", "row_types") if name in receipt}
     claim = {name: receipt[name] for name in receipt if name not in result and name != "proof"}
-    lines = ["stele.answer/v1", *checkpoint.text.split("\n")[:3]]
-    lines += [sha256(canonical(claim)).hex(), sha256(canonical(result)).hex()]
-    message = "".join(line + "\n" for line in lines).encode()
+    hashes = f"{sha256(canonical(claim)).hex()}\n{sha256(canonical(result)).hex()}\n"
+    message = f"stele.answer/v1\n{checkpoint.text}{hashes}".encode()
 
     signatures = parse_signatures(proof["signatures"])
     require(len(signatures) == proof["signatures"].count("\n"), "a key has signed the answer twice")
     replicas = replica_policy(policy, cluster_of(checkpoint.origin))
-    signers = set()
-    for name, key in replicas.witnesses.items():
-        if signature := signatures.get((key.name, key.id)):
-            key.verify(signature, message)
-            signers.add(name)
-    require(replicas.is_met(replicas.quorum, signers), "the answer's signers are not a quorum of replicas")
+    signers = replica_signers(replicas, signatures, "", message)
+    if not replicas.is_met(replicas.quorum, signers):
+        raise UnsignedError("the answer's signers are not a quorum of replicas")
 
     check_members(claim, "the claim", CLAIM, CLAIM_OPTIONAL, UncheckedError)
     check_members(result, "the result", {"columns": list, "rows": list}, {"row_types": dict})
     require(claim["read_seq"] < checkpoint.size, "`read_seq` is beyond the checkpoint")
+    policy.check_time(parse_time(claim["at"]))
+    policy.check_time(parse_time(claim["sealed_at"]))
     if claim["dialect"] == "postgres":
         require(len(claim.get("column_types", [])) == len(result["columns"]), "a column has no type")
+    tables = verify_tables(replicas, signatures, message)
 
     report = [f"the replicas {', '.join(sorted(signers))} vouch for this answer; it is not recomputed"]
+    report.append(
+        "the receipt does not record its tables" if tables is None else f"tables: {json.dumps(tables)}"
+    )
     return report + [f"{name}: {json.dumps(value)}" for name, value in (claim | result).items()]
 
 
 # The command
 
-MAX_RECEIPT_BYTES = 64 * 2**20
+MIB = 2**20
+
+
+def verify_signed_by(receipt: Object, policy: Policy) -> list[str]:
+    """Verify a receipt with the policy's keys or, if their signatures are missing, with former keys."""
+    verify = verify_cosigned_receipt if receipt["kind"] == "cosigned" else verify_document_receipt
+    try:
+        return verify(receipt, policy)
+    except UnsignedError as error:
+        failure: InvalidError = error
+    for former in sorted(policy.former_keys, key=lambda line: line.until, reverse=True):
+        derived = derive_policy(policy, former)
+        if derived is None:
+            continue
+        try:
+            return [
+                f"signed with former keys, which were valid until {former.until}",
+                *verify(receipt, derived),
+            ]
+        except UnsignedError:
+            continue
+        except InvalidError as error:
+            failure = error
+    raise failure
 
 
 def verify_receipt(content: bytes, policy: Policy) -> list[str]:
     """Return the lines that say what a receipt proves."""
-    require(len(content) <= MAX_RECEIPT_BYTES, "the receipt is larger than 64 MiB")
-    receipt = json.loads(content.decode(), object_pairs_hook=unique_members)
-    # This refuses lone surrogates and numbers out of range, also in members that are not hashed.
-    canonical(receipt)
+    require(len(content) <= 200 * MIB, "the receipt is larger than 200 MiB")
+    receipt = parse_json(content)
     require(isinstance(receipt, dict) and type(receipt.get("receipt")) is int, "the file is not a receipt")
     number, kind = receipt["receipt"], receipt["kind"]
     known_number = 3 if kind == "cosigned" else 1
     if number > known_number or kind in ("block", "statement"):
         raise UncheckedError(f"the receipt has the kind {kind!r} and the format {number}")
     require(number == known_number, f"a receipt of this kind cannot have the format {number}")
-    if kind == "cosigned":
-        return verify_cosigned_receipt(receipt, policy)
-    require(kind in KINDS, f"there is no kind {kind!r}")
-    return verify_document_receipt(receipt, policy)
+    if kind != "cosigned":
+        require(kind in KINDS, f"there is no kind {kind!r}")
+        require(len(content) <= 64 * MIB, "the receipt is larger than 64 MiB")
+    return verify_signed_by(receipt, policy)
 
 
 def main(arguments: list[str]) -> int:
