@@ -189,6 +189,14 @@ QUERY_ROWS_MAX = 10_000
 QUERY_READS_MAX = 1_000
 """Documents that a query may read if its client wants a list of them, to prove each one."""
 
+COSIGNED_ROWS_MAX = 500_000
+COSIGNED_SIZE_BYTES_MAX = 180 << 20
+"""A cosigned answer whose request has `large`. Verifiers take receipts of up to 200 MiB."""
+
+COSIGNED_HELD_SIZE_BYTES_MAX = 2 * COSIGNED_SIZE_BYTES_MAX
+COSIGNED_SEND_TIMEOUT_S = 600.0
+"""The large answers that a node holds at a time, and how long a client may take to read one."""
+
 QUERY_SIZE_BYTES_MAX = 1 << 20
 """The largest statement. An answer has at most the size of a page."""
 

@@ -9,7 +9,7 @@ from importlib.resources import files
 
 FILE_NAME = "check-receipt.html"
 
-_SCRIPTS = ("elements.js", "receipt-report.js", "receipt-form.js")
+_SCRIPTS = ("elements.js", "csv.js", "receipt-report.js", "receipt-form.js")
 _IMPORT_OR_EXPORT = re.compile(r"^(?:import [^;]*;|export )", re.MULTILINE)
 
 

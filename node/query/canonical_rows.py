@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from functools import lru_cache, reduce
+from sys import intern
 from typing import Any
 
 from msgspec.json import decode
@@ -26,6 +27,8 @@ with the shape of all elements or a list with that of each."""
 _TEXT = "text"
 _STATEMENTS_KEPT = 64
 
+PIECE_SIZE_BYTES = 256 << 10
+
 _changing_function = lru_cache(_STATEMENTS_KEPT)(changing_function)
 
 
@@ -43,34 +46,60 @@ def check_repeatable(statement: str, plan: Plan) -> None:
         )
 
 
-def canonical_result(plan: Plan, values: Iterable[Value]) -> bytes:
-    """The canonical JSON of `columns`, `rows` and `row_types`. Raises EvaluationFailed."""
-    found = [*map(_plain, values)]
-    try:
-        if plan.query is None or not plan.query.is_ordered:
-            found.sort(key=_sort_key)
-        rows = [row for row, _ in found]
+def canonical_pieces(plan: Plan, values: Iterable[Any], names: list[str] | None) -> Iterator[bytes]:
+    """The canonical JSON of `columns`, `row_types` and `rows`, in pieces. Raises EvaluationFailed.
+
+    `names` are the columns in PostgreSQL's dialect, whose rows are arrays of texts.
+    """
+    # A row is kept as its text and the name of its shape, which take a fraction of its objects' memory.
+    found: list[tuple[bytes, str]] = []
+    shapes: dict[str, _Shape] = {}
+    for value in values:
+        row, shape = _plain(value) if names is None else (value, None)
+        shapes.setdefault(shape_name := intern(repr(shape)), shape)
+        found.append((_element(row), shape_name))
+    if plan.query is None or not plan.query.is_ordered:
+        found.sort()
+    shapes = {name: shapes[name] for _, name in found}  # In the order of the rows.
+    if names is None:
         known = columns_of(plan.row_type) if plan.row_type.kind == "OBJECT" else {}
-        columns = dict.fromkeys([*known, *(name for row in rows if type(row) is dict for name in row)])
-        types = _types(_of_array([shape for _, shape in found]))
-        return canonicalize({"columns": [*columns], "rows": rows, **({"row_types": types} if types else {})})
+        members = (name for shape in shapes.values() if type(shape) is dict for name in shape)
+        names = [*dict.fromkeys([*known, *members])]
+    piece = bytearray()
+    for part in _parts(names, found, shapes):
+        piece += part
+        if len(piece) >= PIECE_SIZE_BYTES:
+            yield bytes(piece)
+            piece.clear()
+    yield bytes(piece)
+
+
+def _parts(columns: list[str], found: list[tuple[bytes, str]], shapes: dict[str, _Shape]) -> Iterator[bytes]:
+    yield b'{"columns":' + _element(columns)
+    common = _of_array([*shapes.values()])
+    if type(common) is tuple:
+        if types := _types(common[0]):
+            yield b',"row_types":{"%b":%b}' % (EVERY.encode(), _element(types))
+    elif texts := {name: _element(types) for name, shape in shapes.items() if (types := _types(shape))}:
+        places = sorted(str(place) for place, (_, name) in enumerate(found) if name in texts)
+        for number, place in enumerate(places):
+            yield b"," if number else b',"row_types":{'
+            yield b'"%b":%b' % (place.encode(), texts[found[int(place)][1]])
+        yield b"}"
+    yield b',"rows":['
+    for number, (row, _) in enumerate(found):
+        yield b"," + row if number else row
+    yield b"]}"
+
+
+def _element(value: Any) -> bytes:
+    """The canonical JSON of a value that is nested as deeply as a row in a receipt."""
+    try:
+        return canonicalize({"rows": [value]})[len(b'{"rows":[') : -len(b"]}")]
     except CanonicalError as error:
         raise EvaluationFailed(
             f"the rows do not fit a receipt, whose JSON has at most {JSON_DEPTH_MAX} levels: {error}"
         ) from error
-
-
-def canonical_texts(plan: Plan, columns: list[str], rows: Iterable[list[str | None]]) -> bytes:
-    """As `canonical_result`, for rows in PostgreSQL's dialect."""
-    is_ordered = plan.query is not None and plan.query.is_ordered
-    return canonicalize(
-        {"columns": columns, "rows": [*rows] if is_ordered else sorted(rows, key=canonicalize)}
-    )
-
-
-def _sort_key(found: tuple[Any, _Shape]) -> tuple[bytes, str]:
-    row, shape = found
-    return canonicalize(row), repr(shape)
 
 
 def _plain(value: Value) -> tuple[Any, _Shape]:

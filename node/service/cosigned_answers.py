@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -16,9 +17,10 @@ import msgspec
 from msgspec.structs import replace
 
 from node import limits
-from node.ledger.past import NotPast
+from node.ledger.past import NotPast, TimeAhead
 from node.problems import TYPE_PREFIX, Problem
 from node.query.messages import Ask
+from node.service.answer_results import HeldResult, HeldResults, ResultDigest
 from node.service.proofs import AsksCosignatures, Proofs
 from node.service.sender import Sender
 from node.service.statement_reads import StatementReads
@@ -26,16 +28,25 @@ from node.service.statements import Statements
 from node.service.views import Reading, Views
 from node.trust.quorum import CosignerQuorum
 from node.trust.signing import Signing
-from stele.format.answer import DIALECT, RECEIPT_FORMAT, answer_receipt, answer_text
+from stele.format.answer import (
+    DIALECT,
+    RECEIPT_FORMAT,
+    digest_text,
+    receipt_pieces,
+    tables_lines,
+    tables_text,
+)
 from stele.format.block import parse_header
+from stele.format.canonical import canonicalize
+from stele.format.names import table_name
 from stele.format.times import format_time, parse_time
-from stele.query.plan.past import Moment
+from stele.query.plan.past import INFORMATION_SCHEMA, History, JournalRange, Moment, Past, Snapshot
 from stele.verify.errors import VerificationError
-from stele.verify.limits import CLOCKS_DIFFER_MAX
+from stele.verify.limits import CLOCKS_DIFFER_MAX, NOTE_SIGNATURES_MAX
 from stele.verify.note import VerifierKey, parse_signature_line
 from stele.wire.documents import AnswerSignatures
 from stele.wire.postgres import Column
-from storage.errors import BlockUnknown, LedgerImporting
+from storage.errors import BlockUnknown, LedgerImporting, TableUnknown
 from storage.rows import Sealed
 
 ROUNDS_MAX = 5
@@ -46,6 +57,9 @@ LATE_REPLICA_S = 0.25
 
 UNNEEDED_REPLICA_S = 2.0
 """How long a replica may go on when its answer is no longer needed. A cancellation ends its worker."""
+
+TABLES_SIZE_BYTES_MAX = 512 << 10
+"""A longer list of tables is left out, because signature lines have the size limit of a note."""
 
 
 class Question(NamedTuple):
@@ -58,10 +72,10 @@ class Question(NamedTuple):
 
 
 class Signed(NamedTuple):
-    """One replica's answer."""
+    """One replica's answer. `tables` is the list of the tables read, or empty."""
 
     claim: dict[str, Any]
-    result: bytes
+    tables: bytes
     signed: AnswerSignatures
 
 
@@ -88,7 +102,9 @@ class _Refusal(msgspec.Struct):
     def is_of_older_node(self) -> bool:
         slug = self.type.removeprefix(TYPE_PREFIX)
         is_newer_member = "dialect" in self.detail or "time_zone" in self.detail
-        return slug == "route-unknown" or (slug == "invalid-field" and is_newer_member)
+        # This node's own run has kept the limits of a large answer.
+        has_lower_limit = slug == "query-too-large" and self.detail.startswith("the answer has more than")
+        return has_lower_limit or slug == "route-unknown" or (slug == "invalid-field" and is_newer_member)
 
 
 @dataclass
@@ -97,6 +113,42 @@ class _CoveredReads(StatementReads):
 
     size: int = 0
     reached: Callable[[int], Awaitable[None]] | None = None
+
+    async def tables_read(self, sources: Iterable[Past] | None) -> bytes:
+        """The list of tables for a receipt; empty if the tables are not known or too many."""
+        if sources is None:
+            return b""
+        found: set[tuple[str, int, int]] = set()
+        for each in sources:
+            # As for the count of erased documents, a source that does not exist has not been read.
+            with suppress(TableUnknown, BlockUnknown, NotPast, TimeAhead):
+                found.update(await self._blocks_read(each))
+        entries = [
+            {"id": table, "block": last} | ({} if first < 0 else {"from_block": first})
+            for table, last, first in sorted(found)
+            if table in INFORMATION_SCHEMA or self._may_read(table_name(table))
+        ]
+        text = canonicalize({"tables": entries})
+        return text if len(text) <= TABLES_SIZE_BYTES_MAX else b""
+
+    async def _blocks_read(self, source: Past) -> list[tuple[str, int, int]]:
+        """The id, the last block and the first block of a source's tables. A snapshot's first is -1."""
+        if isinstance(source, JournalRange):
+            changes = await self._journal(source)
+            return [(table, changes.extent.last_seq, changes.extent.first_seq) for table in changes.tables]
+        source = await self._in_ledger(source) if isinstance(source, Snapshot) else source
+        moment = source.moment if isinstance(source, Snapshot) else source.end
+        if moment is not None and await self._seq_of(moment) is None:
+            return []
+        view = self.view if moment is None else await self._as_of(moment)
+        if isinstance(source, History):
+            self.view.check_table(table := self._history_table(source.table))
+            return [(table, view.seq, await self._since(source))]
+        if source.table in INFORMATION_SCHEMA:
+            return [(source.table, view.seq, -1)]
+        view.check_table(source.table)
+        named = view.table(source.table)
+        return [(source.table if named is None else named.id, view.seq, -1)]
 
     async def seq_at(self, time_us: int) -> int | None:
         return await self._seq_of(Moment(time_us=time_us))
@@ -123,6 +175,7 @@ class CosignedAnswers:
     proofs: Proofs
     signing: Signing
     now_us: Callable[[], int]
+    results: HeldResults = field(default_factory=HeldResults, init=False)
 
     async def sign(self, sender: Sender, reading: Reading, question: Question) -> AnswerSignatures:
         """Answer another node's question. Raises Problem, and what reading raises."""
@@ -133,7 +186,7 @@ class CosignedAnswers:
                 raise NotPast(time_us, self.now_us())
 
         await self.views.fresh(reading)
-        return (await self._signed(sender, reading.ledger, question, reached)).signed
+        return (await self._signed(sender, reading.ledger, question, reached, None)).signed
 
     async def receipt(
         self,
@@ -143,8 +196,12 @@ class CosignedAnswers:
         quorum: CosignerQuorum | None,
         ask: Ask,
         ask_replica: AskReplica,
-    ) -> bytes:
-        """The answer, signed by `quorum`, or else by a majority. Raises Problem, and what reading raises."""
+        held: HeldResult,
+    ) -> list[bytes]:
+        """The pieces of the answer, signed by `quorum`, or else by a majority.
+
+        `held` accounts for their memory. Raises Problem, and what reading raises.
+        """
         ledger = reading.ledger
 
         async def choose() -> tuple[tuple[bytes, Question], Sealed]:
@@ -160,19 +217,24 @@ class CosignedAnswers:
             (reading.ledger_id, question), note = await self.proofs.cosigned(ledger, demand, choose)
             self.views.store.check_identity(ledger, reading.ledger_id)
             newest_seq = self.views.store.journal(ledger).size - 1
+            held.clear()
             try:
-                own, votes = await self._round(
+                own, votes, table_votes = await self._round(
                     sender,
                     ledger,
                     question,
                     quorum,
                     partial(_sent, ask_replica, reading.ledger_id, newest_seq),
+                    held,
                 )
             except _Uncovered as error:
                 reading.min_seq = error.seq
                 continue
             if votes.is_met:
-                return answer_receipt(own.claim, own.result, note, "".join(votes.lines.values()))
+                lines = "".join(votes.lines.values())
+                if table_votes.is_met and len(votes.lines) + len(table_votes.lines) < NOTE_SIGNATURES_MAX:
+                    lines += tables_lines(own.tables, table_votes.lines.values())
+                return receipt_pieces(own.claim, held.pieces, note, lines)
             if not votes.differing:
                 raise votes.problem()
             if all(each.erased == own.signed.erased for each in votes.differing.values()):
@@ -195,34 +257,54 @@ class CosignedAnswers:
         question: Question,
         quorum: CosignerQuorum | None,
         send: Callable[[str, Question], Awaitable[AnswerSignatures | _Refusal]],
-    ) -> tuple[Signed, _Votes]:
-        """Run a query here and on the others, until the quorum is met or no more signatures are expected."""
-        loop, votes = asyncio.get_running_loop(), _Votes(self.signing, quorum)
+        held: HeldResult,
+    ) -> tuple[Signed, _Votes, _Votes]:
+        """Run a query here and on the others, until the quorum is met or no more signatures are expected.
+
+        Returns the votes for the answer, and those for its list of tables, which older replicas do not sign.
+        """
+        loop = asyncio.get_running_loop()
+        votes, table_votes = _Votes(self.signing, quorum), _Votes(self.signing, quorum)
+
+        def add(node_id: str, answer: AnswerSignatures | _Refusal) -> None:
+            votes.add(node_id, answer, own.signed.text)
+            if own.tables and isinstance(answer, AnswerSignatures):
+                text = tables_text(own.signed.text, own.tables)
+                table_votes.add(node_id, AnswerSignatures(text, answer.tables, answer.erased), text)
+
+        def expects_more() -> bool:
+            awaited = table_votes if votes.is_met and own.tables else votes
+            return not awaited.is_met and awaited.may_be_met(pending.values())
 
         began_s = loop.time()
         pending = {asyncio.ensure_future(send(each, question)): each for each in votes.others(self.node_id)}
         try:
-            own = await self._signed(sender, ledger, question, partial(self.views.past.reached, ledger))
+            own = await self._signed(sender, ledger, question, partial(self.views.past.reached, ledger), held)
             took_s = loop.time() - began_s
-            votes.add(self.node_id, own.signed, own.signed.text)
+            add(self.node_id, own.signed)
             until_s = loop.time() + 2 * took_s + limits.COSIGNATURES_TIMEOUT_S
             async with sender.unless_gone():
-                while not votes.is_met and votes.may_be_met(pending.values()) and loop.time() < until_s:
+                while expects_more() and loop.time() < until_s:
                     done, _ = await asyncio.wait(
                         pending, timeout=until_s - loop.time(), return_when=asyncio.FIRST_COMPLETED
                     )
                     for task in done:
-                        votes.add(pending.pop(task), task.result(), own.signed.text)
-                    if votes.differing:
+                        add(pending.pop(task), task.result())
+                    if votes.differing or votes.is_met:
                         until_s = min(until_s, loop.time() + took_s + LATE_REPLICA_S)
         finally:
             for task in pending:
                 loop.call_later(UNNEEDED_REPLICA_S, task.cancel)
         votes.refusals |= dict.fromkeys(pending.values(), _Refusal(detail="no answer yet"))
-        return own, votes
+        return own, votes, table_votes
 
     async def _signed(
-        self, sender: Sender, ledger: str, question: Question, reached: Callable[[int], Awaitable[None]]
+        self,
+        sender: Sender,
+        ledger: str,
+        question: Question,
+        reached: Callable[[int], Awaitable[None]],
+        held: HeldResult | None,
     ) -> Signed:
         """Run a query and sign its answer. All that is signed comes from this node's store."""
         ask, size, read_seq, as_of = question
@@ -236,7 +318,9 @@ class CosignedAnswers:
         reads = _CoveredReads(sender, self.views, view, size=size, reached=reached)
         if as_of is not None and await reads.seq_at(parse_time(as_of)) != read_seq:
             raise Problem("not-sealed", f"block {read_seq} is not the newest one at {as_of}")
-        found = await self.statements.canonical(reads, ask)
+        result = ResultDigest(held, has_columns_line=ask.postgres is not None)
+        found, sources = await self.statements.canonical(reads, ask, result.take)
+        tables = await reads.tables_read(sources)
         optional = {"types": ask.types, "strict": ask.strict, "as_of": as_of}
         claim: dict[str, Any] = {
             "receipt": RECEIPT_FORMAT,
@@ -253,15 +337,14 @@ class CosignedAnswers:
             "warnings": sorted(found.warnings),
             "erased": found.erased or 0,
         }
-        result = found.lines
         if ask.postgres is not None:
-            line, _, result = result.partition(b"\n")
-            columns = msgspec.json.decode(line, type=list[Column])
+            columns = msgspec.json.decode(result.columns_line, type=list[Column])
             claim |= ask.postgres.members()
             claim["column_types"] = [{"type": each.type, "modifier": each.modifier} for each in columns]
-        text = answer_text(tree.text, claim, result)
+        text = digest_text(tree.text, claim, result.digest.hexdigest())
         lines = await self.signing.sign_answer(info, text)
-        return Signed(claim, result, AnswerSignatures(text, lines, claim["erased"]))
+        table_lines = await self.signing.sign_answer(info, tables_text(text, tables)) if tables else ""
+        return Signed(claim, tables, AnswerSignatures(text, lines, claim["erased"], table_lines))
 
 
 async def _sent(

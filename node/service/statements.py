@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -40,6 +40,7 @@ from node.service.writer import (
 from stele.format.canonical import canonicalize
 from stele.format.deprecation import moved
 from stele.format.names import table_name
+from stele.query.plan.past import Past
 from stele.query.syntax.parser import parse
 from stele.query.syntax.schema import (
     Table,
@@ -148,20 +149,24 @@ class Statements:
         """The JSON of a Description of a statement in PostgreSQL's dialect. Raises Problem."""
         return (await self.query(sender, view, replace(ask, describes=True))).lines
 
-    async def canonical(self, reads: StatementReads, ask: Ask) -> Done:
-        """As `query`, with the result of a cosigned answer in `lines`."""
+    async def canonical(
+        self, reads: StatementReads, ask: Ask, take: TakeRows
+    ) -> tuple[Done, Sequence[Past] | None]:
+        """As `query`, but pass the result of a cosigned answer to `take`. Also returns what it has read.
+
+        The limits are those of `ask`, if it has any.
+        """
+        ask = _in_one_page(ask) if ask.rows_max is None else ask
         with reads.tables() as tables:
             if ask.scans:
                 tables = [replace(each, indexes=(), documents=0, is_counted=False) for each in tables]
             ledger_id = b"" if ask.scans else reads.view.ledger_id
-            ask = replace(
-                _in_one_page(ask), tables=tables, ledger_id=ledger_id, is_cosigned=True, prefers_speed=True
-            )
+            ask = replace(ask, tables=tables, ledger_id=ledger_id, is_cosigned=True, prefers_speed=True)
             async with reads.sender.unless_gone():
-                found = await self.workers.whole(ask, reads.pages_for(ask))
+                found = await self.workers.answer(ask, reads.pages_for(ask), take)
             erased = await reads.erased(found.sources)
             await reads.check()
-        return Done(found.lines, reads.view.seq, warnings=found.warnings, erased=erased)
+        return Done(b"", reads.view.seq, warnings=found.warnings, erased=erased), found.sources
 
     async def stream(
         self,

@@ -4,6 +4,7 @@
 
 import asyncio
 import base64
+import csv
 import json
 from contextlib import ExitStack, contextmanager
 from copy import deepcopy
@@ -20,6 +21,7 @@ import pytest
 import rfc8785
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from node import limits
 from node.access.admin_token import make_admin_token
 from node.config import Peer
 from node.problems import Problem
@@ -38,10 +40,11 @@ from stele.client import (
     VerificationFailed,
     verify_query_receipt,
 )
-from stele.format.answer import sign_answer
+from stele.format.answer import sign_answer, tables_lines, tables_text
 from stele.format.cosignature import Cosigner
 from stele.verify import NewerFormat, VerificationError, VerifierKey, verify_answer
 from stele.verify import TrustPolicy as Policy
+from stele.verify.answer import TableRead
 from stele.verify.policy import Group, Witness
 from tests.commands import stele
 from tests.node import served
@@ -285,7 +288,7 @@ def test_the_client_refuses_a_genuine_answer_to_another_request(cluster):
     seq = json.loads(old)["read_seq"]
 
     async def replay(*_):
-        return old
+        return [old]
 
     with patch.object(answers(cluster.nodes[0]), "receipt", replay):
         assert books.query("SELECT VALUE ? FROM wages", 1, cosigned=True) == [1]
@@ -304,7 +307,7 @@ def test_the_client_refuses_an_answer_of_another_ledger_id(cluster):
 
     def answered_with(**changes):
         async def replay(*_):
-            return with_signers(genuine | changes, *map(cosigner, cluster.nodes))
+            return [with_signers(genuine | changes, *map(cosigner, cluster.nodes))]
 
         with patch.object(answers(cluster.nodes[0]), "receipt", replay):
             return cluster.books.query("1", cosigned=True, consistency="snapshot")
@@ -367,8 +370,8 @@ def test_replicas_with_other_plans_agree(cluster):
     statements = answers(cluster.nodes[0]).statements
     canonical = statements.canonical
 
-    async def without_index(reads, ask):
-        return await canonical(reads, msgspec.structs.replace(ask, scans=True))
+    async def without_index(reads, ask, take):
+        return await canonical(reads, msgspec.structs.replace(ask, scans=True), take)
 
     with patch.object(statements, "canonical", without_index):
         for select, rest, rows in (
@@ -387,8 +390,8 @@ def test_a_wrong_replica_is_outvoted_or_reported(cluster):
         statements = answers(node).statements
         canonical = statements.canonical
 
-        async def wrong(reads, ask):
-            return (await canonical(reads, ask))._replace(lines=b'{"columns":[],"rows":[2]}')
+        async def wrong(reads, ask, take):
+            return await canonical(reads, ask, lambda piece: take(piece.replace(b"[1]", b"[2]")))
 
         return patch.object(statements, "canonical", wrong)
 
@@ -465,6 +468,112 @@ def test_commands(cluster, tmp_path):
     file.write_text(file.read_text().replace('"ann"', '"bob"'))
     assert stele("verify", file, "--policy", policy).code == 6
     assert stele("query", "books", "1", "--cosigned", **cluster.environment).code == 2
+
+
+def test_a_receipt_records_its_tables_and_blocks(cluster):
+    books = cluster.books
+    table = new_table(books, {"a": {"n": 1}})
+    first, second = (books.put(table, "a", {"n": n}).seq for n in (2, 3))
+    statement = (
+        f"SELECT COUNT(*) FROM wages AS w, {table} AS OF SEQ {first} AS t, "
+        f"history({table}, {first}, {second}) AS h"
+    )
+    answer = verify_answer(books.query_receipt(statement, cosigned=True), cluster.trust)
+    ids = {each.name: each.id for each in books.tables()}
+    assert set(answer.tables) == {
+        TableRead(ids["wages"], answer.receipt.read_seq),
+        TableRead(ids[table], first),
+        TableRead(ids[table], second, first),
+    }
+    token = cluster.client.create_token("narrow", datetime.now(UTC) + timedelta(days=1))
+    cluster.client.add_grant("narrow", "reader", ledger="books", table=table)
+    with BlockingClient(cluster.nodes[0].url, token=token, trust=cluster.trust) as client:
+        statement = f"SELECT COUNT(*) FROM changes({first}, {second})"
+        text = client.ledger("books").query_receipt(statement, cosigned=True)
+    assert verify_answer(text, cluster.trust).tables == (TableRead(ids[table], second, first),)
+
+
+def test_a_list_of_tables_counts_only_with_the_signatures_of_a_quorum(cluster):
+    def tables(*lines):
+        signed = receipt | {"proof": receipt["proof"] | {"signatures": "".join(lines)}}
+        return verify_answer(json.dumps(signed).encode(), cluster.trust).tables
+
+    receipt, keys = json.loads(cluster.receipt), [*map(cosigner, cluster.nodes[:2])]
+    text, listed = signed_text(receipt), b'{"tables":[{"block":1,"id":"t@1"}]}'
+    answer = "".join(sign_answer(each, text) for each in keys)
+    lines = [sign_answer(each, tables_text(text, listed)) for each in keys]
+    assert tables(answer, tables_lines(listed, lines)) == (TableRead("t@1", 1),)
+    assert tables(answer) is tables(answer, tables_lines(listed, lines[:1])) is None
+    of_another_answer = [sign_answer(each, tables_text(text + "\n", listed)) for each in keys]
+    for wrong in (tables_lines(listed.replace(b"t@", b"u@"), lines), tables_lines(listed, of_another_answer)):
+        with pytest.raises(VerificationError):
+            tables(answer, wrong)
+
+
+def test_replicas_that_sign_no_tables_still_cosign(cluster):
+    def older(sign):
+        async def signed(*arguments):
+            return msgspec.structs.replace(await sign(*arguments), tables="")
+
+        return signed
+
+    with ExitStack() as stack:
+        for each, has_tables in zip(map(answers, cluster.nodes[1:]), (True, False), strict=True):
+            stack.enter_context(patch.object(each, "sign", older(each.sign)))
+            with patch("node.service.cosigned_answers.LATE_REPLICA_S", 30):
+                text = cluster.books.query_receipt(MINE, "ann", cosigned=True)
+            assert (verify_answer(text, cluster.trust).tables is not None) == has_tables
+
+
+def test_a_large_answer_is_streamed_through_a_follower_and_saved(cluster, tmp_path):
+    statement = (
+        "SELECT a.no AS a, b.no AS b, a.total, a.weight, CASE b.no WHEN 1 THEN '=1+1' ELSE b.weight END AS x "
+        "FROM invoices AS a, invoices AS b"
+    )
+    policy, file, saved = cluster.root / "trust.policy", tmp_path / "large.json", tmp_path / "rows.csv"
+    with (
+        patch.object(limits, "PAGE_SIZE_BYTES_MAX", 100_000),
+        BlockingClient(cluster.nodes[1].url, token=cluster.token, trust=cluster.trust, only_these=True) as c,
+    ):
+        file.write_bytes(c.ledger("books").query_receipt(statement, cosigned=True))
+    assert answers(cluster.nodes[0]).results.size_bytes == 0
+    checked = stele("verify", file, "--policy", policy, "--csv", saved)
+    assert (checked.code, "invoices@" in checked.out, len(checked.out) < 6_000) == (0, True, True)
+    heading, *rows = csv.reader(saved.read_text().splitlines())
+    assert (heading, len(rows)) == (["a", "b", "total", "weight", "x"], 101 * 101)
+    assert ["2", "1", "25000000000000000000.50", "0.25", "'=1+1"] in rows
+    assert ["3", "4", "", "0.375", "0.5"] in rows
+    saved.unlink()
+    genuine = file.read_bytes()
+    for old, new in (
+        (b'{"a":99,', b'{"a":98,'),
+        (b'{"a":99,', b'{"a":1,"a":99,'),
+        (b'"999":', b'"999":{},"999":'),
+    ):
+        assert old in genuine
+        file.write_bytes(genuine.replace(old, new, 1))
+        refused = stele("verify", file, "--policy", policy, "--csv", saved)
+        assert (refused.code, refused.out, [*tmp_path.iterdir()]) == (6, "", [file])
+
+
+def test_the_limits_of_large_answers(cluster):
+    async def older(*_):
+        raise Problem("query-too-large", "the answer has more than 10000 rows: select less")
+
+    def refusal(**changed):
+        with patch.multiple(limits, **changed):
+            path = "/v1/ledgers/books/query/cosigned" + ("" if "QUERY_ROWS_MAX" in changed else "?large=true")
+            body = {"statement": "SELECT * FROM invoices"}
+            response = cluster.nodes[0].ask("POST", path, body, {"Authorization": f"Bearer {cluster.token}"})
+        return response.json.get("type", "").rpartition(":")[2]
+
+    assert refusal(QUERY_ROWS_MAX=100) == refusal(COSIGNED_ROWS_MAX=100) == "query-too-large"
+    assert refusal(COSIGNED_SIZE_BYTES_MAX=1_000) == "query-too-large"
+    assert refusal(COSIGNED_HELD_SIZE_BYTES_MAX=1_000) == ""
+    assert refusal(COSIGNED_HELD_SIZE_BYTES_MAX=1_000, PAGE_SIZE_BYTES_MAX=1_000) == "overloaded"
+    _, second, third = map(answers, cluster.nodes)
+    with patch.object(second, "sign", older), patch.object(third, "sign", older):
+        assert refusal(COSIGNED_ROWS_MAX=101) == "upgrade-incomplete"
 
 
 def test_after_a_rotation_with_a_node_down(tmp_path):

@@ -23,6 +23,7 @@ from node.access.people import People
 from node.access.rate_limit import RateLimit
 from node.access.registry import Registry
 from node.access.roles import (
+    ANONYMOUS,
     NOBODY,
     NODE,
     PRINCIPAL,
@@ -121,6 +122,7 @@ class Gate:
                 return
             await self._ask_access_mode(call)
         if self._admits_all:
+            self._name_signed_sender(call)
             return
         if call.route.permission == "public":  # Health probes are never refused.
             with suppress(Problem):  # The route then treats the sender as one without credentials.
@@ -134,6 +136,13 @@ class Gate:
         await self.check(call)
         if known is None:
             self.count(call)
+
+    def _name_signed_sender(self, call: Call) -> None:
+        """Without access control, keep the name that a holder of the log key has signed, as the demo does."""
+        if (call.header("Authorization") or "").startswith(f"{SCHEME} "):
+            signed = self._principal(call)
+            if signed is not None and signed.name not in RESERVED:
+                call.principal = Principal(signed.name, ANONYMOUS.grants)
 
     async def _signed_in(self, call: Call) -> Principal | None:
         """The person of a sign-in token, whose key may have to be fetched; None for other credentials.

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 from functools import partial
-from typing import Annotated
+from typing import Annotated, cast
 from urllib.parse import urlencode
 
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
 from node import limits
-from node.api.edge.answers import Response, WholeAnswer
+from node.api.edge.answers import Response, WholeAnswer, begin_stream
 from node.api.edge.bodies import Bodies
+from node.api.edge.connection import Connection
 from node.api.edge.forward import Forwarder
 from node.api.edge.gate import Gate
 from node.api.edge.parameters import (
@@ -31,6 +33,7 @@ from node.api.edge.sender import HttpSender
 from node.api.v1.queries import ask_of, parse_statement
 from node.api.v1.schemas import QueryBody
 from node.problems import TYPE_PREFIX, Problem
+from node.query.messages import Ask
 from node.service.cosigned_answers import CosignedAnswers, Question
 from node.trust.quorum import CosignerQuorum, QuorumInvalid
 from stele.format.errors import InvalidTime
@@ -66,6 +69,13 @@ class CosignedQuery(TimedQuery, kw_only=True, frozen=True):
             "default, a majority of the replicas.",
         ),
     ] = ""
+    large: Annotated[
+        bool,
+        Meta(
+            description=f"Allow {limits.COSIGNED_ROWS_MAX:,} rows and {limits.COSIGNED_SIZE_BYTES_MAX >> 20} "
+            "MiB, instead of the limits of a query. Verifiers of 0.3.0 refuse receipts above 64 MiB."
+        ),
+    ] = False
 
 
 class QuestionQuery(ReadQuery, kw_only=True, frozen=True):
@@ -122,8 +132,31 @@ async def post_cosigned_query(
     ask_replica = partial(_ask_replica, call, forwarder)
     answers.statements.workers.allowed.check(query.asked_timeout_s)
     ask = ask_of(call, asked, query.asked_timeout_s)
-    receipt = await answers.receipt(sender, call.reading(query), query, quorum, ask, ask_replica)
-    return WholeAnswer(receipt, 200, {"Content-Type": JSON})
+    ask = _large(ask) if query.large else ask
+    with answers.results.holding() as held:
+        pieces = await answers.receipt(sender, call.reading(query), query, quorum, ask, ask_replica, held)
+        if held.is_large:
+            return await _sent_in_pieces(call, answers.node_id, pieces)
+        return WholeAnswer(b"".join(pieces), 200, {"Content-Type": JSON})
+
+
+def _large(ask: Ask) -> Ask:
+    rows_max, size_bytes_max = limits.COSIGNED_ROWS_MAX, limits.COSIGNED_SIZE_BYTES_MAX
+    return msgspec.structs.replace(ask, rows_max=rows_max, size_bytes_max=size_bytes_max)
+
+
+async def _sent_in_pieces(call: Call, node_id: str, pieces: list[bytes]) -> Response:
+    response = await begin_stream(call, node_id, JSON, {"Content-Length": str(sum(map(len, pieces)))})
+    try:
+        async with asyncio.timeout(limits.COSIGNED_SEND_TIMEOUT_S):
+            for piece in pieces:
+                await response.write(piece)
+                await asyncio.sleep(0)  # A write does not yield while the client keeps up.
+            await response.write_eof()
+    except TimeoutError:
+        cast(Connection, call.request.protocol).abort()
+        raise ConnectionResetError("the client reads the answer too slowly") from None
+    return response
 
 
 async def _ask_replica(
@@ -183,7 +216,8 @@ async def post_query_signatures(
         raise Problem("invalid-field", str(error), field="as_of") from error
     timeout_s = None if query.timeout_s is UNSET else query.timeout_s
     answers.statements.workers.allowed.check(timeout_s)
-    ask = msgspec.structs.replace(ask_of(call, asked, timeout_s), scans=asked.scans)
+    # A replica keeps only the hash, so the limits are left to the node that has the client's request.
+    ask = msgspec.structs.replace(_large(ask_of(call, asked, timeout_s)), scans=asked.scans)
     sender = HttpSender(call, answers.statements.writer, gate.check)
     signed = await answers.sign(sender, call.reading(query), Question(ask, asked.size, asked.read_seq, as_of))
     return WholeAnswer(msgspec.json.encode(signed), 200, {"Content-Type": JSON})

@@ -33,6 +33,7 @@ from node.service.writer import Signatures
 from stele.format.deprecation import moved
 from stele.format.errors import CanonicalError
 from stele.format.names import OWN_LEDGERS
+from stele.format.times import parse_time
 from stele.query.postgres import tokens as postgres_tokens
 from stele.query.syntax.tokens import may_change
 from stele.query.values.parameters import exact_request
@@ -149,6 +150,8 @@ async def post_query(
         ask = msgspec.structs.replace(ask, now=asked.now_us, new_keys=asked.new_keys)
         return answer_rows(await statements.commit(sender, ask, wanted), in_lines=in_lines)
     view = await views.view(call.reading(query))
+    if query.as_of is not None:
+        ask = msgspec.structs.replace(ask, as_of_us=parse_time(query.as_of))
     if in_lines:
         run = partial(statements.stream, sender, view, ask)
         return await streamed(call, config.node_id, run, reports=reports)

@@ -2,9 +2,9 @@
 
 import { element } from "./elements.js";
 import { reportOf } from "./receipt-report.js";
-import { RECEIPT_SIZE_BYTES_MAX, TrustPolicy, UnknownForm, VerificationError, verifyReceipt } from "./verify.js";
+import { ANSWER_RECEIPT_SIZE_BYTES_MAX, TrustPolicy, UnknownForm, VerificationError, verifyReceipt } from "./verify.js";
 
-const OTHER_KEYS = "The receipt lacks signatures that this policy needs, so do not rely on it yet. The keys may have changed, or the policy is of another ledger: ask for the policy of the receipt's time.";
+const OTHER_KEYS = "The receipt lacks signatures that this policy needs, so do not rely on it yet. The keys may have changed, or the policy is of another ledger: ask for an updated policy, which keeps former keys.";
 const NO_FORGERY = "This is no sign of forgery.";
 
 // State, heading and advice for the code of an error.
@@ -39,7 +39,7 @@ const isGiven = ({ chooser, area }) => chooser.files.length > 0 || area.value.tr
 
 async function read({ name, chooser, area }) {
   const [file] = chooser.files;
-  if (file?.size > RECEIPT_SIZE_BYTES_MAX) throw new Error(`The ${name} has more than ${RECEIPT_SIZE_BYTES_MAX >> 20} MiB.`);
+  if (file?.size > ANSWER_RECEIPT_SIZE_BYTES_MAX) throw new Error(`The ${name} has more than ${ANSWER_RECEIPT_SIZE_BYTES_MAX >> 20} MiB.`);
   return (file ? await file.text() : area.value).trim();
 }
 
@@ -48,7 +48,7 @@ async function judge() {
     const missing = inputs.find((each) => !isGiven(each));
     if (missing) throw new Error(`Choose or paste the ${missing.name}.`);
     const policy = await TrustPolicy.parse(`${await read(policyInput)}\n`);
-    const { claim, parts } = await reportOf(await verifyReceipt(await read(receiptInput), policy), policy);
+    const { claim, parts } = await reportOf(await verifyReceipt(await read(receiptInput), policy));
     return { verdict: ["proved", "Verified", claim], parts };
   } catch (error) {
     if (!(error instanceof VerificationError)) return { verdict: ["unknown", "Not checked", error.message], parts: [] };

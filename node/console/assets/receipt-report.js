@@ -1,19 +1,23 @@
 // Says what a verified receipt proves. It shows no member that the verifier has not checked.
 
 import { counted, digitsOf, element, inColumns, jsonText, tableOf } from "./elements.js";
-import { filesIn, tableName, toHex, typesAt } from "./verify.js";
+import { csvLine } from "./csv.js";
+import { filesIn, isObject, tableName, toHex, typesAt } from "./verify.js";
 
+const ROWS_SHOWN_MAX = 100;
 const CELLS_SHOWN_MAX = 200_000;
+const ROWS_SAVED_AT_ONCE = 5_000;
 
 // Returns the claim in a sentence, and the elements with its details.
-export async function reportOf(report, policy) {
-  const { receipt, checkpoint } = report;
+export async function reportOf(report) {
+  const { receipt, checkpoint, policy, keysReplacedAt } = report;
   const describe = report.proven ? ofDocument : report.block ? ofBlock : report.answer ? ofCosigned : ofStatement;
   const { claim, facts, parts } = await describe(report);
   const signed = {
     "Ledger id": receipt.ledger_id,
     Checkpoint: `${counted(checkpoint.size, "block")}, signed with the log key ${checkpoint.log}`,
     "Checkpoint cosigned by": policy.cosigners() ? `${checkpoint.cosigners.join(", ")}; the policy needs ${policy.describeQuorum()}` : "The policy asks for no cosigner.",
+    Keys: keysReplacedAt && `Verified with former keys, replaced at ${timeOf(keysReplacedAt)}.`,
     Timestamp: receipt.timestamp && "Its authority is not checked here: use stele verify.",
   };
   return { claim, parts: [factList({ Ledger: receipt.ledger, ...facts }), ...parts, element("h2", "Signatures"), factList(signed)] };
@@ -94,13 +98,14 @@ function ofStatement({ receipt, checkpoint }) {
   return { claim: `The answer is proved complete. ${CHECK_STATEMENT}`, facts: answerFacts(receipt, { "As of": asOf }), parts: rowParts(receipt) };
 }
 
-function ofCosigned({ answer: { receipt, signers, replicas }, provedUntil }) {
+function ofCosigned({ answer: { receipt, signers, replicas, tables }, provedUntil }) {
   const facts = {
     Dialect: receipt.dialect === "partiql" ? undefined : receipt.dialect,
     Mode: receipt.strict ? "strict" : undefined,
     "Time zone": receipt.time_zone,
     "Time asked for": receipt.as_of && timeOf(receipt.as_of),
     "As of": blockAt(receipt.read_seq, receipt.at),
+    "Tables read": tables ? element("div", tables.length ? tables.map(tableLine) : "none") : "The receipt does not record its tables.",
     "Cosigned by": signers.join(", "),
   };
   return {
@@ -108,6 +113,10 @@ function ofCosigned({ answer: { receipt, signers, replicas }, provedUntil }) {
     facts: answerFacts(receipt, facts),
     parts: [...endWarnings(provedUntil), ...receipt.warnings.map(warningOf), ...rowParts(receipt)],
   };
+}
+
+function tableLine({ id, block, from_block: from }) {
+  return element("div", [element("code", id), from === undefined ? ` as of block ${block}` : ` from block ${from} to block ${block}`]);
 }
 
 function answerFacts({ statement, parameters, types, erased }, others) {
@@ -129,9 +138,42 @@ function inPlaces(rows, columnTypes) {
   return { names: [...new Set([...types.keys(), ...values.flatMap((row) => [...row.keys()])])], values };
 }
 
-function rowParts({ dialect, rows, columns = [], column_types: columnTypes = [], row_types: rowTypes }) {
+// The same file as from `stele verify --csv`.
+async function csvOf(receipt) {
+  const { dialect, rows, columns = [] } = receipt;
+  const names = new Set(columns);
+  if (dialect !== "postgres") for (const row of rows) for (const name of isObject(row) ? Object.keys(row) : ["_1"]) names.add(name);
+  const parts = [csvLine(dialect === "postgres" ? columns : [...names])];
+  const cell = (value, types) => (typeof value === "string" || value === null ? value : jsonText(value, types));
+  const cells = (row, at) => {
+    const types = typesAt(receipt.row_types, at);
+    if (!isObject(row)) return [...names].map((name) => (name === "_1" ? cell(row, types) : null));
+    return [...names].map((name) => (Object.hasOwn(row, name) ? cell(row[name], types?.[name]) : null));
+  };
+  for (let start = 0; start < rows.length; start += ROWS_SAVED_AT_ONCE) {
+    const lines = rows.slice(start, start + ROWS_SAVED_AT_ONCE).map((row, at) => csvLine(dialect === "postgres" ? row : cells(row, start + at)));
+    parts.push(new Blob(lines));
+    await new Promise((done) => setTimeout(done));
+  }
+  return new Blob(parts, { type: "text/csv" });
+}
+
+function saveButton(receipt) {
+  const button = Object.assign(element("button", "Save all rows as CSV"), { type: "button", id: "save-csv" });
+  button.addEventListener("click", async () => {
+    button.disabled = true;
+    const href = URL.createObjectURL(await csvOf(receipt).finally(() => (button.disabled = false)));
+    Object.assign(element("a"), { href, download: "rows.csv" }).click();
+    setTimeout(() => URL.revokeObjectURL(href), 60_000);
+  });
+  return element("p", button);
+}
+
+function rowParts(receipt) {
+  const { dialect, rows, columns = [], column_types: columnTypes = [], row_types: rowTypes } = receipt;
   const isPostgres = dialect === "postgres";
-  const { names, values } = isPostgres ? inPlaces(rows, columnTypes) : inColumns(rows, columns, (at) => typesAt(rowTypes, at));
+  const first = rows.slice(0, ROWS_SHOWN_MAX);
+  const { names, values } = isPostgres ? inPlaces(first, columnTypes) : inColumns(first, columns, (at) => typesAt(rowTypes, at));
   const headings = names.map((name) => (isPostgres ? columns[name] : name) || "value");
   const shown = values.slice(0, Math.max(1, Math.floor(CELLS_SHOWN_MAX / names.length)));
   const cell = ([value, type]) => {
@@ -143,7 +185,8 @@ function rowParts({ dialect, rows, columns = [], column_types: columnTypes = [],
   const cells = shown.map((row) => names.map((name) => row.has(name) && cell(row.get(name))));
   return [
     element("h2", counted(rows.length, "row")),
-    ...(shown.length < rows.length ? [warningOf(`this page shows only the first ${shown.length} rows. The receipt's file has all of them.`)] : []),
+    ...(shown.length < rows.length ? [element("p", `All rows are verified. This page shows only the first ${shown.length}.`)] : []),
+    saveButton(receipt),
     ...(rows.length ? [element("div", tableOf(headings, cells), "scroll")] : []),
   ];
 }

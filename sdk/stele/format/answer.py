@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from hashlib import sha256
 from typing import Final
 
@@ -12,12 +12,28 @@ from stele.format.cosignature import Cosigner
 
 RECEIPT_FORMAT: Final = 3
 DIALECT: Final = "partiql"
+_TABLES: Final = "stele.tables/v1"
 
 
 def answer_text(checkpoint_text: str, claim: Mapping[str, object], result: bytes) -> str:
     """The text that replicas sign. `result` is the canonical JSON of columns, rows and their types."""
-    digests = sha256(canonicalize(claim)).hexdigest(), sha256(result).hexdigest()
-    return f"stele.answer/v1\n{checkpoint_text}{digests[0]}\n{digests[1]}\n"
+    return digest_text(checkpoint_text, claim, sha256(result).hexdigest())
+
+
+def digest_text(checkpoint_text: str, claim: Mapping[str, object], result_digest: str) -> str:
+    """As `answer_text`, with the result's SHA-256 in hex."""
+    return f"stele.answer/v1\n{checkpoint_text}{sha256(canonicalize(claim)).hexdigest()}\n{result_digest}\n"
+
+
+def tables_text(answer: str, tables: bytes) -> str:
+    """The text that replicas sign for the list of the tables that an `answer_text` has read."""
+    return f"{_TABLES}\n{sha256(answer.encode()).hexdigest()}\n{sha256(tables).hexdigest()}\n"
+
+
+def tables_lines(tables: bytes, signatures: Iterable[str]) -> str:
+    """A list of tables and the lines of `sign_answer` for it, as lines that older verifiers ignore."""
+    signed = "".join(each.replace(" ", f" {_TABLES}:", 1) for each in signatures)
+    return f"\u2014 {_TABLES} {base64.b64encode(tables).decode()}\n{signed}"
 
 
 def sign_answer(signer: Cosigner, text: str) -> str:
@@ -28,6 +44,16 @@ def sign_answer(signer: Cosigner, text: str) -> str:
 
 def answer_receipt(claim: Mapping[str, object], result: bytes, checkpoint: str, signatures: str) -> bytes:
     """The receipt. It begins with its format, so that older verifiers ask for an upgrade."""
+    return b"".join(receipt_pieces(claim, [result], checkpoint, signatures))
+
+
+def receipt_pieces(
+    claim: Mapping[str, object], result: Sequence[bytes], checkpoint: str, signatures: str
+) -> list[bytes]:
+    """As `answer_receipt`, for a result in pieces, none of which is empty."""
+    inner = [*result]
+    inner[0] = inner[0][1:]
+    inner[-1] = inner[-1][:-1]
     members = canonicalize({name: value for name, value in claim.items() if name != "receipt"})
     proof = canonicalize({"checkpoint": checkpoint, "signatures": signatures})
-    return b'{"receipt":%d,%b,%b,"proof":%b}\n' % (RECEIPT_FORMAT, members[1:-1], result[1:-1], proof)
+    return [b'{"receipt":%d,%b,' % (RECEIPT_FORMAT, members[1:-1]), *inner, b',"proof":%b}\n' % proof]

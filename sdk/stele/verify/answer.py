@@ -5,23 +5,26 @@ The verifier evaluates nothing. docs/reference/formats.md describes the receipt.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from hashlib import sha256
 from typing import Any, Literal
 
 import msgspec
 
-from stele.format.canonical import canonicalize, parse_object
-from stele.format.errors import CanonicalError
+from stele.format.canonical import canonicalize
 from stele.verify import shape
+from stele.verify.answer_rows import RESULT, AnswerText
 from stele.verify.checkpoint import Checkpoint, Trust, parse_checkpoint, policy_of
 from stele.verify.errors import Malformed, Mismatch, NewerFormat, OtherKeys, UnknownForm, Unsigned
-from stele.verify.limits import RECEIPT_SIZE_BYTES_MAX
+from stele.verify.former_keys import with_former_keys
 from stele.verify.note import VerifierKey, parse_signature_line, split_note
 from stele.verify.policy import NO_QUORUM, TrustPolicy
 from stele.verify.shape import Count
 
-_RESULT = ("columns", "rows", "row_types")
+_TABLES = "stele.tables/v1"
+
+_Lines = dict[tuple[str, bytes], bytes]
+"""Signatures by name and key id."""
 
 
 class AnswerProof(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
@@ -66,6 +69,23 @@ class AnswerReceipt(msgspec.Struct, forbid_unknown_fields=True, frozen=True, kw_
     proof: AnswerProof
 
 
+class TableRead(msgspec.Struct, forbid_unknown_fields=True, frozen=True, omit_defaults=True):
+    """A table that was read as of `block`, or whose revisions were read from `from_block` to `block`."""
+
+    id: str
+    block: Count
+    from_block: Count | None = None
+
+    def __str__(self) -> str:
+        if self.from_block is None:
+            return f"{self.id} as of block {self.block}"
+        return f"{self.id} from block {self.from_block} to block {self.block}"
+
+
+class _Tables(msgspec.Struct, forbid_unknown_fields=True):
+    tables: tuple[TableRead, ...]
+
+
 class _Head(msgspec.Struct):
     receipt: Literal[3]
     ledger: str
@@ -78,12 +98,33 @@ class _Kind(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class CosignedAnswer:
-    """A verified answer. `signers` names the replicas that signed it, of the policy's `replicas`."""
+    """A verified answer. `signers` names the replicas that signed it, of the policy's `replicas`.
+
+    `tables` is None if the receipt does not record the tables that were read.
+    """
 
     receipt: AnswerReceipt
     checkpoint: Checkpoint
     signers: tuple[str, ...]
     replicas: int
+    tables: tuple[TableRead, ...] | None = None
+    keys_replaced_at: str | None = None
+    """When the keys that verified it were replaced, if they are former keys of the policy."""
+
+
+@dataclass(frozen=True, slots=True)
+class OpenedAnswer:
+    """A verified answer whose rows are still in `text`. The receipt of `head` has none."""
+
+    head: CosignedAnswer
+    text: AnswerText
+
+    def whole(self) -> CosignedAnswer:
+        """The answer with all its rows as objects."""
+        receipt = self.head.receipt
+        types = None if receipt.row_types is None else self.text.row_types()
+        receipt = msgspec.structs.replace(receipt, rows=[*self.text.rows()], row_types=types)
+        return replace(self.head, receipt=receipt)
 
 
 def is_cosigned(text: bytes) -> bool:
@@ -107,19 +148,32 @@ def replica_policy(policy: TrustPolicy, origin: str) -> TrustPolicy:
 
 def verify_answer(text: bytes, trust: Trust) -> CosignedAnswer:
     """Verify the receipt of a cosigned answer offline. Raises VerificationError."""
-    try:
-        members, _ = parse_object(text, RECEIPT_SIZE_BYTES_MAX)
-    except CanonicalError as error:
-        raise Malformed(f"receipt: {error}") from None
+    return open_answer(text, trust).whole()
+
+
+def open_answer(text: bytes, trust: Trust) -> OpenedAnswer:
+    """As `verify_answer`, with little memory besides `text`."""
+    parsed = AnswerText(text)
+    members = parsed.members
     head = shape.convert(members, _Head, "receipt")
-    policy = policy_of(trust).for_origin(head.ledger)
-    replicas = replica_policy(policy, head.ledger)
-    checkpoint = parse_checkpoint(head.proof.checkpoint, policy, head.ledger)
-    result = {name: members[name] for name in _RESULT if name in members}
-    claim = {name: value for name, value in members.items() if name not in (*_RESULT, "proof")}
-    digests = "".join(f"{sha256(canonicalize(each)).hexdigest()}\n" for each in (claim, result))
+    claim = {name: value for name, value in members.items() if name not in (*RESULT, "proof")}
+    digests = f"{sha256(canonicalize(claim)).hexdigest()}\n{parsed.result_digest()}\n"
     signed = f"stele.answer/v1\n{split_note(head.proof.checkpoint)[0]}{digests}"
-    signers = _signers(signed, head.proof.signatures, replicas)
+
+    def signed_under(keys: TrustPolicy) -> tuple[Checkpoint, list[VerifierKey], TrustPolicy]:
+        policy = keys.for_origin(head.ledger)
+        replicas = replica_policy(policy, head.ledger)
+        checkpoint = parse_checkpoint(head.proof.checkpoint, policy, head.ledger)
+        signers = _signers(signed, _signature_lines(signed, head.proof.signatures), replicas)
+        try:
+            replicas.check_quorum(signers)
+        except OtherKeys as error:
+            raise OtherKeys("signatures of the answer", expected=error.expected, found=error.found) from None
+        return checkpoint, signers, replicas
+
+    times = [str(members.get("at")), str(members.get("sealed_at"))]
+    found = with_former_keys(policy_of(trust), signed_under, lambda _: (head.proof.checkpoint, times))
+    checkpoint, signers, replicas = found.result
     try:
         receipt = shape.convert(members, AnswerReceipt, "receipt")
     except UnknownForm as error:  # The replicas have signed it.
@@ -129,22 +183,44 @@ def verify_answer(text: bytes, trust: Trust) -> CosignedAnswer:
     if receipt.dialect == "postgres" and len(receipt.column_types or ()) != len(receipt.columns):
         raise Malformed("receipt: column_types must have one type for each column")
     names = {each.key.name for each in replicas.witnesses.values()}
-    return CosignedAnswer(receipt, checkpoint, signers, len(names))
+    signed_by = tuple(sorted({key.name for key in signers}))
+    tables = _tables(signed, _signature_lines(signed, head.proof.signatures), replicas)
+    answer = CosignedAnswer(receipt, checkpoint, signed_by, len(names), tables, found.replaced_at)
+    return OpenedAnswer(answer, parsed)
 
 
-def _signers(text: str, signatures: str, replicas: TrustPolicy) -> tuple[str, ...]:
-    """The names of the replicas that signed. Raises VerificationError unless they meet the quorum."""
+def _signature_lines(text: str, signatures: str) -> _Lines:
     whole, lines = split_note(f"{text}\n{signatures}")
     parsed = {(name, key_id): signature for name, key_id, signature in map(parse_signature_line, lines)}
     if whole != text or len(parsed) != len(lines):
         raise Malformed("the signatures of the answer have an empty line, or name a signer twice")
+    return parsed
+
+
+def _signers(text: str, lines: _Lines, replicas: TrustPolicy, prefix: str = "") -> list[VerifierKey]:
+    """The keys that have a line under `prefix` and their name. Raises InvalidSignature for a wrong one."""
     signers: list[VerifierKey] = []
     for key in (each.key for each in replicas.witnesses.values()):
-        if (signature := parsed.get((key.name, key.key_id))) is not None:
+        if (signature := lines.get((prefix + key.name, key.key_id))) is not None:
             key.verify_message(text.encode(), signature)
             signers.append(key)
+    return signers
+
+
+def _tables(answer: str, lines: _Lines, replicas: TrustPolicy) -> tuple[TableRead, ...] | None:
+    """The list of tables, if a quorum has signed one for the text `answer`. Raises VerificationError."""
+    lists = [start + rest for (name, start), rest in lines.items() if name == _TABLES]
+    if not lists:
+        return None
+    if len(lists) > 1:
+        raise Malformed("the signatures of the answer have two lists of tables")
+    signed = f"{_TABLES}\n{sha256(answer.encode()).hexdigest()}\n{sha256(lists[0]).hexdigest()}\n"
+    signers = _signers(signed, lines, replicas, f"{_TABLES}:")
     try:
         replicas.check_quorum(signers)
-    except OtherKeys as error:
-        raise OtherKeys("signatures of the answer", expected=error.expected, found=error.found) from None
-    return tuple(sorted({key.name for key in signers}))
+    except Unsigned:  # Replicas of 0.3.0 sign only the answer.
+        return None
+    try:
+        return msgspec.json.decode(lists[0], type=_Tables).tables
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise NewerFormat(f"the list of tables: {error}") from None

@@ -26,6 +26,9 @@ HISTORY_REVISIONS_MAX: Final = 10_000
 """Revisions in the proof of a complete history."""
 
 RECEIPT_SIZE_BYTES_MAX: Final = 64 << 20
+ANSWER_RECEIPT_SIZE_BYTES_MAX: Final = 200 << 20
+"""The receipt of a cosigned answer. Its members other than the rows and their types have the usual limit."""
+
 CHECKPOINTS_CACHED_MAX: Final = 16
 """Cache of checkpoints whose signatures were verified."""
 

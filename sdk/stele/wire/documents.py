@@ -69,8 +69,12 @@ class QueryRows(Response, frozen=True):
 
 
 class AnswerSignatures(Response, frozen=True):
-    """One replica's signature lines for the `text` of its answer, which has counted `erased` documents."""
+    """One replica's signature lines for the `text` of its answer, which has counted `erased` documents.
+
+    `tables` has its signature lines for the list of the tables read.
+    """
 
     text: str
     signatures: str
     erased: Count
+    tables: str = ""

@@ -7,8 +7,9 @@ import sys
 import pytest
 import pytest_asyncio
 
-from stele.format.answer import answer_receipt, answer_text, sign_answer
+from stele.format.answer import answer_receipt, answer_text, sign_answer, tables_lines, tables_text
 from stele.format.canonical import canonicalize
+from tests.commands import stele
 from tests.node.console.browser import Watched, started_browser
 from tests.typescript.vectors import answers, documents, signatures
 from tests.typescript.vectors.builders import claim, sealed
@@ -134,6 +135,35 @@ async def test_rows_in_postgresqls_dialect_are_shown_under_their_columns(checker
         "null",
     ]
     assert await checker.locator("td.number").all_text_contents() == ["40.10", "7", "8"]
+
+
+async def test_an_answer_lists_its_tables_and_saves_the_file_of_the_command(checker, vectors, tmp_path):
+    inputs = vectors["answer with two of three"].inputs
+    assert "does not record its tables" in (await verdict(checker, inputs["text"], inputs["policy"]))[1]
+    checkpoint, keys = json.loads(inputs["text"])["proof"]["checkpoint"], (answers.N0, answers.N1)
+    notes = ["=1+1", " @a", "-1.50", "", None, 'a,"b"\n', "é", True, {"x": ["1e300", "1e300"]}]
+    rows = [{"total": f"-{10**20 + n}.10", "note": notes[n % len(notes)]} for n in range(150)]
+    types = {"*": {"total": "decimal", "note": {"x": {"0": "number"}}}}
+    result = canonicalize({"columns": ["total", "note"], "rows": [*rows, {}, 7], "row_types": types})
+    text = answer_text(checkpoint.partition("\n\n")[0] + "\n", answers.CLAIM, result)
+    tables = canonicalize({"tables": [{"id": "a@1", "block": 2}, {"id": "b@1", "block": 2, "from_block": 1}]})
+    lines = "".join(sign_answer(each, text) for each in keys)
+    lines += tables_lines(tables, [sign_answer(each, tables_text(text, tables)) for each in keys])
+    receipt = answer_receipt(answers.CLAIM, result, checkpoint, lines)
+    _, said = await verdict(checker, receipt.decode(), inputs["policy"])
+    assert [each for each in ("a@1 as of block 2", "b@1 from block 1 to block 2") if each not in said] == []
+    assert await checker.locator("tbody tr").count() == 100
+    assert await checker.evaluate("document.documentElement.scrollWidth") <= 390
+    async with checker.expect_download() as download:
+        await checker.click("#save-csv")
+    await (await download.value).save_as(tmp_path / "page.csv")
+    (file := tmp_path / "receipt.json").write_bytes(receipt)
+    (policy := tmp_path / "policy").write_text(inputs["policy"])
+    assert stele("verify", file, "--policy", policy, "--csv", tmp_path / "command.csv").code == 0
+    saved = (tmp_path / "page.csv").read_bytes()
+    assert saved == (tmp_path / "command.csv").read_bytes()
+    assert saved.startswith(b"total,note,_1\n-100000000000000000000.10,'=1+1,\n")
+    assert saved.endswith(b",,\n,,7\n")
 
 
 async def test_other_keys_and_newer_kinds_are_not_called_forged(checker, vectors):

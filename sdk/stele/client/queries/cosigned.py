@@ -2,30 +2,35 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 from stele.client.documents.single import ReadConsistency, view_query
 from stele.client.encoding import encode_json, parameter_members
-from stele.client.errors import Invalid, NotFound, NotTrusted, VerificationFailed
+from stele.client.errors import Invalid, NotFound, NotTrusted, SteleError, VerificationFailed
 from stele.client.limits import QUERY_TIMEOUT_S
 from stele.client.proofs.reads import UNPROVED, ProvedReads, checked
 from stele.client.results.rows import Rows, decode_exactly, rows_with
 from stele.client.session import LedgerSession
 from stele.client.transport.http import Request
+from stele.client.transport.response import Answer
 from stele.format.answer import DIALECT
 from stele.format.canonical import canonicalize
 from stele.format.errors import CanonicalError
 from stele.query.syntax.tokens import may_read_past
 from stele.query.values.parameters import exact_request
 from stele.rules.value_types import python_value, with_types
-from stele.verify.answer import AnswerProof, CosignedAnswer, replica_policy, verify_answer
+from stele.verify.answer import AnswerProof, CosignedAnswer, OpenedAnswer, open_answer, replica_policy
 from stele.verify.entry import Moment
 from stele.verify.errors import Unsigned
+from stele.verify.limits import ANSWER_RECEIPT_SIZE_BYTES_MAX
 from stele.wire.members import Response
 from stele.wire.query_time import extra_wait_s
 
 _OPTIONAL = ("types", "strict", "parameter_types", "time_zone")
+_VERIFIED_IN_LOOP_SIZE_BYTES_MAX = 1 << 20
 
 
 class _Proved(Response, frozen=True):
@@ -43,8 +48,10 @@ class CosignedQuery:
     members: dict[str, Any] | None = None
     """The request's body, for a statement in another dialect."""
     timeout_s: float | None = None
+    may_be_large: bool = True
+    """Whether the answer may exceed the limits of a plain query."""
 
-    async def ask(self, session: LedgerSession, reads: ProvedReads) -> tuple[bytes, CosignedAnswer]:
+    async def ask(self, session: LedgerSession, reads: ProvedReads) -> tuple[bytes, OpenedAnswer]:
         """The receipt and its verified contents. Raises NotTrusted, Invalid and VerificationFailed."""
         members = self.members or {"statement": self.statement, **parameter_members(self.parameters)}
         try:
@@ -53,7 +60,7 @@ class CosignedQuery:
             raise Invalid(f"parameters: {error}") from error
         floor = await reads.floor(strong=self.consistency == "strong", min_seq=self.min_seq)
 
-        async def read() -> tuple[bytes, CosignedAnswer]:
+        async def read() -> tuple[bytes, OpenedAnswer]:
             guard = await session.guard()
             try:
                 signers = replica_policy(guard.policy, guard.origin).cosigners()
@@ -65,21 +72,38 @@ class CosignedQuery:
             request = Request("POST", f"{session.path}/query/cosigned", query | {"signers": signers}, body)
             request = replace(request, attempt_timeout_s=QUERY_TIMEOUT_S, only_reads=True)
             try:
-                response = await session.call(request.with_timeout(self.timeout_s))
+                response = await self._call(session, request.with_timeout(self.timeout_s))
             except NotFound as error:
                 if error.slug in UNPROVED and (error.slug != "block-unknown" or self._names_block(floor.seq)):
                     await reads.check_unproved(error.slug, self.moment, floor)
                 raise
             note = response.decode(_Proved).proof.checkpoint
             guard.check_origin(note)
-            answer = checked(
-                "the answer is not cosigned", note, lambda: verify_answer(response.body, guard.policy)
-            )
-            self._check_claim(answer, body, guard.origin, guard.ledger_id)
-            await reads.admit_covering(guard, note, answer.checkpoint, floor)
+            verify = partial(open_answer, response.body, guard.policy)
+            check = partial(checked, "the answer is not cosigned", note, verify)
+            is_short = len(response.body) <= _VERIFIED_IN_LOOP_SIZE_BYTES_MAX
+            answer: OpenedAnswer = check() if is_short else await asyncio.to_thread(check)
+            self._check_claim(answer.head, body, guard.origin, guard.ledger_id)
+            await reads.admit_covering(guard, note, answer.head.checkpoint, floor)
             return response.body, answer
 
         return await session.with_quorum(read, extra_wait_s(self.timeout_s))
+
+    async def _call(self, session: LedgerSession, request: Request) -> Answer:
+        if not self.may_be_large:
+            return await session.call(request)
+        query, size_bytes_max = {**(request.query or {}), "large": "true"}, ANSWER_RECEIPT_SIZE_BYTES_MAX
+        try:
+            return await session.call(replace(request, query=query, answer_size_bytes_max=size_bytes_max))
+        except Invalid as error:
+            if error.problem is None or (error.slug, error.problem.field) != ("unknown-parameter", "large"):
+                raise
+        try:
+            return await session.call(request)
+        except SteleError as error:
+            if error.slug == "query-too-large" and "the answer has more than" in str(error):
+                error.args = (f"{error.args[0]}. The node has an older version: upgrade all nodes for more",)
+            raise
 
     def _names_block(self, min_seq: int | None) -> bool:
         """Whether an unknown block is one of the request, and not one in the statement."""

@@ -190,9 +190,12 @@ class PostgresStatements:
     ) -> Part:
         """Run a query on the policy's replicas, and verify their signatures. It has at most 10,000 rows."""
         moment = None if as_of_seq is None else Moment(seq=as_of_seq)
-        query = CosignedQuery(statement.text, (), moment, members=statement.members(), timeout_s=timeout_s)
+        query = CosignedQuery(
+            statement.text, (), moment, members=statement.members(), timeout_s=timeout_s, may_be_large=False
+        )
         with _explaining_older_nodes():
-            _, answer = await query.ask(self._session, self._reads)
+            _, opened = await query.ask(self._session, self._reads)
+        answer = opened.whole()
         receipt = answer.receipt
         types = zip(receipt.columns, receipt.column_types or (), strict=True)
         columns = tuple([Column(name, each.type, each.modifier) for name, each in types])

@@ -143,7 +143,7 @@ class Queries:
                 statement, parameters, moment, consistency, min_seq, strict, timeout_s=timeout_s
             )
             _, answer = await asked.ask(self._session, self._reads)
-            return cosigned_rows(answer, typed=self._session.typed)
+            return cosigned_rows(answer.whole(), typed=self._session.typed)
         if verify or complete:
             return await self._verified_query(
                 statement,
@@ -207,7 +207,7 @@ class Queries:
 
             query = CosignedQuery(statement, parameters, moment, timeout_s=timeout_s)
             text, answer = await query.ask(self._session, self._reads)
-            warn(answer.receipt.warnings)
+            warn(answer.head.receipt.warnings)
             return text
         if moment is not None:
             raise Invalid("only a cosigned receipt can be about the past")
@@ -278,7 +278,8 @@ class Queries:
         timeout_s: float | None,
     ) -> Rows:
         """Prove each document that the server names."""
-        from stele.client.queries.proved_rows import provable_names, proved_rows
+        from stele.client.queries.proved_rows import proved_rows
+        from stele.complete.needed_tables import provable_names
 
         names = provable_names(statement)
         floor = await self._reads.floor(strong=consistency == "strong", min_seq=min_seq)

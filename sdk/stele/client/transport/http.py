@@ -120,6 +120,8 @@ class Request:
     """How long an attempt may outlast the call's deadline. No attempt begins after the deadline."""
     checks_table: bool = False
     """It may check a table's documents. Each part that a node has checked restarts the deadline."""
+    answer_size_bytes_max: int | None = None
+    """None for the usual limit."""
 
     @property
     def writes(self) -> bool:
@@ -432,7 +434,8 @@ class Transport:
     async def _alone(self, request: Request, authorization: str | None) -> Answer:
         response = await self._response(request, None, authorization)
         try:
-            return Answer(response.status, response.headers, await read_body(response))
+            body = await read_body(response, request.answer_size_bytes_max)
+            return Answer(response.status, response.headers, body)
         finally:
             response.close()
 

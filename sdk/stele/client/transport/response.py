@@ -43,13 +43,14 @@ def following_page(start: int, following: int | None) -> int | None:
     return following
 
 
-async def read_body(response: aiohttp.ClientResponse) -> bytes:
-    """Read the whole body. Raises ServerFailed beyond ANSWER_SIZE_BYTES_MAX."""
+async def read_body(response: aiohttp.ClientResponse, size_bytes_max: int | None = None) -> bytes:
+    """Read the whole body. Raises ServerFailed beyond `size_bytes_max`, by default ANSWER_SIZE_BYTES_MAX."""
+    size_bytes_max = size_bytes_max or ANSWER_SIZE_BYTES_MAX
     pieces: list[bytes] = []
     size_bytes = 0
     while piece := await response.content.readany():
         size_bytes += len(piece)
-        if size_bytes > ANSWER_SIZE_BYTES_MAX:
-            raise ServerFailed(f"the answer is larger than {ANSWER_SIZE_BYTES_MAX} bytes")
+        if size_bytes > size_bytes_max:
+            raise ServerFailed(f"the answer is larger than {size_bytes_max} bytes")
         pieces.append(piece)
     return b"".join(pieces)

@@ -1,17 +1,18 @@
 /** Cosigned answers: replicas have each run a statement, and signed its rows. The verifier evaluates nothing. */
 
-import { sha256, toHex, utf8 } from "../format/bytes.js";
-import { canonical, type Json, type JsonObject } from "../format/json.js";
+import { type Bytes, concat, fromHex, sha256, toHex, utf8 } from "../format/bytes.js";
+import { canonical, type Json, type JsonObject, parseJson } from "../format/json.js";
 import type { Checkpoint } from "./checkpoint.js";
-import { decoded, ensure, expect, Unsupported } from "./errors.js";
+import { decoded, ensure, expect, Unsupported, VerificationError } from "./errors.js";
 import type { Moment } from "./journal.js";
-import { labelOf, parseSignature, splitNote, type VerifierKey } from "./note.js";
+import { KEY_ID_SIZE_BYTES, labelOf, parseSignature, splitNote, type VerifierKey } from "./note.js";
 import { NO_QUORUM, type TrustPolicy } from "./policy.js";
 import type { ProofVerifier } from "./proof.js";
 import { count, flag, list, nullable, object, oneOf, optional, readProved, struct, text } from "./shape.js";
 import { verifiesEd25519 } from "./webcrypto.js";
 
 const RESULT = ["columns", "rows", "row_types"];
+const TABLES = "stele.tables/v1";
 
 const values = list((value) => value as Json);
 const Proof = struct({ checkpoint: text, signatures: text });
@@ -47,6 +48,11 @@ const AnswerReceipt = struct({
   proof: object,
 });
 
+/** A table that was read as of `block`, or whose revisions were read from `from_block` to `block`. */
+export type TableRead = ReturnType<typeof TableRead>;
+const TableRead = struct({ id: text, block: count, from_block: optional(count) });
+const Tables = struct({ tables: list(TableRead) });
+
 export interface CosignedAnswer {
   receipt: AnswerReceipt;
   checkpoint: Checkpoint;
@@ -54,6 +60,8 @@ export interface CosignedAnswer {
   signers: readonly string[];
   /** The number of replicas in the policy. */
   replicas: number;
+  /** Null if the receipt does not record the tables that were read. */
+  tables: readonly TableRead[] | null;
 }
 
 /** A statement as its request has it. Without `moment`, it asks about the checkpoint's last block. */
@@ -89,7 +97,9 @@ export async function verifyAnswer(shown: unknown, verifier: ProofVerifier): Pro
     const part = Object.entries(members).filter(([name]) => RESULT.includes(name) === isResult);
     signed += `${toHex(await sha256(decoded("receipt", () => utf8(canonical(Object.fromEntries(part))))))}\n`;
   }
-  const signers = await signersOf(signed, signatures, replicas);
+  const lines = linesOf(signed, signatures);
+  const keys = await signersOf(signed, lines, replicas);
+  replicas.checkQuorum(keys, "answer");
   const receipt = readProved(AnswerReceipt, shown, "receipt");
   expect("ledger", verifier.origin, receipt.ledger);
   expect("ledger id", verifier.ledgerId, receipt.ledger_id);
@@ -99,7 +109,9 @@ export async function verifyAnswer(shown: unknown, verifier: ProofVerifier): Pro
     "malformed",
     "receipt: column_types must have one type for each column",
   );
-  return { receipt, checkpoint, signers, replicas: namesOf([...replicas.witnesses.values()]).length };
+  const tables = await tablesOf(signed, lines, replicas);
+  const all = namesOf([...replicas.witnesses.values()]);
+  return { receipt, checkpoint, signers: namesOf(keys), replicas: all.length, tables };
 }
 
 /** Refuses a genuine answer to another question. */
@@ -114,7 +126,10 @@ export function checkQuestion({ receipt, checkpoint }: CosignedAnswer, question:
   if (at === undefined) expect("block of the answer", seq, receipt.read_seq);
 }
 
-async function signersOf(signed: string, signatures: string, replicas: TrustPolicy): Promise<string[]> {
+/** Signatures by name and key id. */
+type Lines = Map<string, Bytes>;
+
+function linesOf(signed: string, signatures: string): Lines {
   const { text: whole, lines } = splitNote(`${signed}\n${signatures}`);
   const byLabel = new Map(lines.map(parseSignature).map(({ label, signature }) => [label, signature]));
   ensure(
@@ -122,9 +137,19 @@ async function signersOf(signed: string, signatures: string, replicas: TrustPoli
     "malformed",
     "the signatures of the answer have an empty line, or name a signer twice",
   );
+  return byLabel;
+}
+
+/** The keys that have a line under `prefix` and their name. */
+async function signersOf(
+  signed: string,
+  lines: Lines,
+  replicas: TrustPolicy,
+  prefix = "",
+): Promise<VerifierKey[]> {
   const signers: VerifierKey[] = [];
   for (const key of replicas.witnesses.values()) {
-    const signature = byLabel.get(labelOf(key));
+    const signature = lines.get(prefix + labelOf(key));
     if (!signature) continue;
     ensure(
       await verifiesEd25519(key.publicKey, signature, utf8(signed)),
@@ -133,8 +158,27 @@ async function signersOf(signed: string, signatures: string, replicas: TrustPoli
     );
     signers.push(key);
   }
-  replicas.checkQuorum(signers, "answer");
-  return namesOf(signers);
+  return signers;
+}
+
+/** The list of tables, if a quorum has signed one for the text `answer`. */
+async function tablesOf(answer: string, lines: Lines, replicas: TrustPolicy): Promise<TableRead[] | null> {
+  const [listed, another] = [...lines]
+    .filter(([label]) => label.startsWith(`${TABLES}+`))
+    .map(([label, rest]) => concat(fromHex(label.slice(TABLES.length + 1), KEY_ID_SIZE_BYTES), rest));
+  if (!listed) return null;
+  ensure(!another, "malformed", "the signatures of the answer have two lists of tables");
+  const signed = `${TABLES}\n${toHex(await sha256(utf8(answer)))}\n${toHex(await sha256(listed))}\n`;
+  const signers = await signersOf(signed, lines, replicas, `${TABLES}:`);
+  try {
+    replicas.checkQuorum(signers);
+  } catch (error) {
+    // Replicas of 0.3.0 sign only the answer.
+    if (error instanceof VerificationError && error.code === "unsigned") return null;
+    throw error;
+  }
+  const members = decoded("the list of tables", () => parseJson(listed));
+  return readProved(Tables, members, "the list of tables").tables;
 }
 
 function namesOf(keys: VerifierKey[]): string[] {

@@ -15,10 +15,10 @@ export { ProofVerifier } from "./proof.js";
 export { rowField, verifyQuery } from "./query.js";
 export { planQuery } from "./query-plan.js";
 export {
+  ANSWER_RECEIPT_SIZE_BYTES_MAX,
   blockReceipt,
   documentReceipt,
   historyReceipt,
-  RECEIPT_SIZE_BYTES_MAX,
   verifyReceipt,
 } from "./receipt.js";
 export { commitmentOf, tableName } from "./records.js";

@@ -2,7 +2,7 @@
 
 export { FormatError } from "../format/errors.js";
 export { canonical, type Json, type JsonObject, parseJson } from "../format/json.js";
-export type { AnswerReceipt, CosignedAnswer } from "./answer.js";
+export type { AnswerReceipt, CosignedAnswer, TableRead } from "./answer.js";
 export type { RequiredSigners } from "./approvals.js";
 export { filesIn, type ProvenFile } from "./attachment.js";
 export type { Block, BlockRevision } from "./block.js";
