@@ -150,7 +150,7 @@ async def post_query(
         ask = msgspec.structs.replace(ask, now=asked.now_us, new_keys=asked.new_keys)
         return answer_rows(await statements.commit(sender, ask, wanted), in_lines=in_lines)
     view = await views.view(call.reading(query))
-    if query.as_of is not None:
+    if isinstance(query.as_of, str):
         ask = msgspec.structs.replace(ask, as_of_us=parse_time(query.as_of))
     if in_lines:
         run = partial(statements.stream, sender, view, ask)
