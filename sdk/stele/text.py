@@ -10,6 +10,8 @@ import codecs
 import io
 from typing import Any, Protocol
 
+from stele.errors import InputError
+
 _MARKS = (
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32-le"),  # Before UTF-16, whose mark is a prefix of this one.
@@ -56,6 +58,23 @@ def restored(text: str | bytes) -> str:
         text = decode(text) if is_marked(text) else text.decode("utf-8", "surrogateescape")
     lines = text.removeprefix("\ufeff").replace("\r\n", "\n").replace("\r", "\n")
     return lines.rstrip("\n") + "\n"
+
+
+def read_exact(path: str, size_bytes_max: int) -> str:
+    """Read a text file whose exact lines matter.
+
+    Undoes changes that editors make to line ends. Raises InputError.
+    """
+    try:
+        with open(path, "rb") as file:
+            data = file.read(size_bytes_max + 1)
+        if len(data) > size_bytes_max:
+            raise InputError(f"{path} is larger than {size_bytes_max} bytes")
+        return restored(data)
+    except NotText as error:
+        raise InputError(f"{path}: {error}") from error
+    except OSError as error:
+        raise InputError(f"cannot read {path}: {error.strerror or error}") from error
 
 
 class Readable(Protocol):

@@ -6,9 +6,9 @@ from decimal import Decimal
 import pytest
 
 from stele.client import BlockingClient, Invalid, TrustPolicy, verify_query_receipt
-from stele.client.queries.complete import receipt as checking
-from stele.client.queries.complete.recomputing import recompute
 from stele.client.trust.policy import parse_key
+from stele.complete import claimed_rows as checking
+from stele.complete.recomputing import recompute
 from stele.verify import VerificationError, verify_receipt
 from tests.client.conftest import url_of
 from tests.client.postings import load, postings

@@ -14,17 +14,16 @@ from typing import Annotated, Any
 from cyclopts import Parameter, Token
 
 from stele.cli.exits import InputError, UsageError, complain
+from stele.cli.offline.inputs import read_policy as read_policy
 from stele.cli.output import Format, Printer
 from stele.cli.token_file import TokenFile
 from stele.client import BlockingClient, CheckpointFile, Client, TrustPolicy
 from stele.client.limits import TIMEOUT_S_DEFAULT
 from stele.client.transport.route import is_downgrade
 from stele.client.trust.memory import state_path
-from stele.load.sources import read_exact
 from stele.pem import openssl_file
 from stele.text import NotText
 from stele.verify.errors import VerificationError
-from stele.verify.limits import POLICY_SIZE_BYTES_MAX
 from stele.verify.note import ED25519, VerifierKey
 from stele.verify.policy import TrustPolicy as Policy
 
@@ -229,14 +228,6 @@ class Output:
 @dataclass(frozen=True, kw_only=True)
 class Session(Connection, Output):
     """The cluster's address, trust, and output format."""
-
-
-def read_policy(path: Path) -> Policy:
-    """A policy file. Raises InputError."""
-    try:
-        return Policy.parse(read_exact(str(path), POLICY_SIZE_BYTES_MAX))
-    except VerificationError as error:
-        raise InputError(f"{path} is not a trust policy: {error}") from error
 
 
 def _warn_of_no_memory(reason: str) -> None:

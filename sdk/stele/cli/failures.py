@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 
 from stele.cli.exits import Exit, InputError, UsageError
+from stele.cli.offline.failures import message_of, offline_exit_of
 from stele.client import (
     Conflict,
     Forbidden,
@@ -21,7 +22,7 @@ from stele.encryption import DecryptionFailed
 from stele.files import write_private
 from stele.hardware import HardwareKeyError, TokenUnavailable
 from stele.source.errors import Gap
-from stele.verify.errors import InvalidPolicy, InvalidVerifierKey, NewerFormat, VerificationError
+from stele.verify.errors import VerificationError
 
 FAILURES = (SteleError, VerificationError, HardwareKeyError, InputError, UsageError)
 
@@ -29,8 +30,6 @@ FAILURES = (SteleError, VerificationError, HardwareKeyError, InputError, UsageEr
 def exit_of(error: Exception) -> Exit:
     """The exit code for an error."""
     match error:
-        case UsageError():
-            return Exit.USAGE
         case TokenUnavailable():
             return Exit.UNAVAILABLE
         case NotFound():
@@ -44,19 +43,20 @@ def exit_of(error: Exception) -> Exit:
         case Unavailable():
             return Exit.UNAVAILABLE
         # The trust settings or the version are wrong: nothing was verified, so no verification failed.
-        case NotTrusted() | InvalidPolicy() | InvalidVerifierKey() | NewerFormat():
+        case NotTrusted():
             return Exit.ERROR
-        case VerificationFailed() | VerificationError() | DecryptionFailed():
+        case VerificationFailed() | DecryptionFailed():
             return Exit.VERIFICATION_FAILED
         case _:
-            return Exit.ERROR
+            return offline_exit_of(error)
 
 
 def describe(error: Exception) -> str:
     """The message for an error, with the request id if there is one."""
-    text = str(error)
-    if exit_of(error) is Exit.VERIFICATION_FAILED:
-        return f"VERIFICATION FAILED: {text}{_kept_evidence(error)}"
+    code = exit_of(error)
+    line = message_of(error, code)
+    if code is Exit.VERIFICATION_FAILED:
+        return f"{line}{_kept_evidence(error)}"
     notes: list[str] = []
     if isinstance(error, SteleError) and error.problem is not None:
         problem = error.problem
@@ -68,7 +68,6 @@ def describe(error: Exception) -> str:
             notes.append(f"request {problem.request_id}")
     if isinstance(error, OutcomeUnknown) and error.idempotency_key is not None:
         notes.append(f"repeat with --idempotency-key {error.idempotency_key}")
-    line = " ".join(text.split())
     return f"{line} ({', '.join(notes)})" if notes else line
 
 

@@ -17,8 +17,8 @@ from cyclopts import App
 from stele.cli.alarms import member_alarms
 from stele.cli.connection import CONNECTION, SESSION, Connection, Session
 from stele.cli.exits import Exit, InputError, UsageError, complain
+from stele.cli.offline.inputs import read_authorities
 from stele.cli.progress import progress_bar
-from stele.cli.receipts import read_authorities
 from stele.cli.signing_keys import signing_key
 from stele.cli.verification import except_withheld, warn_of_early_erasures, warn_of_unkept_contexts
 from stele.client import (

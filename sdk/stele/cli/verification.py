@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from datetime import datetime
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -14,10 +13,10 @@ from stele.cli.connection import SESSION, Connection, Flag, InputArgument, KeyTe
 from stele.cli.encryption import IdentityFiles
 from stele.cli.erasure_lists import is_list_file, show_report, verify_list_file
 from stele.cli.exits import UsageError, complain
+from stele.cli.offline.checks import Demands, check_ledger, verify_receipt_file
 from stele.cli.progress import TERMINAL
-from stele.cli.receipts import read_authorities, verify_receipt_file
 from stele.cli.root_counts import root_counts_item
-from stele.client.times import is_future, time_text
+from stele.client.times import is_future
 from stele.client.trust.policy import parse_key
 from stele.encryption import Identities
 from stele.format.deprecation import moved
@@ -25,9 +24,8 @@ from stele.format.wording import plural
 from stele.index_workers import usable_cores
 from stele.journal.verifying import VerifiedExport, verify_journal
 from stele.report.changes import named_blocks
-from stele.verify.errors import Mismatch, Unsigned
+from stele.verify.errors import Unsigned
 from stele.verify.export import ExportReport
-from stele.verify.origin import Origin
 from stele.verify.policy import TrustPolicy
 
 
@@ -44,6 +42,7 @@ def verify(
     accept_text_timestamp: Flag = False,
     signer: Annotated[tuple[str, ...], Parameter(negative="")] = (),
     signers_required: int | None = None,
+    csv: str | None = None,
     identity: IdentityFiles = (),
     session: Session = SESSION,
 ) -> None:
@@ -80,11 +79,19 @@ def verify(
         Verifier key of an author or approver who must have signed the receipt's contents. May be repeated.
     signers_required
         How many of them must have signed; by default all.
+    csv
+        Save the verified rows of a query's receipt in this file, as CSV.
     """
-    if before is not None and timestamp_ca_file is None:
-        raise UsageError("--before needs --timestamp-ca-file: only an outside authority proves a time")
-    if accept_text_timestamp and before is None:
-        raise UsageError("--accept-text-timestamp is for --before")
+    demands = Demands(
+        ledger=ledger,
+        attachment=attachment,
+        timestamp_ca_file=timestamp_ca_file,
+        before=before,
+        accept_text_timestamp=accept_text_timestamp,
+        signer=signer,
+        signers_required=signers_required,
+        csv=csv,
+    )
     key = key or session.verifier_key
     if key is not None and session.policy is not None:
         raise UsageError("give either --policy or --key: a policy names the log's key")
@@ -99,8 +106,8 @@ def verify(
         raise UsageError("--signer is for receipts; in a journal, all signatures and rules are checked")
     if attachment is not None and not is_receipt:
         raise UsageError("--attachment is for attachment receipts")
-    if signers_required is not None and not signer:
-        raise UsageError("--signers-required needs --signer: say whose signatures count")
+    if csv is not None and (not is_receipt or is_list_file(str(what))):
+        raise UsageError("--csv is for the receipt of a query")
     if timestamp_ca_file is not None and not is_receipt:
         raise UsageError("--timestamp-ca-file is for receipts: the timestamps of a journal are not checked")
     if what is not None and is_receipt:
@@ -110,29 +117,18 @@ def verify(
         if is_list_file(what):
             if signer or timestamp_ca_file is not None:
                 raise UsageError("--signer and --timestamp-ca-file are for receipts, not for erasure lists")
+            if attachment is not None:
+                raise UsageError("--attachment is for attachment receipts")
             listed = verify_list_file(Path(what), policy)
-            _check_ledger(listed.ledger, ledger, policy)
+            check_ledger(listed.ledger, ledger, policy)
             show_report(listed, session)
             return
-        authorities = read_authorities(timestamp_ca_file)
-        latest = None if before is None else datetime.fromisoformat(time_text(before))
-        found = verify_receipt_file(
-            what,
-            policy,
-            authorities,
-            latest,
-            signer,
-            signers_required,
-            accept_text=accept_text_timestamp,
-            attachment=attachment,
-        )
-        _check_ledger(found["ledger"], ledger, policy)
-        session.printer().item(found, has_paragraphs=False)
+        verify_receipt_file(what, policy, demands, session.format)
         return
     if file is not None:
         policy = policy_of(session, key)
         report = verify_export_file(file, policy, key_option="--key", identity=identity).report
-        _check_ledger(report.name, ledger, policy)
+        check_ledger(report.name, ledger, policy)
     else:
         session = replace(session, verifier_key=key)
         with session.open(first_use=True) as client:
@@ -192,21 +188,6 @@ def except_withheld(result: str, withheld: int) -> str:
 
 def _unseen(report: ExportReport) -> int:
     return report.withheld + report.erasures_beyond
-
-
-def _check_ledger(found: str, wanted: str | None, policy: TrustPolicy | None) -> None:
-    """Raise Mismatch unless a file is of the ledger `wanted`; without one, only warn."""
-    name = Origin.parse(found).ledger
-    if wanted is not None:
-        if name != wanted:
-            raise Mismatch("ledger", expected=wanted, found=name)
-    elif policy is not None:
-        named = [Origin.parse(each.name).ledger for each in policy.logs]
-        if name not in named:
-            complain(
-                f"warning: the file is from ledger {name!r}, but the key or policy was made for "
-                f"{named[0]!r} of the same cluster. Say with --ledger which one you expect"
-            )
 
 
 def policy_of(connection: Connection, key: str | None) -> TrustPolicy | None:

@@ -192,3 +192,4 @@ __all__ = [
 
 work_out_structures("stele")
 moved("stele.client.access", "stele.client.session", LedgerAccess="LedgerSession")
+moved("stele.client.queries.needed_tables", "stele.complete.needed_tables")

@@ -18,7 +18,8 @@ from stele.encryption import Identities, IdentityNeeded
 from stele.encryption.streams import AGE_STARTS, decrypting
 from stele.errors import InputError, UsageError
 from stele.load.standard_input import standard_input
-from stele.text import NotText, Utf8Stream, check_encoding, restored
+from stele.text import NotText, Utf8Stream, check_encoding
+from stele.text import read_exact as read_exact
 
 STANDARD_INPUT = "-"
 DOCUMENT_SIZE_BYTES_MAX = 64 * 1024 * 1024
@@ -172,20 +173,3 @@ def read_whole(path: str, size_bytes_max: int = DOCUMENT_SIZE_BYTES_MAX) -> byte
         if len(data) > size_bytes_max:
             raise InputError(f"{source.name} is larger than {size_bytes_max} bytes")
         return data
-
-
-def read_exact(path: str, size_bytes_max: int) -> str:
-    """Read a text file whose exact lines matter.
-
-    Undoes changes that editors make to line ends. Raises InputError.
-    """
-    try:
-        with open(path, "rb") as file:
-            data = file.read(size_bytes_max + 1)
-        if len(data) > size_bytes_max:
-            raise InputError(f"{path} is larger than {size_bytes_max} bytes")
-        return restored(data)
-    except NotText as error:
-        raise InputError(f"{path}: {error}") from error
-    except OSError as error:
-        raise InputError(f"cannot read {path}: {error.strerror or error}") from error

@@ -4,12 +4,14 @@ It trusts no server. It shares formats and rules with nodes, but has its own has
 note parsing. Every failure raises a `VerificationError`.
 """
 
+from importlib import import_module
+from typing import TYPE_CHECKING
+
 from stele.format.structures import work_out_structures
 from stele.verify.answer import CosignedAnswer, verify_answer
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint, verify_growth
 from stele.verify.document import verify_absence, verify_document
 from stele.verify.errors import NewerFormat, VerificationError
-from stele.verify.export import ExportReport, ExportVerifier, verify_export
 from stele.verify.index_range import ProvenIndex, RangeVerifier
 from stele.verify.note import VerifierKey, open_note
 from stele.verify.policy import TrustPolicy
@@ -17,6 +19,9 @@ from stele.verify.proof import ProofVerifier, Proven
 from stele.verify.range_shape import KeyRange, RangeRequest
 from stele.verify.receipt import ReceiptReport, verify_receipt
 from stele.verify.state_map import StateRow, place_of, verify_state
+
+if TYPE_CHECKING:
+    from stele.verify.export import ExportReport, ExportVerifier, verify_export
 
 __all__ = [
     "Checkpoint",
@@ -48,3 +53,12 @@ __all__ = [
 ]
 
 work_out_structures("stele")
+
+if not TYPE_CHECKING:
+
+    def __getattr__(name: str) -> object:
+        """Load the verifier of whole journals on first use, because a receipt does not need it."""
+        if name not in (*__all__, "export"):
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        export = import_module("stele.verify.export")
+        return export if name == "export" else getattr(export, name)

@@ -1,4 +1,4 @@
-"""Verify what a proof states about one key's revisions."""
+"""Verify what a proof states about one key's revisions: checks 5 and 6 of docs/reference/formats.md."""
 
 from __future__ import annotations
 
@@ -200,7 +200,7 @@ def _with_erasure(revision: ShownRevision, last: ShownErasure | UnsetType) -> Sh
 
 
 def _newest(evidence: Evidence, entry: Entry, subject: Subject) -> Fact | None:
-    row = _state_row(evidence, entry, subject)
+    row = _state_row(evidence, entry, subject)  # Check 5.
     if row is None:
         _expect_absent(entry.revision, "revision of a key that never existed")
         return None
@@ -271,7 +271,7 @@ def _fact(evidence: Evidence, revision: ShownRevision, seq: int, header: shape.H
         _expect_absent(revision.data, "data without the salt of its commitment")
     else:
         _expect_absent(revision.erasure, "the erasure of content that is shown")
-        committed_payload(leaf, revision.salt, data)
+        committed_payload(leaf, revision.salt, data)  # Check 6.
     shown = revision.erasure
     erased_by = None if isinstance(shown, UnsetType) else evidence.check_erasure(leaf, seq, shown)
     tx, at = (None, None) if header is None else (header.tx, header.at)

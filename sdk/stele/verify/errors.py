@@ -74,7 +74,8 @@ class OtherKeys(Unsigned):
 
     likely_cause = (
         "A key rotation, a recovery or a move between the policy and the checkpoint has this effect: use the "
-        "policy of the checkpoint's time and cluster"
+        "policy of the checkpoint's time and cluster. After a routine rotation, `stele policy update` writes "
+        "one policy for all receipts"
     )
 
     def __str__(self) -> str:

@@ -10,6 +10,7 @@ import msgspec
 from stele.format.canonical import parse_object
 from stele.format.errors import FormatError
 from stele.format.names import check_ledger_name
+from stele.format.structures import work_out_structures
 from stele.verify import shape
 from stele.verify.chain import Chain
 from stele.verify.checkpoint import Checkpoint, Trust, parse_checkpoint, policy_of
@@ -347,3 +348,6 @@ def _report(
         withheld_places=chain.withheld_places,
         index_roots=chain.index_roots,
     )
+
+
+work_out_structures("stele")  # The package has prepared only those of receipts.

@@ -2,7 +2,7 @@
 
 `ProofVerifier` has a method for each kind of statement: the current revision or its absence, one version, the
 revision as of a block, the complete history, a block, the root of a provable index. docs/concepts/proofs.md
-says what proofs show, and what remains unproved.
+says what proofs show, and what remains unproved. docs/reference/formats.md numbers the checks.
 """
 
 from __future__ import annotations
@@ -301,16 +301,16 @@ class ProofVerifier:
             opaque = shape.convert(proof, OpaqueProof, "proof")
             refuse_newer_proof(opaque, self.checkpoint(opaque.checkpoint), self.ledger_id)
             raise
-        known = self._under(parsed.checkpoint)
+        known = self._under(parsed.checkpoint)  # Check 2.
         if known.evidence is None or known.seal != parsed.seal:
-            known.evidence = Evidence(known.checkpoint, self.ledger_id, parsed.seal)
+            known.evidence = Evidence(known.checkpoint, self.ledger_id, parsed.seal)  # Check 3.
             known.seal = parsed.seal
             # The cached tables depend on this seal. A proof without one must not use those of another.
             known.tables = {}
         return known.evidence, parsed
 
     def _table(self, evidence: Evidence, proof: DocumentProof, name: str, moment: Moment | None) -> _Table:
-        """The table that has the name now, or had it at a moment."""
+        """Check 4: the table that has the name now, or had it at a moment."""
         if moment is not None:
             return self._checked_table(evidence, proof.table, name, moment)
         tables = self._under(proof.checkpoint).tables

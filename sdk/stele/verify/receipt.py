@@ -1,13 +1,14 @@
 """Receipts: JSON files that prove a fact about a ledger under a trust policy.
 
-A receipt can be verified years later, without any server. docs/reference/formats.md describes the format.
+A receipt can be verified years later, without any server. docs/reference/formats.md describes the format,
+and numbers the checks.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import TYPE_CHECKING, Literal
 
@@ -25,6 +26,7 @@ from stele.verify.checkpoint import Checkpoint, Trust, parse_checkpoint, policy_
 from stele.verify.document import found_in
 from stele.verify.entry import Moment
 from stele.verify.errors import Incomplete, Malformed, Mismatch, NewerFormat, UnknownForm, VerificationError
+from stele.verify.former_keys import former_policies, with_former_keys
 from stele.verify.limits import CHECKPOINTS_CACHED_MAX, RECEIPT_SIZE_BYTES_MAX
 from stele.verify.merkle import leaf_hash, root_of, verify_consistency
 from stele.verify.newer import OpaqueBlock, OpaqueProof, refuse_newer_block
@@ -96,6 +98,8 @@ class ReceiptReport:
     time. Later blocks may have changed the document before the time claimed.
 
     A statement has `ranges` instead of `proven`.
+
+    `policy` is the policy that the checkpoint met. `keys_replaced_at` is set if that has former keys.
     """
 
     receipt: Receipt
@@ -107,6 +111,8 @@ class ReceiptReport:
     proved_until: str | None = None
     signed_at: datetime | None = None
     ranges: tuple[ProvenRanges, ...] = ()
+    policy: TrustPolicy | None = field(default=None, repr=False, compare=False)
+    keys_replaced_at: str | None = None
 
 
 _decoder = msgspec.json.Decoder(Receipt)
@@ -124,7 +130,7 @@ def verify_receipt(
     that the reader demands. Raises VerificationError, also for the receipt of a statement, which is for
     stele.client.verify_query_receipt.
     """
-    return _with_timestamp(ReceiptVerifier(policy, signers).verify(text), policy, authorities)
+    return _verified(lambda keys: ReceiptVerifier(keys, signers).verify(text), policy, authorities)
 
 
 def verify_proofs(
@@ -134,7 +140,27 @@ def verify_proofs(
     signers: Sequence[RequiredSigners] = (),
 ) -> ReceiptReport:
     """As `verify_receipt`, but accepts a statement's receipt without a check of its statement and rows."""
-    return _with_timestamp(ReceiptVerifier(policy, signers).verify_proofs(text), policy, authorities)
+    return _verified(lambda keys: ReceiptVerifier(keys, signers).verify_proofs(text), policy, authorities)
+
+
+def _verified(
+    check: Callable[[TrustPolicy], ReceiptReport], policy: Trust, authorities: Sequence[Certificate]
+) -> ReceiptReport:
+    found = with_former_keys(policy_of(policy), check, _dates)
+    report = replace(found.result, policy=found.policy, keys_replaced_at=found.replaced_at)
+    return _with_timestamp(report, policy, authorities)  # Check 8.
+
+
+def _dates(report: ReceiptReport) -> tuple[str, list[str | None]]:
+    """The signed checkpoint of a verified receipt, and the times of its blocks."""
+    times: list[str | None] = [each.index.at for each in report.ranges]
+    if report.block is not None:
+        times.append(report.block.header.at)
+    if report.proven is not None:
+        times += [each.at for each in (report.proven.revision, *report.proven.older) if each is not None]
+    if "seal" in report.receipt.proof:
+        times.append(shape.convert(report.receipt.proof["seal"], Seal, "seal").header.at)
+    return report.note, times
 
 
 def _with_timestamp(
@@ -152,7 +178,8 @@ def _with_timestamp(
         check_stamped(timestamp.token, stamped)
         return report
     at = verify_timestamp(timestamp.token, stamped, authorities)
-    was_signed = note is not None and is_signed(note, policy_of(policy), report.receipt.ledger)
+    policies = [policy_of(policy), *(each for _, each in former_policies(policy_of(policy)))]
+    was_signed = note is not None and any(is_signed(note, each, report.receipt.ledger) for each in policies)
     return replace(report, existed_at=at, signed_at=at if was_signed else None)
 
 
@@ -214,7 +241,7 @@ class ReceiptVerifier:
                 checkpoint = self._verifier(opaque).checkpoint(opaque.proof.checkpoint)
                 refuse_newer_block(opaque.block, opaque.proof.path, checkpoint)
             raise
-        verifier = self._verifier(receipt)
+        verifier = self._verifier(receipt)  # Check 1.
         _expect_members(receipt)
         if receipt.kind == "block":
             return _verify_block(receipt, verifier)
@@ -264,6 +291,7 @@ def parse_receipt(text: bytes) -> Receipt:
 
 
 def _verify_claim(receipt: Receipt, verifier: ProofVerifier) -> Proven:
+    """Check 7: the kind selects a method that makes checks 2 to 6, and its result must be as claimed."""
     table, key = _names(receipt)
     version = None if isinstance(receipt.version, UnsetType) else receipt.version
     moment = _moment(receipt)

@@ -1,4 +1,4 @@
-"""Verify the range proofs in the receipt of a statement. stele.client recomputes its rows from them."""
+"""Verify the range proofs in the receipt of a statement. stele.complete recomputes its rows from them."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from stele.verify.proof import ProofVerifier
 from stele.verify.range_shape import Head, RangeRequest
 
 PARTS_MAX = 64
+EVALUATION_TIMEOUT_S = 30.0
 
 
 class ShownPart(msgspec.Struct, forbid_unknown_fields=True):

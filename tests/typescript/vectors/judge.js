@@ -20,6 +20,7 @@ const CHECKS = {
   json: ({ text }) => verify.canonical(verify.parseJson(new TextEncoder().encode(text))),
   policy: async ({ text }) => (await policyOf(text)).cosigners(),
   growth: ({ older, newer, path }) => verify.verifyGrowth(older, newer, path),
+  accepted: async ({ file, policy }) => (await verify.verifyReceipt(file, await policyOf(policy))).checkpoint.size,
 
   async receipt({ text, policy, signers }) {
     const demand = ([table, keys, required, ledger, sinceSeq]) => ({ table, keys, required, ledger, sinceSeq });

@@ -8,7 +8,7 @@ import re
 from base64 import b64decode, b64encode
 from typing import NamedTuple
 
-from stele.format.answer import answer_receipt, answer_text, sign_answer
+from stele.format.answer import answer_receipt, answer_text, sign_answer, tables_lines, tables_text
 from stele.format.canonical import canonicalize
 from stele.format.cosignature import Cosigner
 from stele.format.index_keys import equal
@@ -24,8 +24,10 @@ from tests.typescript.vectors.builders import (
     sealed,
     written,
 )
+from tests.typescript.vectors.signatures import ADA, BEN, EVE, _by, _signed
 from tests.typescript.vectors.trust import KEYS, TWO
 from tests.vectors.receipts import FOLDER
+from tests.verify import former_keys
 from tests.verify.claims import REPLICAS
 from tests.verify.cosigning import cosign
 from tests.verify.journal import KEY, VERIFIER, Journal, Write, at
@@ -39,7 +41,9 @@ REVISION = f"{DOCUMENT}.revision"
 STATE = f"{DOCUMENT}.state"
 NEWER = "newer"
 
+FORMER = {name: (policy, receipt) for name, policy, receipt, _ in former_keys.cases()}
 POLICIES = {
+    "former-keys": FORMER["former keys of two periods"][0],
     "majority": TWO,
     "log-only": f"log {VERIFIER}\nquorum none\n",
     "nested": f"{KEYS}group first any n0 n1\ngroup both all first n2\nquorum both\n",
@@ -54,6 +58,7 @@ class Vector(NamedTuple):
     receipt: dict | str
     breaks: str | None = None
     policy: str = "majority"
+    uses: str | None = None
 
 
 def flipped(text, place=-1):
@@ -137,7 +142,8 @@ def seals():
     stale = changed(claim(earlier, "current"), "proof.checkpoint", prover.note)
     stale = changed(stale, "proof.seal.path", prover.block(earlier.size - 1)["path"])
     yield Vector("old seal", changed(stale, f"{REVISION}.place", REMOVED), "seal: the last block")
-    true = claim(prover, "current")
+    true, first = claim(prover, "current"), claim(prover, "revision", version=0)
+    yield Vector("no seal", changed(first, "proof.seal", REMOVED), "seal: required with a state proof")
     yield Vector("seal with another path", with_flipped(true, "proof.seal.path"), "seal: in the checkpoint")
     for name, header, breaks in (
         ("kind", {"kind": "tx"}, "seal: the kind"),
@@ -280,6 +286,35 @@ def times():
     ):
         proof = prover.as_of("cars", "k", seq)
         yield Vector(name, prover.receipt("as-of", proof, table="cars", key="k", as_of=time), breaks)
+    journal.append([Write("$tables@0", "cars", {"name": "cars", "indexes": [], "state": "dropped"})])
+    prover = sealed(journal)
+    proof = changed(prover.as_of("cars", "k", 2), "seal", REMOVED)
+    past = prover.receipt("as-of", proof, table="cars", key="k")
+    yield Vector("block without a seal", past | {"as_of_seq": 2})
+    yield Vector("time without a seal", past | {"as_of": at(2)}, "seal: required for a time")
+
+
+def authors():
+    rules = {"since": 2, "rules": [{"operation": "put", "required": 1, "approvers": [ADA.verifier_key()]}]}
+    for name, signers, entry, limits, breaks in (
+        ("two authors", [_by(ADA), _by(BEN)], {}, {"expires": at(2), "nonce": "ab" * 16}, None),
+        ("an approver", [_by(ADA)], {"approvals": rules}, {}, None),
+        ("no approver", [_by(EVE)], {"approvals": rules}, {}, "signed: the table's rules"),
+        ("an expired signature", [_by(ADA)], {}, {"expires": at(1)}, "signed: not expired"),
+        ("an impostor", [lambda said: _by(EVE)(said) | {"key": ADA.verifier_key()}], {}, {}, "signed: valid"),
+    ):
+        receipt = claim(_signed(written({}, **entry), signers, **limits), "current")
+        yield Vector(f"signed by {name}", receipt, breaks, uses="signed")
+
+
+def rotations():
+    for name, breaks in (
+        ("former keys", None),
+        ("former keys, cosigned too late", "former keys: before their replacement"),
+        ("former keys, sealed too late", "former keys: before their replacement"),
+        ("former keys of two periods", "former keys: of one line"),
+    ):
+        yield Vector(name, FORMER[name][1], breaks, "former-keys", "former-keys")
 
 
 def erasures():
@@ -379,6 +414,12 @@ def answers():
     def claiming(**members):
         return signed(N0, N1, claimed=partiql | members)
 
+    def listing(*signers, shown=None, **members):
+        tables = canonicalize({"tables": [{"id": "invoice@1", "block": 2} | members]})
+        text = tables_text(answer_text(head, partiql, canonicalize(RESULT)), tables)
+        lines = tables_lines(shown or tables, [sign_answer(each, text) for each in signers])
+        return changed(true, "proof.signatures", true["proof"]["signatures"] + lines)
+
     true, table = signed(N0, N1), signed(N1, N2, claimed=postgres, result=texts)
     log, impostor = Cosigner(KEY.name, KEY.private_key), sign_answer(N2, head)
     later = sealed(written({}, {})).note
@@ -390,6 +431,14 @@ def answers():
     yield Vector("replicas beside a witness", signed(N0, N2), None, "outside-witness")
     yield Vector("nested groups", table, None, "nested")
     yield Vector("signed unknown member", claiming(zone=1), NEWER)
+    for name, receipt, breaks in (
+        ("tables", listing(N0, N1), None),
+        ("tables of a history", listing(N1, N2, from_block=1), None),
+        ("tables without a quorum", listing(N0), None),
+        ("other tables", listing(N0, N1, shown=b'{"tables":[]}'), "tables: valid signatures"),
+        ("signed unknown member of a table", listing(N0, N1, zone=1), NEWER),
+    ):
+        yield Vector(name, receipt, breaks, uses="tables")
     for each in (
         ("one of three", signed(N0), "answer: the quorum"),
         ("one of nested groups", true, "answer: the quorum", "nested"),
@@ -424,8 +473,9 @@ def answers():
 def files():
     """The text of each file, by its path."""
     made, index = {f"policies/{name}.policy": text for name, text in POLICIES.items()}, []
-    for group in (forms, checkpoints, seals, tables, documents, times, erasures, blocks, statements, answers):
-        for name, receipt, breaks, policy in group():
+    of_documents = forms, checkpoints, seals, tables, documents, times, erasures, authors, rotations
+    for group in (*of_documents, blocks, statements, answers):
+        for name, receipt, breaks, policy, uses in group():
             text = receipt if isinstance(receipt, str) else json.dumps(receipt, separators=(",", ":"))
             kind = json.loads(text)["kind"]
             verdict = {None: "valid", NEWER: "newer"}.get(breaks, "invalid")
@@ -433,6 +483,7 @@ def files():
             assert path not in made, path
             made[path] = text + "\n"
             entry = {"file": path, "kind": kind, "policy": f"policies/{policy}.policy", "verdict": verdict}
+            entry |= {"uses": uses} if uses else {}
             index.append(entry | {"breaks": breaks} if verdict == "invalid" else entry)
     return made | {"index.json": "[\n" + ",\n".join(map(json.dumps, index)) + "\n]\n"}
 

@@ -17,7 +17,7 @@ from stele.client.errors import Invalid, Problem, error_of
 from stele.client.limits import PAGE_SIZE_MAX
 from stele.client.models import Delete, Operation, Put
 from stele.client.queries.evaluation import document_value, parameter_values, result_row
-from stele.client.queries.needed_tables import needed_tables
+from stele.complete.needed_tables import needed_tables
 from stele.format.errors import CanonicalError, InvalidName
 from stele.format.names import check_table_name
 from stele.format.times import format_time

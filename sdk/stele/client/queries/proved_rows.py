@@ -11,38 +11,17 @@ from typing import Any
 from stele.client.errors import Invalid, NotProvable
 from stele.client.limits import PROOFS_AT_ONCE
 from stele.client.queries.evaluation import document_value, parameter_values, result_row
-from stele.client.queries.needed_tables import check_unambiguous, needed_tables
 from stele.client.results.rows import Rows, rows_with
+from stele.complete.needed_tables import check_unambiguous, needed_tables
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
 from stele.query.errors import QueryError
 from stele.query.execute.run import RunContext, Table
 from stele.query.plan.statement import plan
-from stele.query.syntax.parser import parse
-from stele.query.syntax.tree import Define, Delete, Explain, Insert, Name, Update, names_in
 from stele.rules.declaration import Declaration
 
 Prove = Callable[[str, str], Awaitable[dict[str, Any] | None]]
 """Returns the document of a table with a key, or None for a proved absence."""
-
-
-def provable_names(statement: str) -> set[Name]:
-    """The names in a statement, any of which may be a table's.
-
-    Raises Invalid unless it only reads documents as of one moment.
-    """
-    try:
-        tree, _, past_tables = parse(statement)
-    except QueryError as error:
-        raise Invalid(str(error)) from error
-    if isinstance(tree, (Define, Delete, Explain, Insert, Update)):
-        raise Invalid("only the answer to a query can be verified")
-    if past_tables:
-        raise NotProvable(
-            "a statement with history() or AS OF cannot be verified: for the past, pass as_of or as_of_seq",
-            code="past",
-        )
-    return set(names_in(tree))
 
 
 async def proved_rows(

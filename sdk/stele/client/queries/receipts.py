@@ -15,11 +15,10 @@ from stele.verify.approvals import RequiredSigners
 from stele.verify.checkpoint import Trust
 from stele.verify.errors import Malformed, Unapproved
 from stele.verify.receipt import ReceiptReport, verify_proofs
+from stele.verify.statement_proof import EVALUATION_TIMEOUT_S
 
 if TYPE_CHECKING:
     from cryptography.x509 import Certificate
-
-EVALUATION_TIMEOUT_S = 30.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,13 +60,16 @@ def verify_query_receipt(
         return QueryReceiptReport(
             claim.statement, given, cosigned_rows(answer, typed=typed), claim.sealed_at, answer
         )
-    from stele.client.queries.complete.receipt import checked_rows
+    from stele.complete.claimed_rows import checked_rows
 
     report = verify_proofs(text, policy, authorities, signers)
     receipt = report.receipt
     if not isinstance(receipt.statement, str):
         raise Malformed("kind of the receipt", expected="statement", found=receipt.kind)
-    rows = checked_rows(report, timeout_s, typed=typed)
+    found, warnings = checked_rows(report, timeout_s, typed=typed)
+    rows = Rows(found)
+    rows.complete, rows.erased, rows.read_seq = True, receipt.erased or 0, report.checkpoint.size - 1
+    rows.warnings, rows.erased_proved = tuple(warnings), True
     parameters = decode_exactly(msgspec.json.encode(receipt.parameters), list[Any])
     if typed and receipt.types:
         parameters = with_types(parameters, receipt.types)

@@ -4,22 +4,19 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Iterable
-from decimal import Decimal
 from typing import Any, TypeVar
 
 import msgspec
 from msgspec import UNSET
 
-from stele.client.errors import ServerFailed
 from stele.client.models import Document, QueryRows, Revision, TransactionDocument
 from stele.client.transport.response import Answer
-from stele.format.canonical import gives_back
 from stele.rules.value_types import Types, with_types
+from stele.wire.numbers import decode_exactly as decode_exactly
+from stele.wire.numbers import exact_number as exact_number
+from stele.wire.numbers import may_have_long_numbers as may_have_long_numbers
 
-T = TypeVar("T")
 Read = TypeVar("Read", Document, Revision, TransactionDocument)
-
-_SHAPES = bytes.maketrans(b"123456789.+", b"0000000000-")
 
 
 class QueryWarning(UserWarning):
@@ -97,25 +94,3 @@ def rows_of(answer: QueryRows, *, typed: bool) -> Rows:
     found = rows_with(rows, answer.warnings)
     found.read_seq, found.erased = answer.read_seq, answer.erased
     return found
-
-
-def may_have_long_numbers(text: bytes) -> bool:
-    """Whether JSON has 16 digits in a row or a large exponent. Far quicker than a look at each number."""
-    shapes = text.translate(_SHAPES)
-    return b"0" * 16 in shapes or b"0E-000" in shapes
-
-
-def exact_number(text: str) -> float | Decimal:
-    """msgspec's `float_hook`: a Decimal where a float would lose digits."""
-    number = float(text)
-    return number if abs(number) != float("inf") and gives_back(number, text) else Decimal(text)
-
-
-def decode_exactly(text: bytes, kind: type[T]) -> T:
-    """Decode JSON without rounding a number. Raises ServerFailed."""
-    try:
-        if may_have_long_numbers(text):
-            return msgspec.json.Decoder(kind, float_hook=exact_number).decode(text)
-        return msgspec.json.decode(text, type=kind)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError, ArithmeticError) as error:
-        raise ServerFailed(f"the answer is not what this client expects: {error}") from error

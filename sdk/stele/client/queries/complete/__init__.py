@@ -1,5 +1,9 @@
-"""Answers that are proved complete: the client evaluates a query on proved ranges of provable indexes.
+"""Answers that are proved complete: `answering` fetches the ranges on which stele.complete evaluates a query.
 
-`statement` plans the query, `trial` runs it on the ranges at hand and notes what else it reads, and
-`answering` fetches that. These modules import the evaluator, which is slow, so import them on demand.
+These modules import the evaluator, which is slow, so import them on demand.
 """
+
+from stele.format.deprecation import moved
+
+for _name in ("advice", "parts", "recomputing", "statement", "trial"):
+    moved(f"{__name__}.{_name}", f"stele.complete.{_name}")

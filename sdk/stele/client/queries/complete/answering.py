@@ -18,17 +18,17 @@ from stele.client.documents.single import Documents, ReadConsistency
 from stele.client.errors import Conflict, Invalid, NotFound, NotProvable, Unavailable
 from stele.client.limits import PROOFS_AT_ONCE
 from stele.client.proofs.index_ranges import IndexProofs, ProvedRanges
-from stele.client.queries.complete.advice import CANNOT, lacking_index, scan_warnings
-from stele.client.queries.complete.parts import Entry, Part, entries_of
 from stele.client.queries.complete.requests import Requests, Wanted
-from stele.client.queries.complete.statement import IndexName, Statement, outline_of, statement_of
 from stele.client.queries.complete.streaming import ROWS_AT_ONCE, stream
-from stele.client.queries.complete.trial import Proved, Trial
 from stele.client.queries.evaluation import parameter_values, result_row
-from stele.client.queries.needed_tables import needed_tables
 from stele.client.results.rows import Rows, rows_with
 from stele.client.session import LedgerSession
 from stele.client.tables.definitions import Tables
+from stele.complete.advice import CANNOT, lacking_index, scan_warnings
+from stele.complete.needed_tables import needed_tables
+from stele.complete.parts import Entry, Part, entries_of
+from stele.complete.statement import IndexName, Statement, outline_of, statement_of
+from stele.complete.trial import Proved, Trial
 from stele.query.errors import QueryError
 from stele.query.syntax.schema import quoted
 from stele.query.values.model import Value

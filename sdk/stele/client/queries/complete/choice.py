@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 from stele.client.errors import Invalid, NotProvable, SteleError
-from stele.client.queries.complete.advice import CANNOT
 from stele.client.queries.complete.answering import Answering, NodeReadsLess, Unsettled
-from stele.client.queries.complete.statement import outline_of
 from stele.client.results.rows import Rows
+from stele.complete.advice import CANNOT
+from stele.complete.statement import outline_of
 from stele.query.errors import QueryError
 
 ByDocuments = Callable[[], Awaitable[Rows]]

@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from itertools import starmap
 from typing import NamedTuple
 
-from stele.client.queries.complete.statement import IndexName
-from stele.client.queries.complete.trial import EVERYTHING, Trial
+from stele.complete.statement import IndexName
+from stele.complete.trial import EVERYTHING, Trial
 from stele.format.index_keys import Range
 from stele.query.plan.index_entries import in_tree
 from stele.query.plan.provable_table import IndexRead

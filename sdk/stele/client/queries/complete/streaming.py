@@ -9,9 +9,9 @@ from itertools import islice
 from typing import Any
 
 from stele.client.proofs.index_ranges import ProvedRanges
-from stele.client.queries.complete.parts import Entry, entries_of
-from stele.client.queries.complete.trial import StreamedTrial, Trial
 from stele.client.queries.evaluation import result_row
+from stele.complete.parts import Entry, entries_of
+from stele.complete.trial import StreamedTrial, Trial
 
 ROWS_AT_ONCE = 256
 """Bounds the rows that wait in memory, and those that are evaluated on the event loop."""

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from stele.client.errors import NotProvable
 from stele.query.plan.explain import Reading
 from stele.query.syntax.schema import create_index, path_of, quoted
 from stele.rules.declaration import Field, field_at
 from stele.rules.errors import RuleBroken
 from stele.rules.provable import provable_of
 from stele.rules.table import IndexDefinition, TableEntry
+from stele.wire.errors import NotProvable
 
 CANNOT = "the answer cannot be proved complete"
 

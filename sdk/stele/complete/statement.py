@@ -6,8 +6,7 @@ from collections.abc import Sequence
 from functools import lru_cache, partial
 from typing import NamedTuple
 
-from stele.client.queries.needed_tables import needed_tables, resolving_tables
-from stele.client.queries.proved_rows import provable_names
+from stele.complete.needed_tables import needed_tables, provable_names, resolving_tables
 from stele.query.errors import QueryInvalid
 from stele.query.plan.explain import Reading
 from stele.query.plan.statement import Plan, plan

@@ -4,10 +4,30 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from stele.query.errors import QueryInvalid
+from stele.query.errors import QueryError, QueryInvalid
 from stele.query.plan.statement import plan
 from stele.query.syntax.parser import parse
-from stele.query.syntax.tree import names_in
+from stele.query.syntax.tree import Define, Delete, Explain, Insert, Name, Update, names_in
+from stele.wire.errors import Invalid, NotProvable
+
+
+def provable_names(statement: str) -> set[Name]:
+    """The names in a statement, any of which may be a table's.
+
+    Raises Invalid unless it only reads documents as of one moment.
+    """
+    try:
+        tree, _, past_tables = parse(statement)
+    except QueryError as error:
+        raise Invalid(str(error)) from error
+    if isinstance(tree, (Define, Delete, Explain, Insert, Update)):
+        raise Invalid("only the answer to a query can be verified")
+    if past_tables:
+        raise NotProvable(
+            "a statement with history() or AS OF cannot be verified: for the past, pass as_of or as_of_seq",
+            code="past",
+        )
+    return set(names_in(tree))
 
 
 def needed_tables(statement: str, tables: Collection[str]) -> list[str]:

@@ -7,10 +7,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import dataclass, field
 from functools import partial
 
-from stele.client.errors import NotProvable
-from stele.client.queries.complete.advice import CANNOT, lacking_index
-from stele.client.queries.complete.parts import Entry, Part
-from stele.client.queries.complete.statement import IndexName, Statement
+from stele.complete.advice import CANNOT, lacking_index
+from stele.complete.parts import Entry, Part
+from stele.complete.statement import IndexName, Statement
 from stele.format.errors import InvalidName
 from stele.format.index_keys import Range
 from stele.format.names import check_document_key
@@ -22,6 +21,7 @@ from stele.query.values.documents import read
 from stele.query.values.model import Value
 from stele.query.values.timestamps import Timestamp
 from stele.verify.limits import RANGES_MAX
+from stele.wire.errors import NotProvable
 
 EVERYTHING = Range(b"", b"")
 

@@ -11,10 +11,9 @@ from typing import Any
 
 import msgspec
 
-from stele.client.errors import Invalid, NotProvable
-from stele.client.queries.complete.parts import Part
-from stele.client.queries.complete.statement import outline_of, statement_of
-from stele.client.queries.complete.trial import Proved, Trial
+from stele.complete.parts import Part
+from stele.complete.statement import outline_of, statement_of
+from stele.complete.trial import Proved, Trial
 from stele.format.errors import CanonicalError
 from stele.query.errors import QueryError
 from stele.query.repeatable import changing_function
@@ -23,6 +22,7 @@ from stele.query.values.decimals import is_numeric
 from stele.query.values.parameters import exact_request, values_of
 from stele.rules.table import TableEntry
 from stele.verify.limits import RECEIPT_SIZE_BYTES_MAX
+from stele.wire.errors import Invalid, NotProvable
 
 MEMORY_SIZE_BYTES_MAX = 2 << 30
 

@@ -1,0 +1,28 @@
+"""The exit code and the message for the errors that need no client."""
+
+from __future__ import annotations
+
+from stele.cli.exits import Exit, UsageError
+from stele.cli.output import escaped
+from stele.verify.errors import InvalidPolicy, InvalidVerifierKey, NewerFormat, VerificationError
+
+
+def offline_exit_of(error: Exception) -> Exit:
+    match error:
+        case UsageError():
+            return Exit.USAGE
+        # The trust settings or the version are wrong: nothing was verified, so no verification failed.
+        case InvalidPolicy() | InvalidVerifierKey() | NewerFormat():
+            return Exit.ERROR
+        case VerificationError():
+            return Exit.VERIFICATION_FAILED
+        case _:
+            return Exit.ERROR
+
+
+def message_of(error: Exception, code: Exit) -> str:
+    if code is Exit.VERIFICATION_FAILED:
+        # The message may quote the receipt, whose lines must not pass for a verdict.
+        text = escaped(str(error)) if isinstance(error, VerificationError) else str(error)
+        return f"VERIFICATION FAILED: {text}"
+    return " ".join(str(error).split())

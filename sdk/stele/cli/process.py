@@ -1,0 +1,58 @@
+"""Run a command as a process: its streams, its signals and the errors of its output."""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+from collections.abc import Callable, Sequence
+
+from stele.cli.exits import Exit, complain
+from stele.cli.standard_streams import prepare_streams
+
+
+def exit_code_of(command: Callable[[], object]) -> int:
+    """Run a command and flush its output. Raises its errors, except those of the system."""
+    try:
+        result = command()
+        sys.stdout.flush()
+    except BrokenPipeError:
+        # The reader of the pipe has closed it, as head does.
+        _drop_output()
+        return Exit.OK
+    except RecursionError:  # From a file or an answer: JSON in them may have any depth.
+        complain("the input or the answer is nested too deeply")
+        return Exit.ERROR
+    except OSError as error:  # For example a full disk, or no directory for temporary files.
+        _drop_output()
+        complain(" ".join(str(error).split()))
+        return Exit.ERROR
+    return result if isinstance(result, int) else Exit.OK
+
+
+def _drop_output() -> None:
+    """Discard output after a broken pipe. Python would fail to write it at exit."""
+    os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+
+
+def _interrupt(number: int, _: object) -> None:
+    raise KeyboardInterrupt(number)
+
+
+def run_process(run: Callable[[Sequence[str]], int]) -> None:
+    """Call `run` with the arguments of this process, and exit with its result."""
+    prepare_streams()
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) is signal.SIG_DFL:  # nohup makes SIGHUP ignored.
+            signal.signal(number, _interrupt)
+    try:
+        code = run(sys.argv[1:])
+    except KeyboardInterrupt as interrupt:
+        complain("interrupted")
+        # End by the same signal, so that a shell loop around the command ends too, and without waiting for
+        # threads blocked in a read.
+        number = interrupt.args[0] if interrupt.args else signal.SIGINT
+        signal.signal(number, signal.SIG_DFL)
+        os.kill(os.getpid(), number)
+    else:
+        sys.exit(code)
