@@ -1,5 +1,10 @@
 """Receipts under policies with former keys. A replica's generations are n0, n0b, n0c."""
 
+import json
+
+from stele.format.answer import answer_receipt, answer_text, sign_answer
+from stele.format.canonical import canonicalize
+from stele.format.cosignature import Cosigner
 from stele.format.note import SigningKey
 from stele.verify.note import ED25519, VerifierKey
 from tests.verify.cosigning import cosign
@@ -41,7 +46,35 @@ def receipt(
         prover.note += cosign(prover.note, key, timestamp_s=cosigned_s)
     if kind == "block":
         return prover.receipt(kind, prover.block(2), block=journal.blocks[2])
+    if kind == "revision":
+        proof = prover.revision("cars", "k", 0)
+        return prover.receipt(kind, proof, table="cars", key="k", version=0)
     return prover.receipt(kind, prover.current("cars", "k"), table="cars", key="k")
+
+
+def answer(*signers, sealed_at="2026-11-18T11:06:40.000000Z"):
+    """A cosigned answer of these replicas, under a checkpoint of their first keys."""
+    proved = receipt("n0", "n1")
+    note, result = proved["proof"]["checkpoint"], canonicalize({"columns": ["n"], "rows": [1]})
+    claim = {"receipt": 3, "kind": "cosigned", "ledger": proved["ledger"], "ledger_id": proved["ledger_id"]}
+    claim |= {"dialect": "partiql", "statement": "1", "parameters": [], "warnings": [], "erased": 0}
+    claim |= {"read_seq": 3, "at": sealed_at, "sealed_at": sealed_at}
+    text = answer_text(note.partition("\n\n")[0] + "\n", claim, result)
+    lines = "".join(sign_answer(Cosigner(plain(each).name, private(each)), text) for each in signers)
+    return json.loads(answer_receipt(claim, result, note, lines))
+
+
+def answers():
+    """As `cases`, for cosigned answers."""
+    text = policy(line("n0", "n1", "n2"), line("n0b", "n1b", "n2"))
+    yield "answer of former keys", text, answer("n1", "n2"), True
+    yield (
+        "answer of former keys, too late",
+        text,
+        answer("n1", "n2", sealed_at="2026-11-18T11:11:41.000000Z"),
+        False,
+    )
+    yield "answer of other former keys than its checkpoint", text, answer("n0b", "n1b"), False
 
 
 MALFORMED = (
@@ -71,6 +104,7 @@ def cases():
         (", cosigned too late", one, receipt("n0", "n1", cosigned_s=late_s), False),
         (", sealed too late", one, receipt("n0", "n1", sealed_s=late_s), False),
         (", written too late", one, receipt("n0", "n1", written_s=late_s), False),
+        (", a revision", one, receipt("n0", "n1", kind="revision"), True),
         (", a block", one, receipt("n0", "n1", kind="block"), True),
         (", a late block", one, receipt("n0", "n1", kind="block", written_s=late_s), False),
         (" of two periods", two, receipt("n0", "n1b"), False),

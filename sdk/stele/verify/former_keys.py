@@ -24,8 +24,8 @@ class ReplacedKeys(OtherKeys):
     """A receipt that former keys have signed, and that is dated after their replacement."""
 
     likely_cause = (
-        "A node that missed a key rotation, or a wrong clock, has this effect, and so has a forgery with "
-        "former keys: ask for a new receipt"
+        "A client with an outdated policy, or a wrong clock, has this effect, and so has a forgery with "
+        "former keys: ask for a new receipt, made with this policy"
     )
 
 

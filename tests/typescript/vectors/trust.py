@@ -1,5 +1,6 @@
 """Policies, checkpoints, consistency, and changes of keys."""
 
+import json
 from dataclasses import replace
 from itertools import combinations_with_replacement
 
@@ -8,6 +9,7 @@ from stele.format.note import SigningKey, sign_note
 from stele.verify.note import ML_DSA_44, VerifierKey
 from tests.typescript.vectors.builders import changed, claim, growth_path, receipt, sealed, written
 from tests.typescript.vectors.judge import REFUSED, VALID, Vector
+from tests.verify import former_keys
 from tests.verify.claims import COSIGNERS, REPLICAS
 from tests.verify.cosigning import cosign
 from tests.verify.journal import KEY, VERIFIER, Write
@@ -20,8 +22,19 @@ NESTED = f"{KEYS}group __proto__ any n0 n1\ngroup both all __proto__ n2\nquorum 
 
 
 def vectors():
-    for group in (_policies, _checkpoints, _growth, _successions):
+    for group in (_policies, _checkpoints, _growth, _successions, _former_keys):
         yield from group()
+
+
+def _former_keys():
+    for name, policy, members, is_valid in former_keys.cases():
+        yield receipt(name, VALID if is_valid else REFUSED, members, policy)
+    for name, policy, members, is_valid in former_keys.answers():
+        yield Vector(
+            name, VALID if is_valid else REFUSED, "answer", {"text": json.dumps(members), "policy": policy}
+        )
+    for line in former_keys.MALFORMED:
+        yield Vector(f"policy with {line!r}", REFUSED, "policy", {"text": f"{TWO}{line}\n"})
 
 
 def _policies():

@@ -9,8 +9,8 @@ export const COSIGNATURE = 4;
 export const ML_DSA_44 = 6;
 
 const KEY_SIZES_BYTES: Record<number, number> = { [ED25519]: 32, [COSIGNATURE]: 32, [ML_DSA_44]: 1_312 };
-const KEY_ID_SIZE_BYTES = 4;
-const TIMESTAMP_SIZE_BYTES = 8;
+export const KEY_ID_SIZE_BYTES = 4;
+export const TIMESTAMP_SIZE_BYTES = 8;
 const NOTE_SIZE_BYTES_MAX = 1_000_000;
 const NOTE_SIGNATURES_MAX = 100;
 const NOT_A_NAME = /^$|[\p{White_Space}\p{Surrogate}\x1c-\x1f+]/u;

@@ -15,10 +15,11 @@ import { clusterOf, ledgerOf } from "./origin.js";
 
 /** Why a genuine checkpoint may lack the signatures of a policy. */
 export const OTHER_KEYS =
-  "A key rotation, a recovery or a move between the policy and the checkpoint has this effect: use the policy of the checkpoint's time and cluster";
+  "A key rotation, a recovery or a move between the policy and the checkpoint has this effect: use the policy of the checkpoint's time and cluster. After a routine rotation, `stele policy update` writes one policy for all receipts";
 
 export const NO_QUORUM = "none";
 
+const FORMER = "#stele-former-keys";
 const POLICY_LENGTH_MAX = 1 << 18;
 const POLICY_ENTRIES_MAX = 256;
 
@@ -26,6 +27,13 @@ const POLICY_ENTRIES_MAX = 256;
 export interface Group {
   readonly required: number;
   readonly members: readonly string[];
+}
+
+/** Keys of a cluster's log and replicas that were valid together, until the first one was replaced. */
+export interface FormerKeys {
+  readonly replacedAt: string;
+  readonly log: VerifierKey;
+  readonly replicas: readonly VerifierKey[];
 }
 
 /** Accepts a checkpoint if one of `logs` signed it and `quorum` cosigned it. Create one with `parse` or `ofKeys`. */
@@ -37,6 +45,8 @@ export class TrustPolicy {
     readonly quorum: string,
     /** The witnesses that have a URL, which no replica has. */
     readonly outsiders: ReadonlySet<string> = new Set(),
+    /** Only `verifyReceipt` uses these. A policy that is derived from this one has none. */
+    readonly former: readonly FormerKeys[] = [],
   ) {
     demand(logs.length, "the policy names no log");
     if ([...witnesses.values()].some((key) => key.type === ML_DSA_44)) {
@@ -67,7 +77,8 @@ export class TrustPolicy {
     for (const [index, line] of lines.entries())
       await asPolicy(`policy, line ${index + 1}`, reader.read(line));
     demand(reader.quorum, "the policy has no quorum line");
-    return new TrustPolicy(reader.logs, reader.witnesses, reader.groups, reader.quorum, reader.outsiders);
+    const { logs, witnesses, groups, quorum, outsiders, former } = reader;
+    return new TrustPolicy(logs, witnesses, groups, quorum, outsiders, former);
   }
 
   /** Trusts these keys of logs, without cosigners. Every node of a cluster can sign with its log key. */
@@ -161,7 +172,7 @@ export class TrustPolicy {
     return encode(this.quorum);
   }
 
-  /** The text of a policy file, without URLs. */
+  /** The text of a policy file, without URLs and former keys. */
   toString(): string {
     return [
       ...this.logs.map((key) => `log ${key.text}`),
@@ -181,12 +192,14 @@ class Reader {
   readonly witnesses = new Map<string, VerifierKey>();
   readonly groups = new Map<string, Group>();
   readonly outsiders = new Set<string>();
+  readonly former: FormerKeys[] = [];
   quorum: string | undefined;
   #entries = 0;
 
   async read(line: string): Promise<void> {
     demand(!/[\0-\x08\v-\x1f\x7f]/.test(line), "the line has a control character");
     const [kind, name, value, ...rest] = line.match(/[^ \t]+/g) ?? [];
+    if (kind === FORMER) return this.#readFormer(name ?? "", value ?? "", rest);
     if (!kind || kind.startsWith("#")) return;
     demand(++this.#entries <= POLICY_ENTRIES_MAX, `a policy has at most ${POLICY_ENTRIES_MAX} entries`);
     if (kind === "log" && name && rest.length === 0) {
@@ -203,6 +216,17 @@ class Reader {
       demand(!this.quorum, "there are two quorum lines");
       this.quorum = name === NO_QUORUM ? name : this.#defined(name);
     }
+  }
+
+  async #readFormer(replacedAt: string, logKey: string, keys: string[]): Promise<void> {
+    const time = new Date(replacedAt).toJSON()?.replace(".000Z", "Z");
+    demand(time === replacedAt && time.length === 20, "a time has the form 2026-01-31T12:00:00Z");
+    const [log, replicas] = [await parseNoteKey(logKey), await Promise.all(keys.map(parseNoteKey))];
+    demand(
+      log.type === ED25519 && new Set(replicas.map((key) => key.name)).size === replicas.length,
+      "former keys are the log's key, then one key for each replica",
+    );
+    this.former.push({ replacedAt, log, replicas });
   }
 
   #unused(name: string): string {

@@ -7,6 +7,7 @@ import type { RequiredSigners } from "./approvals.js";
 import type { Block } from "./block.js";
 import type { Checkpoint } from "./checkpoint.js";
 import { decoded, ensure, NewerFormat, Unsupported } from "./errors.js";
+import { type Accepted, withFormerKeys } from "./former-keys.js";
 import { readHistory } from "./history.js";
 import type { TrustPolicy } from "./policy.js";
 import { ProofVerifier, type Proven, type Question, type VerifierOptions } from "./proof.js";
@@ -29,6 +30,7 @@ import { verifyStatement } from "./statement-receipt.js";
 import { checkStamped } from "./timestamp.js";
 
 export const RECEIPT_SIZE_BYTES_MAX = 64 << 20;
+export const ANSWER_RECEIPT_SIZE_BYTES_MAX = 200 << 20;
 
 const values = list((value) => value as Json);
 
@@ -69,7 +71,7 @@ const CLAIMS: Record<ProvedKind, string[]> = {
 };
 const ENVELOPE = ["receipt", "kind", "ledger", "ledger_id", "proof", "timestamp"];
 
-export interface ReceiptReport {
+export interface ReceiptReport extends Accepted {
   /** Compare its kind, ledger, table and key, or statement and parameters, with those that you expect. */
   receipt: Receipt;
   checkpoint: Checkpoint;
@@ -92,12 +94,26 @@ export async function verifyReceipt(
   if (unknown !== undefined)
     throw new Unsupported(`cannot enforce the option ${unknown}: the only one is signers`);
   const members = membersOf(file);
-  if (members.receipt === 3 && members.kind === "cosigned")
-    return cosignedReport(members, { ...options, policy });
+  const verify = members.receipt === 3 && members.kind === "cosigned" ? cosignedReport : provedReport;
+  return withFormerKeys(policy, (keys) => verify(members, { ...options, policy: keys }), blockTimes);
+}
+
+type Report = Omit<ReceiptReport, keyof Accepted>;
+type Trust = Pick<VerifierOptions, "policy" | "signers">;
+
+function blockTimes({ receipt: { proof, block }, proven, answer }: Report): string[] {
+  if (answer) return [answer.receipt.at, answer.receipt.sealed_at];
+  if (block) return [Header(block.header, "header").at];
+  const sealed = proven ? proof : (proof.parts as { head: { root: JsonObject } }[])[0]?.head.root;
+  const revisions = proven ? [proven.revision, ...proven.older] : [];
+  const times = revisions.flatMap((each) => each?.at ?? []);
+  return sealed?.seal ? [Header(object(sealed.seal, "seal").header, "header").at, ...times] : times;
+}
+
+async function provedReport(members: JsonObject, trust: Trust): Promise<Report> {
   const receipt = parseReceipt(members);
   const verifier = await ProofVerifier.create({
-    ...options,
-    policy,
+    ...trust,
     origin: receipt.ledger,
     ledgerId: receipt.ledger_id,
   });
@@ -109,10 +125,7 @@ export async function verifyReceipt(
   return { receipt, ...found, provedUntil: provedUntil(receipt) };
 }
 
-async function cosignedReport(
-  members: JsonObject,
-  trust: Pick<VerifierOptions, "policy" | "signers">,
-): Promise<ReceiptReport> {
+async function cosignedReport(members: JsonObject, trust: Trust): Promise<Report> {
   const { ledger: origin, ledger_id: ledgerId } = openStruct({ ledger: text, ledger_id: id })(
     members,
     "receipt",
@@ -130,15 +143,15 @@ async function cosignedReport(
 }
 
 function membersOf(file: string | Uint8Array): JsonObject {
-  ensure(
-    file?.length <= RECEIPT_SIZE_BYTES_MAX,
-    "malformed",
-    `a receipt is JSON text of at most ${RECEIPT_SIZE_BYTES_MAX} bytes`,
-  );
-  return object(
+  const limit = (max: number) =>
+    ensure(file?.length <= max, "malformed", `a receipt is JSON text of at most ${max} bytes`);
+  limit(ANSWER_RECEIPT_SIZE_BYTES_MAX);
+  const members = object(
     decoded("receipt", () => parseJson(file)),
     "receipt",
   );
+  if (members.kind !== "cosigned") limit(RECEIPT_SIZE_BYTES_MAX);
+  return members;
 }
 
 function parseReceipt(members: JsonObject): Receipt {
