@@ -38,7 +38,7 @@ class InvalidError(Exception):
 
 
 class UnsignedError(InvalidError):
-    """The receipt lacks signatures that the policy demands. Former keys may have made them."""
+    """The receipt lacks timely signatures of the policy's keys. Other former keys may have made them."""
 
 
 class UncheckedError(Exception):
@@ -215,7 +215,8 @@ class Policy:
     until: int | None = None
 
     def check_time(self, seconds: int) -> None:
-        require(self.until is None or seconds <= self.until + 300, "former keys signed after their time")
+        if self.until is not None and seconds > self.until + 300:
+            raise UnsignedError("former keys signed after their time")
 
     def replicas(self, cluster: str) -> dict[str, Key]:
         return {
@@ -477,6 +478,7 @@ def verify_state(state: Object, hashed: bytes, state_root: str) -> Row | None:
 
 # Blocks and revisions
 
+CATALOGUE = "$tables@0"
 BLOCK_KINDS = ("genesis", "tx", "seal", "erasure", "correction")
 HEADER = {
     "format": int,
@@ -609,7 +611,7 @@ def verify_revision(log: Log, shown: Object, table_id: str, key: str, row: Row |
     """Check a leaf and its content, which is shown, erased or withheld."""
     check_members(shown, "a revision", {"leaf": dict}, {"place": dict} | CONTENT)
     revision = verify_leaf(log, shown, table_id, key, row)
-    if revision.at is not None:
+    if revision.at is not None and table_id != CATALOGUE:
         log.policy.check_time(parse_time(revision.at))
     if "salt" in shown or "data" in shown:
         require("salt" in shown and "erasure" not in shown, "a revision's content lacks a salt, or is erased")
@@ -698,7 +700,6 @@ def verify_as_of(log: Log, entry: Object, table_id: str, key: str, moment: int |
 
 # Receipts of documents
 
-CATALOGUE = "$tables@0"
 KINDS: dict[str, Object] = {
     "current": {},
     "absence": {},
@@ -863,6 +864,7 @@ def verify_tables(replicas: Policy, signatures: Signatures, answer: bytes) -> li
 
 
 def verify_cosigned_receipt(receipt: Object, policy: Policy) -> list[str]:
+    require(nesting(receipt) <= 64, "the answer is more than 64 levels deep")
     proof = receipt["proof"]
     check_members(proof, "the proof", {"checkpoint": str, "signatures": str}, {})
     checkpoint = verify_checkpoint(proof["checkpoint"], receipt["ledger"], policy)
@@ -906,7 +908,7 @@ def verify_signed_by(receipt: Object, policy: Policy) -> list[str]:
     try:
         return verify(receipt, policy)
     except UnsignedError as error:
-        failure: InvalidError = error
+        failure = error
     for former in sorted(policy.former_keys, key=lambda line: line.until, reverse=True):
         derived = derive_policy(policy, former)
         if derived is None:
@@ -916,10 +918,8 @@ def verify_signed_by(receipt: Object, policy: Policy) -> list[str]:
                 f"signed with former keys, which were valid until {former.until}",
                 *verify(receipt, derived),
             ]
-        except UnsignedError:
-            continue
-        except InvalidError as error:
-            failure = error
+        except UnsignedError as error:
+            failure = UnsignedError(f"{failure}; with the keys until {former.until}, {error}")
     raise failure
 
 
