@@ -709,6 +709,12 @@ KINDS: dict[str, Object] = {
 }
 
 
+def check_names(table: str, key: str) -> None:
+    require(re.fullmatch("[A-Za-z0-9_][A-Za-z0-9_-]{0,127}", table), f"{table!r} is not a table's name")
+    require(1 <= len(key.encode()) <= 512, "the key is empty or longer than 512 bytes")
+    require(not re.search(r"[\x00-\x1f\x7f-\x9f/]", key) and key not in (".", ".."), f"{key!r} is not a key")
+
+
 def verify_table(log: Log, entry: Object, name: str, moment: int | str | None) -> tuple[str | None, bool]:
     """Return the id of the table with this name, if any, and whether the table is active."""
     if moment is None:
@@ -776,7 +782,7 @@ def verify_document_receipt(receipt: Object, policy: Policy) -> list[str]:
     common = {"receipt": int, "kind": str, "ledger": str, "ledger_id": str, "table": str, "key": str}
     specific = {"as_of": str} if receipt["kind"] == "as-of" and "as_of" in receipt else KINDS[receipt["kind"]]
     check_members(receipt, "the receipt", common | specific | {"proof": dict}, {})
-    require(not receipt["table"].startswith("$"), "a receipt cannot name the catalogue")
+    check_names(receipt["table"], receipt["key"])
     proof = receipt["proof"]
     check_members(proof, "the proof", {"checkpoint": str, "document": dict, "table": dict}, {"seal": dict})
 
