@@ -11,14 +11,15 @@ from typing import Annotated
 import msgspec
 from cyclopts import App, Parameter
 
-from stele.cli.connection import NOW, SESSION, Flag, InputArgument, Moment, Session, Unverified
+from stele.cli.connection import SESSION, Flag, InputArgument, Session, Unverified
 from stele.cli.context import Context, assignments, context_of
 from stele.cli.exits import UsageError, complain
 from stele.cli.key_hints import hinting_at_key, key_hint
 from stele.cli.output import Printer, item_of
-from stele.cli.queries import report_erased_count, value_of
+from stele.cli.queries import report_erased_count, showing_warnings, value_of
 from stele.cli.reverts import revert
 from stele.cli.signing_keys import AUTHOR, Author
+from stele.cli.source_time import NOW, SourceMoment, quoted
 from stele.client import Revision
 from stele.load.sources import STANDARD_INPUT, read_whole
 
@@ -176,7 +177,7 @@ def get(
     /,
     *,
     version: int | None = None,
-    moment: Moment = NOW,
+    moment: SourceMoment = NOW,
     proof: Flag = False,
     session: Session = SESSION,
 ) -> None:
@@ -194,9 +195,10 @@ def get(
     with session.open(first_use=proof) as client, hinting_at_key(client, ledger, table, key):
         if proof:
             session.trusted_key(client, ledger)
-        document = client.ledger(ledger).get(
-            table, key, version=version, verify=True if proof else None, **moment.options()
-        )
+        found = client.ledger(ledger)
+        with showing_warnings():
+            past = moment.resolved(found, [quoted(table)]).options()
+        document = found.get(table, key, version=version, verify=True if proof else None, **past)
     item = item_of(document)
     if not proof:
         item.pop("proof", None)
@@ -283,7 +285,7 @@ def list_documents(
     prefix: str = "",
     after: str | None = None,
     limit: int | None = None,
-    moment: Moment = NOW,
+    moment: SourceMoment = NOW,
     unverified: Unverified = False,
     session: Session = SESSION,
 ) -> None:
@@ -302,8 +304,11 @@ def list_documents(
     """
     with session.open_unproved("a list of documents", unverified=unverified) as client:
         counts = deque([0], maxlen=1)
-        documents = client.ledger(ledger).scan(
-            table, prefix=prefix, after=after, limit=limit, on_erased=counts.append, **moment.options()
+        found = client.ledger(ledger)
+        with showing_warnings():
+            past = moment.resolved(found, [quoted(table)]).options()
+        documents = found.scan(
+            table, prefix=prefix, after=after, limit=limit, on_erased=counts.append, **past
         )
         first = list(islice(documents, 1))
         session.printer().items(chain(first, documents), DOCUMENT_COLUMNS)

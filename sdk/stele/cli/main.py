@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import signal
-import sys
 from collections.abc import Sequence
 
 from cyclopts import App, CycloptsError, Group
@@ -12,7 +9,7 @@ from cyclopts import App, CycloptsError, Group
 from stele import __version__
 from stele.cli.argument_checks import check_values
 from stele.cli.exits import Exit, complain
-from stele.cli.standard_streams import prepare_streams
+from stele.cli.process import exit_code_of, run_process
 from stele.cli.usage_errors import describe_usage
 
 HELP_FLAGS = ("--help", "-h")
@@ -47,6 +44,10 @@ COMMANDS = {
     "drill": ("drill:drill_app", "Damage a demo cluster deliberately, and see what detects it."),
     "import": ("imports:import_app", "Import an export into another cluster."),
     "query": ("queries:query", "Run a PartiQL statement: SELECT … FROM … WHERE …, or UPDATE … SET …"),
+    "changes": (
+        "changes:changes",
+        "Show what changed, when, and who changed it, in all tables that you may read.",
+    ),
     "transact": ("transactions:transact", "Commit a transaction over several documents: all of it, or none."),
     "bulk": ("bulk:bulk", "Load many documents from CSV, JSON, xlsx or Parquet."),
     "watch": (
@@ -73,7 +74,7 @@ GROUPS = {
     "Read and write": ("document", "attachment", "query", "shell", "transact", "transaction", "gateway"),
     "Load, export and stream": ("bulk", "import", "export", "watch", "sink", "source"),
     "Verify": ("verify", "receipt", "audit", "report", "policy", "witness", "drill"),
-    "Inspect the journal": ("block", "checkpoint", "proof"),
+    "Inspect the journal": ("changes", "block", "checkpoint", "proof"),
     "Retain and erase": ("retention", "hold", "erasure"),
     "Control access": ("whoami", "token", "grant", "approval"),
     "Operate a cluster": ("cluster", "top", "usage", "backup"),
@@ -112,23 +113,12 @@ def build_app(*, lists_commands: bool = False) -> App:
 def run(arguments: Sequence[str]) -> int:
     """Run one command and return its exit code. Raises KeyboardInterrupt."""
     try:
-        result = build_app(lists_commands=not arguments or arguments[0] in HELP_FLAGS)(arguments)
-        sys.stdout.flush()
+        app = build_app(lists_commands=not arguments or arguments[0] in HELP_FLAGS)
+        return exit_code_of(lambda: app(arguments))
     except CycloptsError as error:
         complain(describe_usage(error))
         complain("see --help")
         return Exit.USAGE
-    except BrokenPipeError:
-        # The reader of the pipe has closed it, as head does.
-        _drop_output()
-        return Exit.OK
-    except RecursionError:  # From a file or an answer: JSON in them may have any depth.
-        complain("the input or the answer is nested too deeply")
-        return Exit.ERROR
-    except OSError as error:  # For example a full disk, or no directory for temporary files.
-        _drop_output()
-        complain(" ".join(str(error).split()))
-        return Exit.ERROR
     except Exception as error:
         # Imported here, because it imports the client, which --version and --help do not need.
         from stele.cli.failures import FAILURES, describe, exit_of
@@ -137,35 +127,11 @@ def run(arguments: Sequence[str]) -> int:
             raise
         complain(describe(error))
         return exit_of(error)
-    return result if isinstance(result, int) else Exit.OK
-
-
-def _drop_output() -> None:
-    """Discard output after a broken pipe. Python would fail to write it at exit."""
-    os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-
-
-def _interrupt(number: int, _: object) -> None:
-    raise KeyboardInterrupt(number)
 
 
 def main() -> None:
     """Entry point of the console script."""
-    prepare_streams()
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        if signal.getsignal(number) is signal.SIG_DFL:  # nohup makes SIGHUP ignored.
-            signal.signal(number, _interrupt)
-    try:
-        code = run(sys.argv[1:])
-    except KeyboardInterrupt as interrupt:
-        complain("interrupted")
-        # End by the same signal, so that a shell loop around the command ends too, and without waiting for
-        # threads blocked in a read.
-        number = interrupt.args[0] if interrupt.args else signal.SIGINT
-        signal.signal(number, signal.SIG_DFL)
-        os.kill(os.getpid(), number)
-    else:
-        sys.exit(code)
+    run_process(run)
 
 
 if __name__ == "__main__":

@@ -13,12 +13,13 @@ from typing import Annotated, Any, Literal
 import msgspec
 from cyclopts import Parameter
 
-from stele.cli.connection import CONNECTION, NOW, Connection, Flag, InputArgument, Moment, Unverified
+from stele.cli.connection import CONNECTION, Connection, Flag, InputArgument, Unverified
 from stele.cli.context import Context, context_of
 from stele.cli.exits import UsageError, complain
 from stele.cli.output import Format, Printer
 from stele.cli.query_progress import QueryProgress
 from stele.cli.signing_keys import AUTHOR, Author
+from stele.cli.source_time import NOW, SourceMoment, tables_in
 from stele.client import QueryWarning, Rows
 from stele.client.results.table import ResultTable
 from stele.format.wording import plural
@@ -43,7 +44,7 @@ def query(
     statement: InputArgument,
     /,
     *parameters: str,
-    moment: Moment = NOW,
+    moment: SourceMoment = NOW,
     strict: Flag = False,
     verify: Flag = False,
     complete: Flag = False,
@@ -87,32 +88,30 @@ def query(
         check_cosigned(session, is_excluded=complete or unverified)
     verify = verify or complete
     text = statement_text(statement)
-    view = {**moment.options(), "strict": strict, "complete": complete}
-    view["timeout_s"] = timeout_for(text, query_timeout_s)
     values = [*map(value_of, parameters)]
     signer = author.key() if may_change(text) else None
     with session.open(first_use=verify, typed=output == "parquet") as client, showing_warnings():
         found = client.ledger(ledger, signer=signer).with_context(context_of(context))
+        proves = verify or (session.trusts and not unverified and can_be_proved(text))
+        past = moment.resolved(found, tables_in(text), node_warns=not (cosigned or proves)).options()
+        view = past | {
+            "strict": strict,
+            "complete": complete,
+            "timeout_s": timeout_for(text, query_timeout_s),
+        }
         if cosigned:
             with QueryProgress():
                 answer = found.query(text, *values, cosigned=True, **view)
             if output == "parquet":
                 from stele.client.results.arrow import write_parquet
 
-                write_parquet(
-                    ResultTable(found.columns(text, *values, **moment.options()), answer), sys.stdout.buffer
-                )
+                write_parquet(ResultTable(found.columns(text, *values, **past), answer), sys.stdout.buffer)
             else:
                 Printer(output).rows(answer, columns_of(text))
-            sys.stdout.flush()
-            complain(
-                f"{cosigned_words(answer)} as of block {answer.read_seq}; "
-                f"{plural(answer.erased or 0, 'erased document')}"
-            )
+            report_cosigned(answer)
             return
         if verify:
             session.trusted_key(client, ledger)
-        proves = verify or (session.trusts and not unverified and can_be_proved(text))
         if not proves and session.trusts and not unverified and signer is None:
             warn_of_unproved_rows(text)
         if output == "parquet":
@@ -188,6 +187,12 @@ def cosigned_words(answer: Rows) -> str:
     return f"cosigned by {len(answer.cosigned_by)} of {plural(answer.replicas, 'replica')}"
 
 
+def report_cosigned(answer: Rows) -> None:
+    sys.stdout.flush()
+    erased = plural(answer.erased or 0, "erased document")
+    complain(f"{cosigned_words(answer)} as of block {answer.read_seq}; {erased}")
+
+
 def report_erased(answer: Rows | ResultTable) -> None:
     """Print the node's count of erased documents on standard error. It omits a proved count."""
     if not answer.erased_proved:
@@ -231,7 +236,8 @@ def showing_warnings() -> Iterator[None]:
         warnings.simplefilter("always", QueryWarning)
         yield
     for each in caught:
-        complain(f"warning: {each.message}")
+        option = " (--as-of-source-time)" if str(each.message).endswith("AS OF SOURCE TIME") else ""
+        complain(f"warning: {each.message}{option}")
 
 
 def warn_of_unproved_rows(statement: str) -> None:

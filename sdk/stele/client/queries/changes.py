@@ -47,8 +47,8 @@ class ChangeFilter:
         parameters: list[object] = [self.since, self.until, *conditions.values()]
         if conditions:
             text += " WHERE " + " AND ".join(conditions)
-        if self.newest:
-            text += " ORDER BY c.block DESC, c.ordinal DESC"
+        # A cosigned answer keeps only an order that its statement names.
+        text += " ORDER BY c.block DESC, c.ordinal DESC" if self.newest else " ORDER BY c.block, c.ordinal"
         if self.limit is not None:
             text += " LIMIT ?"
             parameters.append(self.limit)

@@ -1,0 +1,176 @@
+"""stele changes"""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Iterable
+from itertools import groupby
+from pathlib import Path
+from typing import Annotated
+
+from cyclopts import Parameter, validators
+
+from stele.cells import cell_text
+from stele.cli.connection import SESSION, Flag, Session, Unverified, read_policy
+from stele.cli.exits import UsageError, complain
+from stele.cli.key_hints import key_hint
+from stele.cli.output import Item, Printer, escaped
+from stele.cli.queries import (
+    QueryTimeout,
+    StreamedRows,
+    check_cosigned,
+    report_cosigned,
+    showing_warnings,
+)
+from stele.cli.query_progress import QueryProgress
+from stele.cli.source_time import quoted
+from stele.client import BlockingLedger, verify_query_receipt
+from stele.client.queries.changes import COLUMNS, ChangeFilter, bound_of
+from stele.files import write_whole
+
+_TIME_MARKS = {"source": "PostgreSQL's commit", "origin": "stated by a replication origin"}
+
+
+def changes(
+    ledger: str,
+    /,
+    *,
+    since: str | None = None,
+    until: str | None = None,
+    table: str | None = None,
+    key: str | None = None,
+    by: str | None = None,
+    limit: Annotated[int, Parameter(validator=validators.Number(gte=1))] | None = None,
+    newest: Flag = False,
+    cosigned: Flag = False,
+    receipt: Path | None = None,
+    unverified: Unverified = False,
+    query_timeout_s: QueryTimeout = None,
+    session: Session = SESSION,
+) -> None:
+    """Show what changed, when, and who changed it, in all tables that you may read.
+
+    Parameters
+    ----------
+    since
+        From this block, date (UTC), time, or duration before now, such as 30m, 12h or 7d. Inclusive.
+    until
+        Up to this block, date, time or duration. Inclusive: a date includes its whole day.
+    table
+        Only changes of this table.
+    key
+        Only changes of documents with this key.
+    by
+        Only changes by this principal, or by this user as claimed in PostgreSQL.
+    limit
+        Maximum number of changes.
+    newest
+        Begin with the newest change.
+    cosigned
+        Have the replicas of --policy each list the changes, and check their signatures.
+    receipt
+        As --cosigned, and save the signed answer in this file, for `stele verify`.
+    """
+    if cosigned or receipt is not None:
+        check_cosigned(session, is_excluded=unverified)
+    elif session.trusts and not unverified:
+        raise UsageError("a policy or key asks for proofs: give --cosigned, or --unverified to do without")
+    start, end = bound_of(since), bound_of(until, is_end=True)
+    with session.open() as client, showing_warnings():
+        found = client.ledger(ledger)
+        name = None if table is None else _readable_name(found, table)
+        wanted = ChangeFilter(since=start, until=end, table=name, key=key, by=by, limit=limit, newest=newest)
+        text, values = wanted.statement()
+        if cosigned or receipt is not None:
+            with QueryProgress():
+                if receipt is None or session.policy is None:
+                    answer = found.query(text, *values, cosigned=True, timeout_s=query_timeout_s)
+                else:
+                    signed = found.query_receipt(text, *values, cosigned=True, timeout_s=query_timeout_s)
+                    write_whole(receipt, signed)
+                    answer = verify_query_receipt(signed, read_policy(session.policy), typed=False).rows
+            _print(answer, session)
+            report_cosigned(answer)
+        else:
+            with QueryProgress() as progress:
+                parts = found.rows_together(
+                    text, *values, timeout_s=query_timeout_s, on_progress=progress.on_progress
+                )
+                rows = StreamedRows(progress.before(parts))
+                _print(rows, session)
+            if rows.last.erased:
+                sys.stdout.flush()
+                complain(
+                    f"erased contents and contexts in these blocks, before any filter: {rows.last.erased}"
+                )
+        if name is not None and key is not None and (hint := key_hint(client, ledger, name, key)):
+            complain(hint)
+
+
+def _readable_name(ledger: BlockingLedger, table: str) -> str:
+    """The table's name. Raises NotFound and Forbidden, where a filter would only find nothing."""
+    name = ledger.table(table).name
+    ledger.query(f"SELECT 1 FROM history({quoted(name)}) LIMIT 0")  # noqa: S608
+    return name
+
+
+def _print(rows: Iterable[Item], session: Session) -> None:
+    if session.format != "table":
+        Printer(session.format).items(rows, COLUMNS)
+        return
+    separator = ""
+    for _, block in groupby(rows, lambda row: row["block"]):
+        for place, row in enumerate(block):
+            if place == 0:
+                sys.stdout.write(f"{separator}{escaped(_heading(row))}\n")
+            sys.stdout.write(f"  {escaped(_line(row))}\n")
+        separator = "\n"
+    if not separator:
+        complain("no changes found")
+
+
+def _heading(row: Item) -> str:
+    """A transaction: when, who, and why."""
+    parts = [f"block {row['block']}", row["time"]]
+    if row["time_from"] in _TIME_MARKS:
+        parts[-1] += f" ({_TIME_MARKS[row['time_from']]}; recorded {row['recorded']})"
+    if row["principal"]:
+        parts.append(f"by {_name(row['principal'])}")
+    if row["claimed_user"] is not None:
+        parts.append(f"claimed user {_name(row['claimed_user'])}")
+    if row["context"] is not None:
+        parts.append(f"context {_value(row['context'])}")
+    return "  ".join(parts)
+
+
+def _line(row: Item) -> str:
+    """A revision, with the old and new values of its changed fields."""
+    before, after = row["before"], row["after"]
+    if row["operation"] != "update":
+        contents = after if row["operation"] == "insert" else before
+        shown = "(erased)" if contents is None else _fields(contents)
+    elif row["changed"] is None:
+        shown = " → ".join("(erased)" if each is None else _fields(each) for each in (before, after))
+    else:
+        fields = (f"{_name(each)}: {_field(before, each)} → {_field(after, each)}" for each in row["changed"])
+        shown = ", ".join(fields) or "(no field changed)"
+    return f"{row['operation']} {row['table_name']} {_name(row['key'])}  {shown}"
+
+
+def _fields(contents: Item) -> str:
+    return ", ".join(f"{_name(name)}: {_value(value)}" for name, value in contents.items()) or "(no fields)"
+
+
+def _field(contents: Item, name: str) -> str:
+    return _value(contents[name]) if name in contents else "(absent)"
+
+
+def _name(text: str) -> str:
+    """Quoted unless it is one word, so that it cannot imitate the rest of its line."""
+    return text if re.fullmatch(r"[\w.@-]+", text) else _value(text)
+
+
+def _value(value: object) -> str:
+    """As JSON, in which a text has quotes."""
+    return cell_text([value])[1:-1]

@@ -1,0 +1,86 @@
+"""Read a mirrored ledger as of PostgreSQL's commit time, and warn if the ledger's own time lags."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+
+from cyclopts import Parameter
+
+from stele.cli.connection import Flag, Moment  # noqa: F401 (cyclopts resolves inherited annotations here)
+from stele.cli.exits import UsageError, complain
+from stele.client import BlockingLedger, Forbidden, Invalid, NotFound
+from stele.client.times import time_text
+from stele.rules.contexts import SOURCE_TABLE
+
+_LAST_BLOCK = "SELECT VALUE c.block FROM changes(NULL, ?) AS c ORDER BY c.block DESC LIMIT 1"
+
+
+@Parameter(name="*")
+@dataclass(frozen=True, kw_only=True)
+class SourceMoment(Moment):
+    """The state that a command reads."""
+
+    as_of_source_time: str | None = None
+    """As of this commit time in PostgreSQL, for mirrored tables."""
+
+    def resolved(self, ledger: BlockingLedger, tables: Iterable[str], *, node_warns: bool = False) -> Moment:
+        """The moment in the ledger's own terms, for a read of these quoted tables.
+
+        Issues QueryWarning if they lagged at `as_of`, unless the node warns with the read itself. Raises
+        UsageError, and Invalid if a table is not mirrored or its source has not reached the time.
+        """
+        if self.as_of_source_time is None:
+            if self.as_of is not None and not node_warns and (self.snapshot or _may_be_mirrored(ledger)):
+                for table in tables:
+                    with suppress(NotFound, Forbidden, Invalid):  # The read itself reports these.
+                        self._ask(ledger, f"SELECT 1 FROM {table} AS OF TIME ? LIMIT 0", self.as_of)  # noqa: S608
+            return self
+        if self.as_of is not None or self.as_of_seq is not None:
+            raise UsageError("give only one of --as-of, --as-of-seq and --as-of-source-time")
+        time = self.as_of_source_time
+        for table in tables:
+            self._ask(ledger, f"SELECT 1 FROM {table} AS OF SOURCE TIME ? LIMIT 0", time)  # noqa: S608
+        blocks = self._ask(ledger, _LAST_BLOCK, time)
+        if not blocks:
+            return Moment(as_of=time, snapshot=self.snapshot)
+        complain(f"the node reports block {blocks[0]} as the last one with changes up to that time")
+        return Moment(as_of_seq=blocks[0], snapshot=self.snapshot)
+
+    def _ask(self, ledger: BlockingLedger, statement: str, time: str) -> list[int]:
+        return ledger.query(statement, time_text(time), consistency=self.options()["consistency"])
+
+
+NOW = SourceMoment()
+
+
+def quoted(table: str) -> str:
+    return '"' + table.replace('"', '""') + '"'
+
+
+def tables_in(statement: str) -> Iterator[str]:
+    """The tables that a query reads at the moment of its request, quoted as in the query."""
+    # Imported on demand, because the parser is slow to import.
+    from stele.query.errors import QueryError
+    from stele.query.syntax.parser import parse
+    from stele.query.syntax.tree import Name, sources_in
+
+    try:
+        tree, _, past_tables = parse(statement)
+    except QueryError:
+        return  # The node reports the error, or has a newer parser.
+    found = [each.expression for each in sources_in(tree)]
+    names = [each for each in found if isinstance(each, Name) and not (each.is_query or each.scoped)]
+    yield from dict.fromkeys(
+        quoted(each.text) if each.is_quoted else each.text for each in names if each.text not in past_tables
+    )
+
+
+def _may_be_mirrored(ledger: BlockingLedger) -> bool:
+    """One small request, which spares other ledgers a statement for each table."""
+    try:
+        ledger.table(SOURCE_TABLE)
+    except (NotFound, Forbidden) as error:
+        return isinstance(error, Forbidden)
+    return True

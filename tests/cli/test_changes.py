@@ -1,0 +1,129 @@
+"""`stele changes` on a ledger that applications write to."""
+
+import csv
+import io
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from stele.client import Invalid
+from stele.client.queries.changes import COLUMNS, ChangeFilter, bound_of
+from tests.commands import stele
+from tests.node.guarded import Guarded
+
+HOSTILE = "=1+1\n\x1b[2Jblock 9\u202e"
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("node")
+    served = Guarded(folder, {"access_control": True}).start()
+
+    def run(*arguments, token=served.admin):
+        return stele(*arguments, STELE_ENDPOINTS=served.url, STELE_TOKEN=token, STELE_STATE_DIR=folder)
+
+    def must(*arguments, **options):
+        done = run(*arguments, **options)
+        assert done.code == 0, done.err
+        return done
+
+    must("ledger", "create", "shop")
+    for table in ("orders", "people"):
+        must("table", "create", "shop", table)
+    run.ada = must("token", "create", "ada").out.strip()
+    for role in ("reader", "writer"):
+        must("grant", "add", "ada", role, "--ledger", "shop", "--table", "orders")
+    put = "document", "put", "shop"
+    must(*put, "orders", "1", '{"total":5,"note":"new","same":1}')
+    must(*put, "orders", "1", '{"total":7,"same":1}', "--context", f"reason={HOSTILE}", token=run.ada)
+    must(*put, "people", "=mia", '{"name":"secret"}')
+    must(*put, "people", "=mia", '{"name":"anonymous"}')
+    must("document", "delete", "shop", "orders", "1")
+    must("erasure", "create", "shop", "people", "=mia", "--versions", 0, "--reason", "asked")
+    yield run
+    served.stop()
+
+
+def listed(node, *options, **how):
+    done = node("changes", "shop", *options, "-o", "json", **how)
+    assert done.code == 0, done.err
+    return [(each["table_name"], each["version"]) for each in done.json]
+
+
+ALL = [("orders", 0), ("orders", 1), ("people", 0), ("people", 1), ("orders", 2)]
+
+
+def test_the_list_shows_old_and_new_values_and_nothing_erased_or_harmful(node):
+    done = node("changes", "shop")
+    first, second, erased, after_erased, deleted = (each.splitlines() for each in done.out.split("\n\n"))
+    assert first[1:] == ['  insert orders 1  note: "new", same: 1, total: 5']
+    assert second[1:] == ['  update orders 1  note: "new" → (absent), total: 5 → 7']
+    assert "by ada" in second[0]
+    assert "reason" in second[0]
+    assert erased[1:] == ['  insert people "=mia"  (erased)']
+    assert after_erased[1:] == ['  update people "=mia"  (erased) → name: "anonymous"']
+    assert deleted[1:] == ["  delete orders 1  same: 1, total: 7"]
+    assert done.out.replace("\n", "").isprintable()
+    assert "erased" in done.err
+
+
+def test_csv_has_all_columns_and_no_formula(node):
+    header, *rows = csv.reader(io.StringIO(node("changes", "shop", "--table", "people", "-o", "csv").out))
+    assert header == [*COLUMNS]
+    assert [row[header.index("key")] for row in rows] == ["'=mia"] * 2
+
+
+def test_filters_select_changes_and_both_bounds_are_inclusive(node):
+    rows = node("changes", "shop", "-o", "json").json
+    for column in ("block", "time"):
+        assert listed(node, "--since", rows[1][column], "--until", rows[3][column]) == ALL[1:4]
+    assert listed(node, "--since", "7d", "--until", rows[-1]["time"][:10]) == ALL
+    assert listed(node, "--until", "7d") == listed(node, "--since", 10**6) == []
+    assert listed(node, "--by", "ada") == [ALL[1]]
+    assert listed(node, "--table", "people", "--key", "=mia") == ALL[2:4]
+    assert listed(node, "--key", "' OR TRUE --") == []
+    assert listed(node, "--newest", "--limit", 2) == [ALL[4], ALL[3]]
+
+
+def test_an_unknown_or_unreadable_table_is_an_error(node):
+    assert (
+        listed(node, token=node.ada)
+        == listed(node, "--table", "orders", token=node.ada)
+        == [*ALL[:2], ALL[4]]
+    )
+    assert node("changes", "shop", "--table", "people", token=node.ada).code == 7
+    assert node("changes", "shop", "--table", "order").code == 3
+
+
+def test_a_rows_history_is_a_cosigned_receipt(node, tmp_path):
+    policy, receipt = tmp_path / "trust.policy", tmp_path / "row.json"
+    assert node("policy", "make", "shop", "-o", policy).code == 0
+    assert node("changes", "shop", "--policy", policy).code == node("changes", "shop", "--cosigned").code == 2
+    row = "changes", "shop", "--table", "orders", "--key", 1, "-o", "json"
+    saved = node(*row, "--policy", policy, "--receipt", receipt, token=node.ada)
+    assert saved.json == node(*row, "--policy", policy, "--cosigned").json == node(*row).json
+    verified = node("verify", receipt, "--policy", policy, "-o", "json").json
+    assert [each["context"] for each in verified["rows"]] == [None, {"reason": HOSTILE}, None]
+    assert "anonymous" not in receipt.read_text()
+
+
+def test_a_ledger_without_a_source_has_no_source_time_and_no_warning(node):
+    now = datetime.now(UTC).isoformat()
+    assert node("document", "list", "shop", "people", "--as-of-source-time", now).code == 1
+    for token in ({}, {"token": node.ada}):
+        done = node("document", "list", "shop", "orders", "--as-of", now, **token)
+        assert (done.code, done.err) == (0, "")
+
+
+def test_bounds_are_blocks_days_times_or_durations():
+    assert bound_of("17") == 17
+    assert bound_of("2026-02-28") == "2026-02-28T00:00:00.000000Z"
+    assert bound_of("2026-02-28", is_end=True) == "2026-02-28T23:59:59.999999Z"
+    assert bound_of("2026-02-28T01:00:00+02:00", is_end=True) == "2026-02-27T23:00:00.000000Z"
+    ago = datetime.now(UTC) - datetime.fromisoformat(bound_of("36h"))
+    assert abs(ago - timedelta(hours=36)) < timedelta(minutes=1)
+    assert ChangeFilter(until=0).statement()[1] == [None, 0]
+    assert bound_of("9999-01-01", is_end=True) is None
+    for wrong in ("", "-1", "7y", "2026-02-30", "2026-02-28T01:00:00", "999999999w", "9" * 30):
+        with pytest.raises(Invalid):
+            bound_of(wrong)
