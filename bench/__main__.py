@@ -19,6 +19,7 @@ from bench import (
     balance,
     bank,
     bank_provable,
+    changes,
     cost,
     declared,
     disk,
@@ -190,6 +191,26 @@ def large_ledger_command(
         raise BenchmarkError(f"--events must be at least {limits.LARGE_LEDGER_EVENTS_MIN}")
     plan = large_ledger.Plan(events, large_ledger.chosen(only), against, expiry_s)
     _with_folder(lambda folder: large_ledger.run(plan, folder, _show), data)
+
+
+@app.command(name="changes")
+def changes_command(
+    *,
+    revisions: Documents = limits.LARGE_LEDGER_EVENTS,
+    rows: Documents = limits.EXPORT_ROWS,
+    data: Path | None = None,
+) -> None:
+    """Measure the last 1,000 changes of a large ledger, and the memory that verifying an export needs.
+
+    Parameters
+    ----------
+    revisions: size of the large ledger; the small one has 10,000
+    rows: size of the cosigned export
+    data: folder for the nodes' data; by default a temporary one under var/
+    """
+    if revisions < max(rows, changes.CHANGES) + changes.CHANGES:
+        raise BenchmarkError(f"--revisions must be at least {max(rows, changes.CHANGES) + changes.CHANGES}")
+    _with_folder(lambda folder: uvloop.run(changes.run(folder.resolve(), revisions, rows, _show)), data)
 
 
 @app.command(name="standby")

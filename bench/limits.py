@@ -82,6 +82,7 @@ BALANCE_DOCUMENTS: Final = 1_000_000
 BALANCE_DOCUMENTS_MIN: Final = 1_000
 BALANCE_SAMPLES: Final = 100
 
+EXPORT_ROWS: Final = 500_000
 LARGE_LEDGER_EVENTS: Final = 1_000_000
 LARGE_LEDGER_EVENTS_MIN: Final = 1_000
 # The longest wait for a statement, a command or a node.

@@ -67,9 +67,7 @@ class Store:
     async def load(self, count: int) -> None:
         """Raises BenchmarkError if an event is refused."""
         loading = Path(tempfile.mkdtemp(dir=self.scratch))
-        (loading / _LOG_KEY).touch(0o600)
-        (loading / _LOG_KEY).write_bytes(encode_private_key(Ed25519PrivateKey.generate()))
-        with Node(self.code, loading, loading / _LOG_KEY) as node:
+        with Node(self.code, loading, new_log_key(loading)) as node:
             await node.start()
             async with node.client() as client:
                 await client.create_ledger(LEDGER)
@@ -77,9 +75,9 @@ class Store:
                 for statement in DEFINITIONS:
                     await ledger.query(statement)
                 began_s, before_s = perf_counter(), node.processor_s()
-                await _write(ledger, islice(stream, old_count(count)))
+                await write_events(ledger, islice(stream, old_count(count)))
                 old_seq = (await ledger.info()).size - 1
-                await _write(ledger, stream)
+                await write_events(ledger, stream)
                 elapsed_s = perf_counter() - began_s
             await node.settle()
             processor_s, memory_bytes = node.processor_s() - before_s, node.memory_bytes()
@@ -100,6 +98,13 @@ class Store:
             yield node
 
 
+def new_log_key(folder: Path) -> Path:
+    file = folder / _LOG_KEY
+    file.touch(0o600)
+    file.write_bytes(encode_private_key(Ed25519PrivateKey.generate()))
+    return file
+
+
 def sync(folder: Path) -> None:
     """Write all files to the disk, so that the kernel does not do it during a measurement."""
     for path in _files(folder):
@@ -111,7 +116,7 @@ def _files(folder: Path) -> Iterator[Path]:
     return (each for each in folder.rglob("*") if each.is_file())
 
 
-async def _write(ledger: Ledger, some: Iterator[Event]) -> None:
+async def write_events(ledger: Ledger, some: Iterator[Event]) -> None:
     lines = (f'{{"key":"{each.key}","data":{each.document()}}}'.encode() for each in some)
     loaded = await ledger.bulk(lines, table=TABLE)
     if loaded.refused:

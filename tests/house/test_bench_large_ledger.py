@@ -81,6 +81,23 @@ def test_only_a_complete_store_is_kept_and_it_gives_the_right_answers(tmp_path, 
 
 
 @pytest.mark.slow
+def test_a_small_run_of_changes_succeeds(tmp_path):
+    command = [
+        sys.executable,
+        "-m",
+        "bench",
+        "changes",
+        "--revisions=3000",
+        "--rows=2000",
+        "--data",
+        tmp_path,
+    ]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "verifying 2,000 rows" in done.stdout
+
+
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_a_small_run_of_all_steps_succeeds(tmp_path):
     command = [sys.executable, "-m", "bench", "large-ledger", "--events=2000", "--only=all", "--against=HEAD"]
