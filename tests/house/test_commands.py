@@ -39,6 +39,9 @@ SCRIPT_TIMEOUT_S = 280.0
 
 PAGES = [ROOT / "docs" / name for name in re.findall(r"\S+\.md", (ROOT / "mkdocs.yml").read_text())]
 DOCUMENTS = [path for path in [ROOT / "README.md", *PAGES] if BLOCK.search(path.read_text(encoding="utf-8"))]
+GUESTS = {ROOT / "docs/start/postgres.md": (ROOT / "docs/verify/questions.md", "## Clean up")}
+"""Pages that run within another page, before one of its headings, because they need its database."""
+DOCUMENTS = [path for path in DOCUMENTS if path not in dict(GUESTS.values())]
 FOLDERS = sorted({path.parent for path in DOCUMENTS})
 
 pytestmark = pytest.mark.system
@@ -85,7 +88,12 @@ def test_commands_of_a_folder_work(
 
 
 def follow(document: Path, cluster: Cluster, tmp_path: Path) -> None:
-    blocks = BLOCK.findall(document.read_text(encoding="utf-8"))
+    text = document.read_text(encoding="utf-8")
+    if document in GUESTS:
+        guest, heading = GUESTS[document]
+        before, after = text.split(heading)
+        text = before + guest.read_text(encoding="utf-8") + after
+    blocks = BLOCK.findall(text)
     script = "\n".join(dedent(commands) for _, commands in blocks)
     for number in range(SHOWN_NODES):
         for offset in (0, RAFT_PORT_OFFSET):
