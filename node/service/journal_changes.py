@@ -33,18 +33,23 @@ SOUGHT_DOCUMENTS_MAX = 64
 
 
 class Extent(NamedTuple):
-    """The blocks to walk, and the times that their changes must have. All bounds are inclusive."""
+    """The blocks to walk. A source's commits count by their times, and other blocks if they are `recorded`.
+
+    All bounds are inclusive.
+    """
 
     first_seq: int
     last_seq: int
+    recorded: range
     start_us: int | None = None
     end_us: int | None = None
 
     def has(self, commit: Commit) -> bool:
         # An origin can state any time, which must not hide its change from every period.
-        time_us = commit.time_us if commit.time_from == "source" else commit.recorded_us
-        is_early = self.start_us is not None and time_us < self.start_us
-        return not is_early and (self.end_us is None or time_us <= self.end_us)
+        if commit.time_from != "source":
+            return commit.seq in self.recorded
+        is_early = self.start_us is not None and commit.time_us < self.start_us
+        return not is_early and (self.end_us is None or commit.time_us <= self.end_us)
 
 
 class _Block(NamedTuple):
@@ -85,7 +90,6 @@ class JournalChanges:
     def page(self, wanted: Wanted) -> Page:
         """The page from the place `after` on. It may be short or empty without being the last one."""
         walk, used = wanted.walk or Walk(), wanted.members or frozenset()
-        needs_author = bool(used & OF_AUTHOR) or (self.extent.start_us, self.extent.end_us) != (None, None)
         rows_max = min(wanted.rows, limits.QUERY_PAGE_ROWS)
         found: list[tuple[str, bytes]] = []
         declarations: list[Declaration | None] = []
@@ -103,7 +107,7 @@ class JournalChanges:
             revision, previous = self._journal.with_previous(leaf, seq, index)
             size_bytes += len(revision.payload) + (0 if previous is None else len(previous.payload))
             if commit is None or commit.seq != seq:
-                commit = self._commit(revision, needs_author=needs_author)
+                commit = self._commit(revision, needs_author=bool(used & OF_AUTHOR))
             if self.extent.has(commit):
                 typed = declarations if used & OF_CONTENTS else None
                 before, after = (self._side(leaf.table, each, typed) for each in (previous, revision))
@@ -164,7 +168,7 @@ class JournalChanges:
         return self._block
 
     def _commit(self, revision: Revision, *, needs_author: bool) -> Commit:
-        if not needs_author:
+        if not (needs_author or self._block.is_of_source):
             return Commit(revision.seq, revision.tx, revision.at, revision.at)
         self._cost += BLOCK_COST
         found = commit_of(revision, self._authors, is_of_source=self._block.is_of_source)

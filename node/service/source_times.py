@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cached_property
-from itertools import islice
 from typing import Any, NamedTuple
 
 import msgspec
@@ -49,12 +48,9 @@ def commit_of(revision: Revision, authors: Authors, *, is_of_source: bool) -> Co
     match context:
         case {"claimed": {"user": str(user)}}:
             found = replace(found, claimed_user=user)
-    match context:
-        case {"committed_at": str(text)}:
-            with suppress(InvalidTime):  # The block's time stands in.
-                time_from = "origin" if "origin" in context else "source"
-                return replace(found, time_us=parse_time(text), time_from=time_from)
-    return found
+    if (time_us := _time_us(context.get("committed_at"))) is None:
+        return found
+    return replace(found, time_us=time_us, time_from="origin" if "origin" in context else "source")
 
 
 def members_of(payload: bytes) -> dict[str, Any]:
@@ -66,11 +62,13 @@ def members_of(payload: bytes) -> dict[str, Any]:
 class Reach(NamedTuple):
     """Block `seq` ends the last transaction that is known to have committed by some time.
 
-    `is_reached`: the ledger has a later commit, and so all earlier ones. `is_exact`: no block without a
-    reliable commit time lies between `seq` and that commit.
+    `is_reached`: a later block shows that the ledger has all commits up to that time. `is_exact`: no changes
+    without a reliable commit time lie between `seq` and that block.
     """
 
     seq: int
+    next_seq: int
+    """The source's next block, or the end of the journal."""
     is_reached: bool
     is_exact: bool
 
@@ -104,13 +102,14 @@ class SourceTimes:
                 low, found = middle, position
         async with self._reads.turn():
             seq = 0 if found is None else self._whole(found)
-            following = self._first_commits(seq)
-            newest = (each for _, each in self._backwards(self._view.seq) if each.time_from == "source")
-            is_reached = any(
-                each.time_from == "source" and each.time_us > time_us
-                for each in (*following[-1:], *islice(newest, 1))
-            )
-        return Reach(seq, is_reached, all(each.time_from == "source" for each in following))
+            later = (each.seq for each, _ in self._forwards(seq) if each.seq > seq)
+            next_seq, is_exact = next(later, self._view.seq + 1), True
+            for position, commit in self._forwards(seq):
+                if _is_beyond(position, commit, time_us):
+                    return Reach(seq, next_seq, True, is_exact)
+                is_exact &= position.seq == seq or not (commit.context or commit.is_context_erased)
+            is_reached = any(_is_beyond(*each, time_us) for each in self._backwards(self._view.seq))
+        return Reach(seq, next_seq, is_reached, is_exact)
 
     def _probe(self, seq: int, time_us: int) -> tuple[bool, Revision | None]:
         """Whether no commit up to a block is later than a time, and the last block that shows this."""
@@ -134,19 +133,11 @@ class SourceTimes:
             yield found[0], commit_of(found[0], self._authors, is_of_source=True)
             seq = found[0].seq - 1
 
-    def _first_commits(self, seq: int) -> list[Commit]:
-        """The blocks of the source that have a context, after `seq` and up to the first commit time."""
-        found: list[Commit] = []
-        if self._table is None:
-            return found
-        page = self._view.revisions(SOURCE_TABLE, seq, limit=UNTIMED_BLOCKS_MAX, key=SOURCE_POSITION)
-        for position in page.revisions:
-            commit = commit_of(position, self._authors, is_of_source=True)
-            if position.seq > seq and (commit.context or commit.is_context_erased):
-                found.append(commit)
-                if commit.time_from == "source":
-                    break
-        return found
+    def _forwards(self, seq: int) -> Iterator[tuple[Revision, Commit]]:
+        """The first blocks of the source from `seq` on."""
+        if self._table is not None:
+            page = self._view.revisions(SOURCE_TABLE, seq, limit=UNTIMED_BLOCKS_MAX, key=SOURCE_POSITION)
+            yield from ((each, commit_of(each, self._authors, is_of_source=True)) for each in page.revisions)
 
     def _whole(self, position: Revision) -> int:
         """The block of a position, or the one before the transaction of which it has only some parts."""
@@ -156,3 +147,17 @@ class SourceTimes:
                 break
             position = self._view.version(SOURCE_TABLE, SOURCE_POSITION, position.version - parts) or position
         return position.seq
+
+
+def _is_beyond(position: Revision, commit: Commit, time_us: int) -> bool:
+    """Whether a block of the source shows that the ledger has all commits up to a time."""
+    if commit.time_from == "source":
+        return commit.time_us > time_us
+    complete_us = _time_us(members_of(position.payload).get("complete_at"))
+    return complete_us is not None and complete_us >= time_us
+
+
+def _time_us(text: object) -> int | None:
+    with suppress(InvalidTime):
+        return parse_time(text) if isinstance(text, str) else None
+    return None

@@ -64,7 +64,7 @@ SUBTOTAL_STEPS_AT_ONCE = 64
 COMMIT_DISORDER_US = 2_000_000
 """PostgreSQL reads its clock before it writes a commit, so commit times ascend only roughly."""
 
-_NOT_REACHED = "the source has not yet recorded a commit after that time"
+_NOT_REACHED = "the source has not yet recorded all commits up to that time"
 
 _decode_entry = msgspec.json.Decoder(CatalogueEntry).decode
 
@@ -431,23 +431,24 @@ class StatementReads:
             raise Problem("query-invalid", "changes() takes the earlier moment first")
         first_seq, last_seq = start.seq or 0, await self._seq_of(end) or 0
         if start.time_us is not None:
-            first_seq = await self._seq_of(Moment(time_us=start.time_us - 1)) or 0
+            first_seq = (await self._seq_of(Moment(time_us=start.time_us - 1)) or 0) + 1
+        recorded = range(first_seq, last_seq + 1)
         if self.view.table(SOURCE_TABLE) is not None:
             if start.time_us is not None:
-                first_seq = min(first_seq, (await self._reach(start.time_us - COMMIT_DISORDER_US)).seq)
+                first_seq = min(first_seq, (await self._reach(start.time_us - COMMIT_DISORDER_US)).next_seq)
             if end.time_us is not None:
                 last_seq = max(last_seq, (await self._reach(end.time_us + COMMIT_DISORDER_US)).seq)
-        return Extent(first_seq, last_seq, start.time_us, end.time_us)
+        return Extent(first_seq, last_seq, recorded, start.time_us, end.time_us)
 
     async def _erased_sides(self, past: JournalRange) -> int:
         """The erased contents before and after the changes, and the contexts for a reader of all contexts."""
         changes = await self._journal(past)
-        view, (first_seq, last_seq, _, _) = changes.view, changes.extent
+        view, extent = changes.view, changes.extent
         tables, contexts = [*changes.tables], view.table(CONTEXTS_TABLE)
         if contexts is not None and contexts.is_system and self._may_read(CONTEXTS_TABLE):
             tables.append(contexts.id)
         journal = self.views.store.journal(view.ledger)
-        return sum(journal.erased_sides(each, first_seq, last_seq) for each in tables)
+        return sum(journal.erased_sides(each, extent.first_seq, extent.last_seq) for each in tables)
 
     # The time of a source.
 

@@ -44,6 +44,7 @@ def request(statement, *tables, parameters=()):
         "WITH pg_class(a) AS (SELECT 1) SELECT * FROM pg_class",
         "SELECT pg_catalog.upper(a)::pg_catalog.text FROM t",
         "SELECT current_user FROM history(t)",
+        "SELECT current_user FROM changes()",
         "SELECT 1 AS current_user, 'version()'",
         "SELECT * FROM information_schema.user_tables",
         "SELECT * FROM pg_stats",

@@ -27,6 +27,9 @@ class Metrics(RunMetrics):
         self.newest_lsn = 0
         """The end of the database's WAL."""
 
+        self.newest_at_us = 0
+        """A time of the database whose commits all lie before `newest_lsn`."""
+
         self.complete_at_s = time.time()
         """The commit time of the last transaction recorded, or when the source last had nothing to do."""
 

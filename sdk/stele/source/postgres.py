@@ -102,6 +102,8 @@ class _Run:
 
     _recorder: Recorder
     _watcher: Watcher
+    _until_us: int
+    """The commits up to this time lie before `until_lsn`."""
 
     def __init__(self, source: Source, connection: Connection, mode: Mode) -> None:
         self._source, self._connection, self._mode = source, connection, mode
@@ -120,6 +122,7 @@ class _Run:
                     raise Conflict("the running source is of an earlier release: restart it with this one")
                 return await self._ask_running_source(slot)
             raise DatabaseDown(f"another source is running with the slot {slot}; this one waits")
+        self._until_us = await blocking(connection, slots.clock_us)
         until_lsn = None if self._mode == "follow" else await blocking(connection, slots.flushed_lsn)
         gaps_left = _GAPS_MAX if self._mode == "reconcile" else 0
         while True:
@@ -245,7 +248,7 @@ class _Run:
                 break
             elif until_lsn is None or state.lsn < until_lsn:
                 if await stream.read(until_lsn, reconciler.is_due) and until_lsn is not None:
-                    await stream.advance(until_lsn)
+                    await stream.advance(until_lsn, self._until_us)
             elif state.settings.reconcilable or self._watcher.surveyed.changes:
                 await asyncio.sleep(_POLL_S)
             else:

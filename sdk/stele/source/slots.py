@@ -115,6 +115,11 @@ def newest_lsn(connection: Connection) -> int:
     return parse_lsn(query(connection, "SELECT pg_current_wal_flush_lsn()::text")[0][0])
 
 
+def clock_us(connection: Connection) -> int:
+    """The time on the clock that dates the database's commits."""
+    return int(query(connection, "SELECT extract(epoch FROM clock_timestamp()) * 1000000")[0][0])
+
+
 def flushed_lsn(connection: Connection) -> int:
     """A position after every commit so far, also an asynchronous one."""
     query(connection, "SELECT pg_logical_emit_message(true, 'stele.flush', '')")

@@ -29,6 +29,7 @@ class Position(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
     The ledger has each transaction whose commit record starts before `lsn`. It has `parts` blocks with the
     first `changes` of the transaction at `lsn`. `commit_lsn` and `xid` name the last transaction recorded.
+    In a block without changes, `complete_at` is a time up to which the ledger has all commits.
     """
 
     lsn: str
@@ -36,6 +37,7 @@ class Position(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     xid: int = 0
     changes: int = 0
     parts: int = 0
+    complete_at: str = ""
 
 
 class Followed(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -121,9 +121,10 @@ class Stream:
         await recorder.flush()
         return True
 
-    async def advance(self, lsn: int) -> None:
-        """Record `lsn` as the position, after `read` has reached it."""
-        await self._advance(lsn)
+    async def advance(self, lsn: int, complete_us: int = 0) -> None:
+        """Record `lsn` as the position, after `read` has reached it. `complete_us` as in `_advance`."""
+        if lsn > self._queued_lsn:
+            await self._advance(lsn, complete_us)
         await self._recorder.flush()
 
     async def _keep_up(self, keepalive: Keepalive) -> None:
@@ -141,15 +142,20 @@ class Stream:
     async def _note_idle(self, *, is_urgent: bool) -> None:
         is_far = self._read_lsn - self._queued_lsn >= IDLE_WAL_BYTES
         interval_s = IDLE_INTERVAL_MIN_S if is_far else IDLE_INTERVAL_MAX_S
-        if is_urgent or time.monotonic() - self._queued_s >= interval_s:
-            await self._advance(min(self._read_lsn, self._until_lsn))
+        is_due = time.monotonic() - self._queued_s >= interval_s
+        lsn, metrics = min(self._read_lsn, self._until_lsn), self._metrics
+        complete_us = metrics.newest_at_us if lsn >= metrics.newest_lsn else 0
+        if lsn > self._queued_lsn and (is_urgent or is_due):
+            await self._advance(lsn, complete_us)
+        elif lsn == self._queued_lsn and is_due and complete_us and not self._position.parts:
+            await self._advance(lsn, complete_us)  # Queries by commit time need it of an idle database, too.
 
-    async def _advance(self, lsn: int) -> None:
-        """Record that no followed table has changed before `lsn`."""
-        if lsn > self._queued_lsn:
-            self._position = msgspec.structs.replace(self._position, lsn=lsn_text(lsn))
-            self._queued_lsn, self._queued_s = lsn, time.monotonic()
-            await self._recorder.append(Block(position=self._position))
+    async def _advance(self, lsn: int, complete_us: int) -> None:
+        """Record that no followed table has changed before `lsn`, and so up to `complete_us`, unless 0."""
+        complete_at = format_time(complete_us) if complete_us else ""
+        self._position = msgspec.structs.replace(self._position, lsn=lsn_text(lsn), complete_at=complete_at)
+        self._queued_lsn, self._queued_s = lsn, time.monotonic()
+        await self._recorder.append(Block(position=self._position))
 
     def _rewound(self) -> Gap:
         last = f"transaction {self._resumed.xid} at {self._resumed.commit_lsn}"

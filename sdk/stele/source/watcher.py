@@ -37,6 +37,8 @@ _FILES_INTERVAL_S = 600.0
 """Each TRUNCATE gives a table a new file. That alone is saved at most this often."""
 
 _VISIBLE_WAIT_S = 1.0
+_ASYNCHRONOUS_COMMIT_US_MAX = 30_000_000
+"""PostgreSQL flushes such a commit within three times wal_writer_delay, which is at most 10 s."""
 _RESUMED_NAMES_MAX = 16
 _LOCK_NOT_AVAILABLE = "55P03"
 
@@ -75,7 +77,8 @@ class Watcher:
         while True:
             found = await blocking(connection, slots.find_slot, self.settings.slot)
             metrics.retained_wal_bytes = found.retained_bytes if found else 0
-            metrics.newest_lsn = await blocking(connection, slots.newest_lsn)
+            at_us = await blocking(connection, slots.clock_us) - _ASYNCHRONOUS_COMMIT_US_MAX
+            metrics.newest_lsn, metrics.newest_at_us = await blocking(connection, slots.newest_lsn), at_us
             metrics.is_wal_bounded = await blocking(connection, checks.is_wal_bounded)
             await asyncio.sleep(min(max(INTERVAL_S, _RESTS_PER_READ * self._read_s), _INTERVAL_MAX_S))
             if advice := await blocking(connection, checks.standby_advice):

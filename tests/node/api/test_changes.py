@@ -2,13 +2,18 @@
 
 # ruff: noqa: S608
 
+import asyncio
+import json
 import random
 from decimal import Decimal
 
 import pytest
 
-from stele.client import BlockingClient, Delete, Invalid, NotProvable, Put, TrustPolicy
+from stele.client import BlockingClient, Client, Conflict, Delete, Invalid, NotProvable, Put, TrustPolicy
+from stele.client.queries.postgres import Statement
 from storage.journal.blocks import Journal
+from tests.commands import stele
+from tests.node.guarded import Guarded
 
 NEWEST = "ORDER BY block DESC, ordinal DESC"
 
@@ -109,7 +114,12 @@ def test_changes_equal_a_model_of_the_histories(books):
         books.query("SELECT * FROM changes()", complete=True)
 
 
-def test_a_page_reads_only_its_own_changes(books, monkeypatch):
+async def in_postgres_dialect(url, ledger, statement):
+    async with Client(url) as client:
+        return [row[0] async for part in client.ledger(ledger).postgres().run(statement) for row in part.rows]
+
+
+def test_a_page_reads_only_its_own_changes(node, books, monkeypatch):
     books.create_table("a")
     for first in (0, 300):
         last = books.write([Put("a", str(each), {}) for each in range(first, first + 300)])
@@ -120,5 +130,59 @@ def test_a_page_reads_only_its_own_changes(books, monkeypatch):
     assert [each["key"] for each in books.query(page)] == ["301", "300", "299", "298"]
     assert books.query("SELECT key FROM changes() WHERE table_name = 'cars'") == []
     assert len(read) <= 16
+    typed = Statement(
+        f"SELECT key FROM changes() WHERE (block, ordinal) < ($1, $2) {NEWEST} LIMIT 1", [str(last.seq), "2"]
+    )
+    assert asyncio.run(in_postgres_dialect(node.url, books.name, typed)) == ["301"]
+    assert len(read) <= 32
     keys = books.query(f"SELECT VALUE key FROM changes() {NEWEST}")
     assert keys == [str(each) for each in reversed(range(600))]
+
+    books.query("DROP TABLE a")
+    books.create_table("a")
+    assert books.query("SELECT VALUE block FROM changes() WHERE table_name = 'a' AND key = '599'") == [
+        last.seq
+    ]
+
+
+def test_a_transaction_that_lists_changes_conflicts_with_later_ones(books):
+    books.create_table("a")
+    transaction = books.begin()
+    assert transaction.query("SELECT * FROM changes()") == []
+    books.put("a", "k", {})
+    transaction.put("cars", "k", {})
+    with pytest.raises(Conflict):
+        transaction.commit()
+
+
+async def cosigned_in_postgres_dialect(url, token, policy_file):
+    async with Client(url, token=token, trust=TrustPolicy.parse(policy_file.read_text())) as client:
+        return await client.ledger("books").postgres().cosigned(Statement("SELECT key, after FROM changes()"))
+
+
+def test_a_reader_of_one_table_learns_nothing_of_others(tmp_path):
+    log = tmp_path / "reads.jsonl"
+    settings = {"access_control": True, "allow_erasure": True, "seal_interval_s": 0.05}
+    settings |= {"read_log_tables": ("*/open", "*/closed"), "read_log_file": log}
+    with Guarded(tmp_path, settings) as node, BlockingClient(node.url, token=node.admin) as client:
+        books = client.ledger(client.create_ledger("books").name)
+        for name in ("open", "closed"):
+            books.create_table(name)
+        books.write([Put("closed", "c", {"n": 1}), Put("open", "o", {"n": 2})])
+        books.with_context({"why": "secret"}).put("closed", "d", {})
+        books.erase("closed", "d", "all", reason="asked")
+        assert books.query("SELECT key FROM changes()").erased
+        file = tmp_path / "trust.policy"
+        stele("policy", "make", "books", "-o", file, STELE_TOKEN=node.admin, STELE_ENDPOINTS=node.url)
+        token = node.token("ann", "reader", ledger="books", table="open")
+        with BlockingClient(node.url, token=token, trust=TrustPolicy.parse(file.read_text())) as own:
+            for cosigned in (False, True):
+                rows = own.ledger("books").query("SELECT * FROM changes()", cosigned=cosigned)
+                assert [(each["key"], each["ordinal"], each["context"]) for each in rows] == [("o", 0, None)]
+                assert not rows.erased
+                assert not rows.warnings
+            assert own.ledger("books").query("SELECT * FROM changes() WHERE table_name = 'closed'") == []
+        parts = asyncio.run(cosigned_in_postgres_dialect(node.url, token, file))
+        assert [[*each] for each in parts.rows] == [["o", '{"n": 2}']]
+    lines = [json.loads(each) for each in log.read_text().splitlines()]
+    assert {each["table"] for each in lines if each["principal"] == "ann"} == {"open"}

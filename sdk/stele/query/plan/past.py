@@ -35,7 +35,11 @@ class Moment(msgspec.Struct, frozen=True):
 
     seq: int | None = None
     time_us: int | None = None
-    source_time_us: int | None = None
+    is_source: bool = False
+
+    @property
+    def source_time_us(self) -> int | None:
+        return self.time_us if self.is_source else None
 
 
 class Snapshot(msgspec.Struct, frozen=True, tag=True):
@@ -136,7 +140,6 @@ def _moment(node: Node, compiler: Compiler, *, is_source_time: bool = False) -> 
         if not isinstance(found, Timestamp):
             expected = "a time" if is_source_time else "the number of a block, or a time"
             raise compiler.binder.failed(f"expected {expected} such as '2026-12-22T18:00:00Z'", node)
-        time_us = (found.instant_ns - _EPOCH_NS) // 1000
-        return Moment(source_time_us=time_us) if is_source_time else Moment(time_us=time_us)
+        return Moment(time_us=(found.instant_ns - _EPOCH_NS) // 1000, is_source=is_source_time)
 
     return moment

@@ -1,0 +1,89 @@
+"""Statements on mirrored tables use PostgreSQL's commit times after an outage of the source."""
+
+# ruff: noqa: F811, S608
+
+import asyncio
+from datetime import UTC, datetime
+
+import pytest
+
+from stele.client import Client, Invalid
+from stele.client.queries.postgres import Statement
+from tests.postgres_server import postgres, postgres_server  # noqa: F401
+from tests.source.mirrors import mirror, node  # noqa: F401
+
+pytestmark = pytest.mark.filterwarnings("ignore::stele.client.QueryWarning")
+
+
+def now():
+    return datetime.now(UTC).isoformat()
+
+
+def in_postgres_dialect(mirror, text, *parameters):
+    async def rows():
+        async with Client(mirror.url) as client:
+            parts = client.ledger(mirror.ledger.name).postgres().run(Statement(text, parameters))
+            return [[*row] async for part in parts for row in part.rows]
+
+    return asyncio.run(rows())
+
+
+def test_commits_keep_their_times_across_an_outage(mirror, monkeypatch):
+    monkeypatch.setattr("stele.source.recorder.BLOCK_WRITES_MAX", 2)
+    mirror.follow("--table", "t")
+    ledger, calm = mirror.ledger, now()
+    mirror.sql("""SELECT pg_logical_emit_message(true, 'stele', '{"user": "ada"}'); UPDATE t SET v = 10""")
+    during = now()
+    mirror.sql("DELETE FROM t WHERE id = 1")
+    later = now()
+    total = "SELECT VALUE SUM(v) FROM t AS OF {} ?"
+    with pytest.raises(Invalid, match="not yet"):
+        ledger.query(total.format("SOURCE TIME"), during)
+    assert ledger.query(total.format("TIME"), during).warnings
+    assert ledger.query("SELECT * FROM changes(?, ?)", calm, during).warnings
+    mirror.follow()
+
+    for time, wanted in ((calm, 6), (during, 30), (later, 20)):
+        exact = ledger.query(total.format("SOURCE TIME"), time)
+        assert (exact, exact.warnings) == ([wanted], ())
+        for plain in (
+            ledger.query(total.format("TIME"), time),
+            ledger.query("SELECT VALUE SUM(v) FROM t", as_of=time),
+        ):
+            assert (plain, bool(plain.warnings)) == ([6], wanted != 6)
+    assert in_postgres_dialect(mirror, "SELECT sum(v) FROM t AS OF SOURCE TIME $1", during) == [["30"]]
+
+    assert ledger.columns("SELECT v FROM t AS OF SOURCE TIME ?", during)
+
+    ledger.create_table("own")
+    ledger.with_context({"committed_at": calm, "claimed": {"user": "ada"}}).put("own", "k", {})
+    columns = 'table_name, "key", time_from, claimed_user, "time" < recorded'
+    rows = ledger.query(f"SELECT VALUE [{columns}] FROM changes(?, ?)", calm, during)
+    assert (rows, rows.warnings) == ([["t", key, "source", "ada", True] for key in "123"], ())
+    assert ledger.query(f"SELECT VALUE [{columns}] FROM changes(?)", later) == [
+        ["own", "k", "ledger", None, False]
+    ]
+    assert ledger.query("SELECT VALUE time_from FROM changes(NULL, ?)", calm) == ["ledger"] * 3
+    with pytest.raises(Invalid, match="mirrored"):
+        ledger.query("SELECT * FROM own AS OF SOURCE TIME ?", during)
+
+    newest = "SELECT operation, before ->> 'v', after, changed FROM changes($1, $2) WHERE table_name = 't' "
+    assert in_postgres_dialect(mirror, newest + "ORDER BY block DESC, ordinal DESC LIMIT 2", calm, later) == [
+        ["delete", "10", None, "{id,v}"],
+        ["update", "3", '{"v": 10, "id": 3}', "{v}"],
+    ]
+    assert len(in_postgres_dialect(mirror, "SELECT * FROM changes()")) == 8
+
+
+@pytest.mark.slow
+def test_an_idle_source_records_how_far_it_is_complete(mirror, monkeypatch):
+    monkeypatch.setattr("stele.source.stream.IDLE_INTERVAL_MAX_S", 0.1)
+    monkeypatch.setattr("stele.source.stream.STATUS_INTERVAL_S", 0.05)
+    monkeypatch.setattr("stele.source.watcher._ASYNCHRONOUS_COMMIT_US_MAX", 0)
+    mirror.follow("--table", "t")
+    with mirror.running() as source:
+        time = now()
+        source.until(
+            lambda: not mirror.ledger.query("SELECT * FROM t AS OF TIME ?", time).warnings, "a block"
+        )
+    assert mirror.ledger.query("SELECT VALUE v FROM t AS OF SOURCE TIME ?", time) == [1, 2, 3]
