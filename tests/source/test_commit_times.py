@@ -13,7 +13,7 @@ def now():
     return datetime.now(UTC).isoformat()
 
 
-def test_changes_during_an_outage_have_their_commit_time(mirror):  # noqa: F811
+def test_changes_during_an_outage_have_their_commit_time(mirror, tmp_path):  # noqa: F811
     mirror.follow("--table", "t")
     name, calm = mirror.ledger.name, now()
     mirror.sql(CLAIM + "UPDATE t SET v = 10 WHERE id = 1")  # noqa: S608
@@ -40,6 +40,11 @@ def test_changes_during_an_outage_have_their_commit_time(mirror):  # noqa: F811
     nested = "WITH q AS (SELECT v FROM T) SELECT MAX(q.v) AS v FROM q, t AS OF TIME ? AS old"
     assert stele("query", name, nested, calm, "--as-of-source-time", during, "-o", "json").json == [{"v": 10}]
 
+    receipt = tmp_path / "then.json"
+    assert stele("receipt", "get", name, "t", 1, "--as-of-source-time", during, "-o", receipt).code == 0
+    assert '"v":10' in receipt.read_text().replace(" ", "")
+
+    assert stele("changes", name, "--table", "_postgres").code == 2
     heading, line = stele("changes", name, "--by", "ada").out.splitlines()
     assert "PostgreSQL" in heading
     assert "claimed user ada" in heading

@@ -28,6 +28,8 @@ from stele.cli.source_time import quoted
 from stele.client import BlockingLedger, verify_query_receipt
 from stele.client.queries.changes import COLUMNS, ChangeFilter, bound_of
 from stele.files import write_whole
+from stele.rules.contexts import SOURCE_TABLE
+from stele.rules.system import SYSTEM_TABLES
 
 _TIME_MARKS = {"source": "PostgreSQL's commit", "origin": "stated by a replication origin"}
 
@@ -109,7 +111,9 @@ def changes(
 
 
 def _readable_name(ledger: BlockingLedger, table: str) -> str:
-    """The table's name. Raises NotFound and Forbidden, where a filter would only find nothing."""
+    """The table's name. Raises UsageError, NotFound or Forbidden where a filter would find nothing."""
+    if table == SOURCE_TABLE or table in SYSTEM_TABLES:
+        raise UsageError(f"Stele itself writes the table {table}: query history({table}) for its changes")
     name = ledger.table(table).name
     ledger.query(f"SELECT 1 FROM history({quoted(name)}) LIMIT 0")  # noqa: S608
     return name
