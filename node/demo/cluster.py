@@ -12,16 +12,18 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from urllib.parse import quote
 
 import aiohttp
 
 from node import certificates, limits
+from node.access.node_requests import NodeRequests
 from node.config import ConfigInvalid, Peer, check_data_path, check_seal_interval
 from node.demo import gateway, sample
 from node.demo.demo_words import policy_text, ready_text
 from node.demo.drill_desk import DrillDesk, wipe_what_drills_left
 from node.demo.supervisor import OWN_VARIABLES, NodeProcess, Supervisor
-from node.trust.keys.signing_keys import create_log_key
+from node.trust.keys.signing_keys import create_log_key, load_log_keys
 
 _RAFT_PORT_OFFSET = 100
 _HOST = "127.0.0.1"
@@ -32,8 +34,12 @@ class DemoFailed(Exception):
     """The demo cluster cannot run; the message says why."""
 
 
-class _Conflict(DemoFailed):
-    """The ledger's state refuses a request."""
+class _Refused(DemoFailed):
+    """The cluster refuses a request with this status."""
+
+    def __init__(self, message: str, status: int) -> None:
+        super().__init__(message)
+        self.status = status
 
 
 def run_demo(
@@ -193,7 +199,7 @@ class DemoCluster:
         if known and known != sorted(wanted):
             raise DemoFailed(f"data: {self._data} holds a cluster of {len(known)} nodes, not {len(wanted)}")
         _check_ports(self._ports[0], len(self._ports))
-        key_file = self._data / "log-key.pem"
+        key_file = self._log_key_file
         if not key_file.exists():
             create_log_key(key_file)
         if not self._insecure:
@@ -202,6 +208,10 @@ class DemoCluster:
             self._write_node(peer, port, key_file)
             for peer, port in zip(self._peers, self._ports, strict=True)
         ]
+
+    @property
+    def _log_key_file(self) -> Path:
+        return self._data / "log-key.pem"
 
     @property
     def _policy_file(self) -> Path:
@@ -359,7 +369,7 @@ class DemoCluster:
         described = await self._until_done(session, "PUT", ledger_url)
         await self._until_done(session, "PUT", f"{ledger_url}/tables/{sample.TABLE}")
         if with_sample:
-            await self._load(session, sample.lines(), sample.IDEMPOTENCY_KEY)
+            await self._load(session, sample.steps())
             await self._add_declared_tables(session)
         return str(json.loads(described)["verifier_key"])
 
@@ -368,15 +378,41 @@ class DemoCluster:
             for table, declaration in sample.DECLARED_TABLES.items():
                 path = f"/v1/ledgers/{sample.LEDGER}/tables/{table}"
                 await self._until_done(session, "PUT", path, json.dumps(declaration).encode())
-        except _Conflict as error:  # The user has changed or dropped a table, or has one of that name.
+        except _Refused as error:
+            if error.status != 409:
+                raise
+            # The user has changed or dropped a table, or has one of that name.
             _say(f"the sample ledger keeps its tables as they are: {error}")
         else:
-            await self._load(session, sample.declared_lines(), sample.DECLARED_IDEMPOTENCY_KEY)
+            await self._load(session, sample.declared_steps())
 
-    async def _load(self, session: aiohttp.ClientSession, lines: Iterator[bytes], key: str) -> None:
-        path, once = f"/v1/ledgers/{sample.LEDGER}/bulk", {"Idempotency-Key": key}
-        if b'"error"' in await self._until_done(session, "POST", path, b"".join(lines), once):
-            _say("the sample ledger refuses to load the sample again, and keeps its documents")
+    async def _load(self, session: aiohttp.ClientSession, steps: Iterator[sample.Step]) -> None:
+        """Commit the steps that are missing, each in the name of its principal."""
+        path = f"/v1/ledgers/{sample.LEDGER}/transactions"
+        log_key = load_log_keys(self._log_key_file)[0]
+        signer = NodeRequests(lambda: log_key)
+        for step in steps:
+            if await self._is_loaded(session, step):
+                continue
+            headers = signer.headers("POST", path, step.principal)
+            headers["Idempotency-Key"] = f"stele-demo-sample-{step.name}"
+            headers["Stele-Context"] = json.dumps(step.context)
+            body = json.dumps({"operations": step.operations}).encode()
+            try:
+                await self._until_done(session, "POST", path, body, headers)
+            except _Refused as error:
+                _say(f"the sample ledger refuses the sample, and keeps its documents: {error}")
+                return
+
+    async def _is_loaded(self, session: aiohttp.ClientSession, step: sample.Step) -> bool:
+        """Whether a step's first revision exists. Earlier releases used other idempotency keys."""
+        first = step.operations[0]
+        path = f"/v1/ledgers/{sample.LEDGER}/tables/{first['table']}/documents/{quote(first['key'])}"
+        try:
+            await self._until_done(session, "GET", f"{path}?version={step.first_version}")
+        except _Refused as error:
+            return error.status != 404  # A revision that was erased or dropped was loaded, too.
+        return True
 
     async def _write_policy(self, session: aiohttp.ClientSession, verifier_key: str) -> None:
         """Write a trust policy for the sample ledger: the log key, a majority of voters."""
@@ -415,11 +451,11 @@ class DemoCluster:
                         answer = await response.read()
                 except aiohttp.ClientError:
                     continue
-                if response.status < 300 and b'"retryable":true' not in answer:
+                if response.status < 300:
                     return answer
-                if response.status not in (200, 503):
-                    failure = _Conflict if response.status == 409 else DemoFailed
-                    raise failure(f"{method} {path} was answered {response.status}: {answer.decode()}")
+                if response.status != 503:
+                    message = f"{method} {path} was answered {response.status}: {answer.decode()}"
+                    raise _Refused(message, response.status)
             await asyncio.sleep(0.1)
 
 

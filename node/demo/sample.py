@@ -2,21 +2,23 @@
 
 Its content is always the same. Every vehicle is registered, and some are sold, which gives them a history.
 Declared tables have the price of each sale, and each owner's totals. `vehicles` accepts any document.
+Its writers are fictitious, too: the demo signs their names with the log key.
 """
 
 from __future__ import annotations
 
 import random
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from datetime import date, timedelta
 from decimal import Decimal
+from itertools import cycle
+from typing import Any, NamedTuple
 
 import msgspec
 
 LEDGER = "sample"
 TABLE = "vehicles"
-IDEMPOTENCY_KEY = "stele-demo-sample-1"
 
 DECLARED_TABLES = {
     "sales": {
@@ -37,7 +39,6 @@ DECLARED_TABLES = {
         ]
     },
 }
-DECLARED_IDEMPOTENCY_KEY = "stele-demo-sample-declared-1"
 
 _FIRST_SALE = date(2026, 1, 5)
 _VEHICLES = 200
@@ -76,14 +77,52 @@ _FAMILY_NAMES = (
     "Ito",
     "Jansen",
 )
+_CLERKS = (("maria.keller", "Zurich"), ("tom.okafor", "Basel"), ("yuki.sato", "Bern"))
 _COLOURS = ("black", "blue", "green", "grey", "red", "silver", "white", "yellow")
 
 FIRST_VIN = "1CASTELL000000001"
 """A vehicle with a fixed number, for the commands that the demo prints."""
 
 
+class Step(NamedTuple):
+    """A transaction of the sample. Its first operation writes `first_version` of its document."""
+
+    name: str
+    principal: str
+    context: dict[str, str]
+    operations: list[dict[str, Any]]
+    first_version: int = 0
+
+
+def steps() -> Iterator[Step]:
+    """The transactions for `vehicles`. A new one begins wherever a vehicle would be written twice."""
+    puts = _puts(lines())
+    yield Step("registry", "registry-import", {"reason": "import of the former registry"}, puts[:_VEHICLES])
+    batches: list[list[dict[str, Any]]] = [[]]
+    for put in puts[_VEHICLES:]:
+        if any(each["key"] == put["key"] for each in batches[-1]):
+            batches.append([])
+        batches[-1].append(put)
+    sales: Counter[str] = Counter()
+    for number, (batch, (clerk, office)) in enumerate(zip(batches, cycle(_CLERKS))):
+        sales.update(each["key"] for each in batch)
+        context = {"reason": "change of owner", "office": office}
+        yield Step(f"transfers-{number}", clerk, context, batch, sales[batch[0]["key"]])
+
+
+def declared_steps() -> Iterator[Step]:
+    """The transactions for the declared tables."""
+    puts = _puts(declared_lines())
+    yield Step("sales", "billing", {"reason": "invoices of the dealers"}, puts[:_SALES])
+    yield Step("owners", "accounting", {"reason": "closing of the half-year"}, puts[_SALES:])
+
+
+def _puts(ndjson: Iterator[bytes]) -> list[dict[str, Any]]:
+    return [{"op": "put", **msgspec.json.decode(line)} for line in ndjson]
+
+
 def lines() -> Iterator[bytes]:
-    """The NDJSON for POST …/bulk: a line for every vehicle, then one for each sale."""
+    """The vehicles as NDJSON: a line for every vehicle, then one for each sale."""
     chance = random.Random(_SEED)
     vehicles: dict[str, dict[str, object]] = {}
     while len(vehicles) < _VEHICLES:

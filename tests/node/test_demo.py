@@ -101,7 +101,11 @@ def test_a_demo_serves_a_sample_restarts_its_nodes_and_goes_on_with_its_data(dem
     ledger = demo.get(f"/v1/ledgers/{ready['ledger']}")
     assert ledger["verifier_key"] == ready["verifier_key"]
     path = f"/v1/ledgers/{sample.LEDGER}/tables/{sample.TABLE}/documents/{sample.FIRST_VIN}"
-    assert len(demo.get(f"{path}/history")["revisions"]) > 1
+    revisions = demo.get(f"{path}/history")["revisions"]
+    assert len({each["seq"] for each in revisions}) == len(revisions) > 1
+    principals = {each["principal"] for each in revisions}
+    assert len(principals) > 2
+    assert "anonymous" not in principals
 
     first_pid = demo.node_pid
     os.kill(first_pid, signal.SIGKILL)
