@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import NamedTuple
 
 import msgspec
@@ -11,7 +12,9 @@ from msgspec import UnsetType
 from node import limits
 from node.api.edge.parameters import Query, Seq
 from node.api.edge.route import Call, Routes
-from node.console.contents import preview
+from node.background import on_thread
+from node.console.authors import commits_of
+from node.console.contents import Changes, Document, compare_briefly, preview
 from node.console.own_api import OwnApi, Refused
 from node.console.pages import HTML, ROOT, page, show_of_ledger
 from node.problems import Problem
@@ -121,12 +124,39 @@ async def show_block(call: Call, query: BlockQuery, api: OwnApi) -> web.Response
         (each, system.own(each.leaf), None if isinstance(each.data, UnsetType) else preview(each.data))
         for each in block.revisions[query.after : end]
     ]
+    reader = await api.principal(call)
+    readable = {
+        place: each
+        for place, (each, is_system, _) in enumerate(revisions)
+        if not is_system and each.leaf.table != CATALOGUE
+        if reader.may("read", ledger, table_name(each.leaf.table))
+    }
     return await show_of_ledger(
         call,
         api,
         "block.html",
+        changes={
+            place: await _changes(call, api, block.header.seq, each) for place, each in readable.items()
+        },
+        authors=await commits_of(call, api, [block.header.seq] if readable else []),
         block=block,
         revisions=revisions,
         after=query.after,
         next=end if end < len(block.revisions) else None,
     )
+
+
+async def _changes(call: Call, api: OwnApi, seq: int, revision: Revision) -> Changes | str | None:
+    """What a revision has changed, why that is unknown, or None if the document is new. Raises Refused."""
+    leaf, after = revision.leaf, None if isinstance(revision.data, UnsetType) else revision.data
+    if leaf.version == 0 or (after is None and leaf.op == "put"):
+        return None
+    path = ("ledgers", call.names[0], "tables", table_name(leaf.table), "documents", leaf.key)
+    try:
+        former: Document = await api.get(call, *path, kind=Document, version=leaf.version - 1, as_of_seq=seq)
+    except Refused as refused:
+        if refused.status not in (403, 404, 410):
+            raise
+        return None if refused.slug == "gone" else f"The former content is not shown. {refused.title}."
+    compared = await on_thread(partial(compare_briefly, former.data, after))
+    return compared or "The content is too large to compare."

@@ -15,6 +15,9 @@ CONSOLE_SHOWN_SIZE_BYTES_MAX = 64 << 10
 CONSOLE_CHANGES_MAX = 100
 """Differences between two revisions that a page lists."""
 
+CONSOLE_HISTORY_CHARACTERS_MAX = 4 << 10
+"""Characters of the differences that a list of revisions shows for each."""
+
 
 class Document(msgspec.Struct):
     """A document as the API returns it; its content stays JSON text."""
@@ -87,6 +90,12 @@ def compare(
             return Changes(listed, True)
         listed.append(change)
     return Changes(listed, False)
+
+
+def compare_briefly(before: msgspec.Raw | None, after: msgspec.Raw | None) -> Changes | None:
+    """Compare two revisions for a list. None stands for a document that does not exist."""
+    nothing = msgspec.Raw(b"{}")
+    return compare(before or nothing, after or nothing, CONSOLE_HISTORY_CHARACTERS_MAX)
 
 
 def _cut(text: str, length_max: int) -> str:

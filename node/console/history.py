@@ -11,11 +11,8 @@ from msgspec import UNSET, UnsetType
 from node import limits
 from node.api.edge.route import Call
 from node.background import on_thread
-from node.console.contents import Changes, compare
+from node.console.contents import Changes, compare_briefly
 from node.console.own_api import OwnApi, Refused
-
-CONSOLE_HISTORY_CHARACTERS_MAX = 4 << 10
-"""Characters of the differences that a history lists for each revision."""
 
 HISTORY_LIMIT = limits.CONSOLE_PAGE_REVISIONS + 1
 """Revisions read for a page. The last one is only compared with its successor, unless it is version 0."""
@@ -68,9 +65,8 @@ def _with_changes(found: _Revisions) -> History:
         listed = listed[:-1]
         following = f"{listed[-1].version}-{following.partition('-')[2]}"
     contents = [None if each.data is UNSET else each.data for each in found.revisions] + [None]
-    characters_max = CONSOLE_HISTORY_CHARACTERS_MAX
     revisions = [
-        (each, None if before is None or after is None else compare(before, after, characters_max))
+        (each, None if before is None or after is None else compare_briefly(before, after))
         for each, after, before in zip(listed, contents, contents[1:], strict=False)
     ]
     return History(revisions, found.read_seq, following)

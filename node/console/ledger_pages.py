@@ -10,11 +10,14 @@ from msgspec import UNSET, UnsetType
 from node.api.edge.parameters import Query, Seq, Version
 from node.api.edge.route import Call, Routes
 from node.console.attachments import attachments_of
+from node.console.authors import commits_of
 from node.console.contents import Document, laid_out
 from node.console.history import history_page
 from node.console.own_api import OwnApi, Refused
 from node.console.pages import HTML, ROOT, page, path_of, redirect, show_of_ledger
 from node.console.protection import protection_of
+from node.console.source_state import source_state_of
+from stele.rules.contexts import SOURCE_TABLE
 
 CONSOLE_PROTECTIONS_MAX = 200
 """Tables whose retention and holds the list of tables shows. Each takes a request."""
@@ -44,10 +47,12 @@ async def show_ledger(call: Call, api: OwnApi) -> web.Response:
     reader = await api.principal(call)
     audited = [each["name"] for each in tables["tables"] if reader.may("audit", ledger, each["name"])]
     protections = {name: await protection_of(call, api, name) for name in audited[:CONSOLE_PROTECTIONS_MAX]}
+    is_mirrored = any(each["name"] == SOURCE_TABLE for each in tables["tables"])
     return await show_of_ledger(
         call,
         api,
         "ledger.html",
+        source=await source_state_of(call, api) if is_mirrored else None,
         tables=tables["tables"],
         usage=usage,
         held=held,
@@ -80,6 +85,10 @@ async def show_document(call: Call, query: DocumentQuery, api: OwnApi) -> web.Re
     if block is not None:
         version = missing.members.get("current_version") if missing else document and document.version
         return redirect(path_of(*path, version=version))
+    history = await history_page(call, api, path, None if query.after is UNSET else query.after)
+    blocks = {each.seq for each, _ in history.revisions if "committed_at" in each.context_text}
+    if document is not None and all(each.seq != document.seq for each, _ in history.revisions):
+        blocks.add(document.seq)
     return await show_of_ledger(
         call,
         api,
@@ -93,5 +102,6 @@ async def show_document(call: Call, query: DocumentQuery, api: OwnApi) -> web.Re
         expected=None if missing is None else _PROVABLE[missing.slug],
         protection=await protection_of(call, api, table, key),
         attachments=await attachments_of(call, api, path),
-        history=await history_page(call, api, path, None if query.after is UNSET else query.after),
+        history=history,
+        authors=await commits_of(call, api, blocks),
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from node.api.edge.route import Route
 from node.console import (
+    activity_page,
     approval_pages,
     attachments,
     block_pages,
@@ -24,6 +25,7 @@ ROUTES: tuple[Route, ...] = (
     *table_page.ROUTES,
     *attachments.ROUTES,
     *csv_files.ROUTES,
+    *activity_page.ROUTES,
     *block_pages.ROUTES,
     *query_page.ROUTES,
     *approval_pages.ROUTES,

@@ -1,4 +1,4 @@
-"""The page of a table: its documents by key, now or in the past, in columns if it is declared."""
+"""The page of a table: its documents by key or sorted, now or in the past, in columns if it is declared."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ import msgspec
 from aiohttp import web
 
 from node import limits
-from node.api.edge.parameters import Query
 from node.api.edge.route import Call, Routes
 from node.background import on_thread
 from node.console.as_of import AsOf, parse_as_of
+from node.console.authors import authors_of, lag_warnings
 from node.console.columns import Cell, cells_of, columns_of
 from node.console.contents import Document, Shown, preview
 from node.console.erased import erased_between
@@ -22,12 +22,17 @@ from node.console.own_api import OwnApi, Refused
 from node.console.pages import HTML, ROOT, page, show_of_ledger
 from node.console.protection import protection_of
 from node.console.references import Links, links_of
+from node.console.selection import COMPARISONS, CONSOLE_SKIPPED_ROWS_MAX, Selected, Selection, TableQuery
+from node.console.source_state import has_source
+from node.console.statements import explained
 from node.problems import Problem
 from stele.rules.declaration import Field
 from stele.wire.inventory import StoredRevision
 from stele.wire.ledgers import TableInfo
 
 ROUTES = Routes("console", ROOT)
+
+_NARROWING = "Give a prefix of the keys, or filter by a field that has an index"
 
 
 class _Documents(msgspec.Struct):
@@ -46,28 +51,22 @@ class _Row(NamedTuple):
     erased_in: int | None = None
 
 
-class TableQuery(Query, kw_only=True, frozen=True):
-    prefix: str = ""
-    after: str = ""
-    as_of: str = ""
-    """The date, time or block as of which to show the table. Default: the present."""
-    block: str = ""
-    """The block, if `as_of` is empty. The API validates it."""
-
-
 @ROUTES("GET", "/ledgers/{ledger}/tables/{table}", "A page.", permission="public", content=HTML)
 @page
 async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response:
-    """List the documents of a table by key."""
+    """List the documents of a table: by key, or filtered and sorted, and with a total."""
     ledger, table = call.names
     path = ("ledgers", ledger, "tables", table)
     typed = query.as_of.strip() or query.block.strip()
     show = partial(show_of_ledger, call, api, "table.html", table=table, query=query, typed=typed)
     show = partial(show, rules=None, protection=None, denied=None, mistake=None, rows=[], erased=0, next=None)
+    show = partial(show, comparisons=COMPARISONS, total=None, notes=(), is_mirrored=False)
     try:
         as_of = parse_as_of(typed, datetime.now(UTC)) if query.as_of.strip() else AsOf(seq=typed or None)
     except Problem as problem:
         return await show(status=problem.status, mistake=problem.detail)
+    source_time = as_of.at if query.clock else None
+    selects = query.selects or source_time is not None
     # As of an earlier block, the name may mean a table with other rules.
     protection = None if as_of.is_past else await protection_of(call, api, table)
     try:
@@ -79,8 +78,8 @@ async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response
             prefix=query.prefix,
             after=query.after,
             as_of_seq=as_of.seq,
-            as_of=as_of.at,
-            limit=limits.CONSOLE_PAGE_ROWS,
+            as_of=None if source_time else as_of.at,
+            limit=1 if selects else limits.CONSOLE_PAGE_ROWS,
         )
     except Refused as refused:
         if refused.slug == "forbidden" and protection is not None:  # An auditor sees only the rules.
@@ -93,20 +92,59 @@ async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response
     columns, reader = columns_of(rules.declaration), await api.principal(call)
     block = found.read_seq if as_of.is_past else None
     links = await links_of(call, api, reader, rules, block)
-    rows = await on_thread(lambda: [_row(each, columns, links) for each in found.documents])
-    rows, following = await _with_erased(call, api, query, found, rows)
+    show = partial(show, rules=rules, protection=protection)
+    types = {each.name: each.type for each in (rules.declaration.fields if rules.declaration else ())}
+    selection = Selection(query, types, found.read_seq, source_time)
+    try:
+        total = await selection.total(call, api) if query.total else None
+        selected = await selection.page(call, api) if selects else None
+    except Problem as problem:
+        return await show(status=problem.status, mistake=problem.detail)
+    except Refused as refused:
+        return await show(status=refused.status, mistake=explained(refused, _NARROWING))
+    following: dict[str, object] | None
+    if selected is None:
+        rows = await on_thread(lambda: [_row(each, columns, links) for each in found.documents])
+        rows, after = await _with_erased(call, api, query, found, rows)
+        following = {"as_of": typed, "after": after} if after else None
+    else:
+        listed = selected.rows[: limits.CONSOLE_PAGE_ROWS]
+        rows = await _rows_of(call, api, listed, found.read_seq, columns, links)
+        # Later pages read the same block, so that a write cannot repeat or hide a row.
+        following = {"as_of": typed if as_of.is_past else found.read_seq, "skip": query.skip + len(rows)}
+        following = following if len(selected.rows) > len(rows) else None
+    live = [each.document.key for each in rows if each.erased_in is None]
+    authors = await authors_of(call, api, live, selection)
+    lag = await lag_warnings(call, api, as_of.at) if as_of.at and not source_time else []
     return await show(
-        rules=rules,
-        protection=protection,
+        authors=authors,
+        is_mirrored=bool(lag or authors.commits) or await has_source(call, api),
+        source_time=source_time,
+        selects=selects,
+        skip_max=CONSOLE_SKIPPED_ROWS_MAX,
+        total=total,
+        notes=[*lag, *(selected.notes if selected else ()), *authors.notes],
         as_of=as_of,
         read_seq=found.read_seq,
         block=block,
         columns=columns,
         rows=rows,
-        erased=found.erased,
+        erased=(selected or found).erased,
         next=following,
         sees_blocks=reader.may("audit", ledger),
     )
+
+
+async def _rows_of(
+    call: Call, api: OwnApi, listed: Sequence[Selected], seq: int, columns: Sequence[Field], links: Links
+) -> list[_Row]:
+    """Read documents as they are stored, because badges compare them with their proofs. Raises Refused."""
+    path, rows = ("ledgers", call.names[0], "tables", call.names[1], "documents"), []
+    for each in listed:
+        document = await api.get(call, *path, each.id, kind=Document, version=each.version, as_of_seq=seq)
+        rows.append(await on_thread(partial(_row, document, columns, links)))
+        document.data = msgspec.Raw()  # The size of an answer does not limit this page.
+    return rows
 
 
 async def _mistake(call: Call, api: OwnApi, as_of: AsOf, refused: Refused) -> str | None:

@@ -39,7 +39,7 @@ function compareRevision(item, fact, previous) {
   };
   check("version", part("version")?.textContent === `Version ${fact.version}`);
   check("block", part("block")?.textContent === `block ${fact.seq}`);
-  check("time", showsTime(item.querySelector("time") ?? {}, fact.at));
+  check("time", showsTime(item.querySelector(".facts time") ?? {}, fact.at));
   check("context", part("context")?.textContent === jsonOf(fact.context));
   check("change", part("change") !== null && jsonOf(shownChange(part("change"))) === jsonOf(changeOf(fact, previous)));
   if (fact.principal === undefined) part("principal").classList.add("unproved");

@@ -22,9 +22,11 @@ PAGES = {
     "ledgers": "/console/ledgers",
     "ledger": _LEDGER,
     "table": _TABLE,
+    "sorted": f"{_LEDGER}/tables/sales?sort=price&order=descending&total=price",
+    "activity": f"{_LEDGER}/activity?table={sample.TABLE}",
     "document": f"{_TABLE}/documents/{sample.FIRST_VIN}",
     "blocks": f"{_LEDGER}/blocks",
-    "block": f"{_LEDGER}/blocks/1",
+    "block": f"{_LEDGER}/blocks/5",
     "query": f"{_LEDGER}/query",
     "keys": "/console/trust",
     "approvals": f"{_LEDGER}/approvals",
@@ -34,23 +36,26 @@ _DESKTOP = {"width": 1280, "height": 800}
 _SCREENS: dict[str, dict[str, Any]] = {
     "desktop": {"viewport": _DESKTOP},
     "dark": {"viewport": _DESKTOP, "color_scheme": "dark"},
-    "phone": {"viewport": {"width": 390, "height": 800}, "is_mobile": True},
+    "phone": {"viewport": {"width": 375, "height": 800}, "is_mobile": True},
 }
 
 
-async def take(url: str, folder: Path) -> list[str]:
+async def take(url: str, folder: Path, pages: dict[str, str] = PAGES) -> list[str]:
     """Write a PNG file for each page and screen; what the browser complained of."""
     complaints: list[str] = []
     async with started_browser() as browser:
         for screen, options in _SCREENS.items():
             context = await browser.new_context(**options)
-            for name, path in PAGES.items():
+            for name, path in pages.items():
                 watched = Watched(await context.new_page(), url)
                 await watched.open(path)
                 await watched.badges()
                 if name in ("document", "block"):
                     await watched.page.click(".badge summary")
                 await watched.page.screenshot(path=folder / f"{name}-{screen}.png")
+                width = await watched.page.evaluate("document.documentElement.scrollWidth")
+                if width > options["viewport"]["width"]:
+                    watched.complaints.append("the page scrolls sideways")
                 complaints += [f"{name}, {screen}: {each}" for each in watched.complaints]
                 await watched.page.close()
     return complaints

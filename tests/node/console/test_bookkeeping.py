@@ -180,7 +180,7 @@ async def test_a_clerk_lands_on_ledgers_and_gets_only_links_that_open(watched, n
     (row,) = await texts(watched, "tbody tr")
     assert ("3650 days" in row, "1 hold" in row) == (True, True)
     await watched.open(INVOICES)
-    assert await texts(watched, "tbody a") == ["i1", "i2", "i3", "i4", "more"]
+    assert await texts(watched, "tbody td:not(.by) a") == ["i1", "i2", "i3", "i4", "more"]
     writer = {"Cookie": f"stele-token={node.token('feed', 'writer', ledger='books')}"}
     listed = node.ask("GET", LEDGER, None, writer)
     assert (listed.status, b"3650" in listed.body, b"1 hold" in listed.body) == (200, False, False)

@@ -53,6 +53,9 @@ PAGES = (
     f"{TABLE}/documents/never",
     "/console/ledgers/shop/tables/boats/documents/k",
     "/console/ledgers/shop/tables/boats/documents/k?version=0",
+    f"{RECORDS}?sort=fee&order=descending&total=fee",
+    f"{TABLE}?field=owner&comparison=contains&value=script",
+    "/console/ledgers/shop/activity",
     "/console/ledgers/shop/blocks",
     "/console/ledgers/shop/blocks/2",
     "/console/ledgers/shop/query",
@@ -146,8 +149,9 @@ async def watched(browser: Browser, node: ServedNode) -> AsyncIterator[Watched]:
     await context.close()
 
 
-async def test_each_page_fits_a_phone_and_proves_what_it_shows(watched: Watched) -> None:
-    for path in PAGES:
+async def test_each_page_fits_a_phone_and_proves_what_it_shows(watched: Watched, node: ServedNode) -> None:
+    changed = node.ask("GET", "/v1/ledgers/shop/tables/records/documents/shapes?version=2").json["seq"]
+    for path in (*PAGES, f"/console/ledgers/shop/blocks/{changed}"):
         await watched.open(path)
         badges = await watched.badges()
         assert [state for state, _ in badges if state != "proved"] == [], (path, badges)

@@ -1,0 +1,52 @@
+"""Queries that pages run for their reader, and advice when one fails."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Generic, TypeVar
+
+import msgspec
+
+from node.api.edge.route import Call
+from node.console.own_api import OwnApi, Refused, address
+
+_Row = TypeVar("_Row")
+
+_POSITION = re.compile(r"^line [0-9]+, column [0-9]+: ")
+"""Readers do not see the statement, so a position in it does not help them."""
+
+
+class Answer(msgspec.Struct, Generic[_Row]):
+    rows: list[_Row]
+    erased: int = 0
+    warnings: list[str] = []
+
+    @property
+    def notes(self) -> list[str]:
+        """The warnings about the data, without those about the statement's text."""
+        return [each for each in self.warnings if not _POSITION.match(each)]
+
+
+async def ask(
+    call: Call, api: OwnApi, kind: type[_Row], text: str, parameters: Sequence[object], **query: object
+) -> Answer[_Row]:
+    """Run a query on the ledger in the path. Raises Refused, Problem."""
+    body = msgspec.json.encode({"statement": text, "parameters": parameters})
+    answered = await api.run_statement(call, address("ledgers", call.names[0], "query", **query), body, None)
+    return msgspec.json.decode(answered, type=Answer[kind])  # type: ignore[valid-type]
+
+
+def quoted(name: str) -> str:
+    """A name as an identifier that matches only itself."""
+    return '"' + name.replace('"', '""') + '"'
+
+
+def explained(refused: Refused, narrowing: str) -> str:
+    """Why a query has failed, and what to do. Raises `refused` if the reader has to sign in."""
+    if refused.slug == "unauthenticated":
+        raise refused
+    fact = f"{refused.title}: {_POSITION.sub('', refused.detail).rstrip('.')}."
+    if refused.slug in ("query-too-large", "overloaded"):
+        return f"{fact} {narrowing}, or ask for more time on the page Query."
+    return fact
