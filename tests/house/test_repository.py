@@ -113,6 +113,7 @@ def test_the_sdk_ships_one_package(source: Path, tmp_path: Path) -> None:
         "verify",
         "query",
         "client",
+        "complete",
         "audit",
         "backup",
         "qldb",

@@ -24,7 +24,8 @@ def provable_names(statement: str) -> set[Name]:
         raise Invalid("only the answer to a query can be verified")
     if past_tables:
         raise NotProvable(
-            "a statement with history() or AS OF cannot be verified: for the past, pass as_of or as_of_seq",
+            "a statement with history(), changes() or AS OF cannot be verified: for the past, pass as_of or "
+            "as_of_seq",
             code="past",
         )
     return set(names_in(tree))

@@ -6,6 +6,7 @@ An invalid vector is true in all but one respect. A "signed" one is a lie that t
 import json
 import re
 from base64 import b64decode, b64encode
+from hashlib import sha256
 from typing import NamedTuple
 
 from stele.format.answer import answer_receipt, answer_text, sign_answer, tables_lines, tables_text
@@ -268,6 +269,26 @@ def documents():
         )
     orphan = claim(sealed(rewrite_last(written({}, {}), leaf={"prev_seq": None})), "current")
     yield Vector("signed version without a previous block", orphan, "chain: the previous block")
+    ahead = claim(sealed(rewrite_last(written({}, {}), leaf={"prev_seq": 4})), "current")
+    yield Vector("signed previous block in the future", ahead, "chain: the previous block")
+
+
+def buckets():
+    """Seals with the root of a single bucket that no honest state map has."""
+    for name, count, alter, breaks in (
+        ("unsorted rows", 2, lambda rows: rows[::-1], "state: ascending rows"),
+        ("a repeated row", 2, lambda rows: [rows[0], *rows], "state: ascending rows"),
+        ("13 rows", 12, lambda rows: rows, "state: at most 12 rows"),
+    ):
+        journal = written({})
+        journal.append([Write(CARS, f"car-{number}", {}) for number in range(count - 1)])
+        rows = b"".join(alter(sorted(map(b"".join, journal.state_rows(journal.size).items()))))
+        journal.seal(state_root=sha256(b"\2\0" + rows).digest())
+        state = {"bucket_depth": 0, "rows": b64encode(rows).decode(), "siblings": ""}
+        receipt = changed(
+            changed(claim(Prover(journal), "current"), STATE, state), "proof.table.state", state
+        )
+        yield Vector(f"signed bucket with {name}", receipt, breaks)
 
 
 def times():
@@ -286,6 +307,10 @@ def times():
     ):
         proof = prover.as_of("cars", "k", seq)
         yield Vector(name, prover.receipt("as-of", proof, table="cars", key="k", as_of=time), breaks)
+    disordered = written({})
+    disordered.seal()
+    lying = Prover(rewrite_last(disordered, header={"corrections": [[2, at(1)], [1, at(2)]]}))
+    yield Vector("signed corrections out of order", claim(lying, "current"), "seal: ascending corrections")
     journal.append([Write("$tables@0", "cars", {"name": "cars", "indexes": [], "state": "dropped"})])
     prover = sealed(journal)
     proof = changed(prover.as_of("cars", "k", 2), "seal", REMOVED)
@@ -330,6 +355,9 @@ def erasures():
 
     true, erasure = erased(), f"{REVISION}.erasure"
     yield Vector("erased", true)
+    shown = claim(sealed(written({"n": 0}, {"n": 1})), "current")["proof"]["document"]["revision"]
+    both = changed(changed(true, f"{REVISION}.salt", shown["salt"]), f"{REVISION}.data", shown["data"])
+    yield Vector("erased and shown", both, "erasure: no content")
     yield Vector("erased history", erased("history"))
     yield Vector("erased as absent", erased("absence"), "claim: no document")
     yield Vector("another reason", changed(true, f"{erasure}.info.erasure.reason", "x"), "erasure: its info")
@@ -473,8 +501,8 @@ def answers():
 def files():
     """The text of each file, by its path."""
     made, index = {f"policies/{name}.policy": text for name, text in POLICIES.items()}, []
-    of_documents = forms, checkpoints, seals, tables, documents, times, erasures, authors, rotations
-    for group in (*of_documents, blocks, statements, answers):
+    of_documents = forms, checkpoints, seals, tables, documents, buckets, times, erasures
+    for group in (*of_documents, authors, rotations, blocks, statements, answers):
         for name, receipt, breaks, policy, uses in group():
             text = receipt if isinstance(receipt, str) else json.dumps(receipt, separators=(",", ":"))
             kind = json.loads(text)["kind"]

@@ -94,7 +94,8 @@ def finish_rows(item: dict[str, Any], csv_path: str | None, *, is_json: bool) ->
         if csv_path is not None:
             raise InputError(f"--csv is for the receipt of a query, and this one is of kind {item['kind']}")
         return item
-    rows, shown = item["rows"], {}
+    rows = item["rows"]
+    shown: dict[str, Any] = {}
     for name, value in item.items():
         if name == "rows":
             shown |= {"row_count": len(rows), **_shown_rows(rows, is_json=is_json)}
