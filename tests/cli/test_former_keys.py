@@ -11,8 +11,8 @@ from node.trust.keys.key_rotation import (
     rotate_log,
     rotate_replica,
 )
-from stele.client import session
-from stele.verify import TrustPolicy
+from stele.client import BlockingClient, session
+from stele.verify import TrustPolicy, verify_answer
 from stele.verify.policy import FormerKeys, Witness
 from tests.client.test_cosigned_answers import running_cluster
 from tests.commands import stele
@@ -48,7 +48,11 @@ def test_a_receipt_verifies_with_former_keys_and_a_live_read_does_not(tmp_path, 
         rotate_replica(node.config, ml_dsa=False)
         add_log_key(node.config)
         rotate_log(node.config)
+        node.ask("PUT", "/v1/ledgers/l/tables/t/documents/b", {})
+        with BlockingClient(node.url, trust=first) as outdated:
+            answer = outdated.ledger("l").query_receipt("SELECT * FROM t", cosigned=True)
         assert run("policy", "update", policy, "-o", policy).code == 0
+    assert verify_answer(answer, TrustPolicy.parse(policy.read_text())).keys_replaced_at is None
     done = stele("verify", receipt, "--policy", policy)
     assert (done.code, TrustPolicy.parse(policy.read_text()).former[-1].replaced_at in done.out) == (0, True)
 
