@@ -374,6 +374,10 @@ class _Votes:
             node_id: [key for key in (*keys, *history.former.get(node_id, ())) if key.key_id in wanted]
             for node_id, keys in history.replicas.items()
         }
+        for node_id, asked in self._keys.items():
+            # An updated policy accepts former keys only for earlier answers, so it needs their successors.
+            types = {key.algorithm for key in asked}
+            asked += [key for key in history.replicas[node_id] if key.algorithm in types and key not in asked]
         self.lines: dict[bytes, str] = {}
         self.differing: dict[str, AnswerSignatures] = {}
         self.refusals: dict[str, _Refusal] = {}
@@ -407,7 +411,8 @@ class _Votes:
                 if (key := keys.pop((name, key_id), None)) is not None:
                     key.verify_message(text.encode(), signature)
                     self.lines[key_id] = f"{line}\n"
-                    self.refusals.pop(node_id, None)
+                    if key_id in self._quorum.key_ids:
+                        self.refusals.pop(node_id, None)
         except VerificationError as error:
             self.refusals[node_id] = _Refusal(detail=str(error))
 

@@ -576,6 +576,21 @@ def test_the_limits_of_large_answers(cluster):
         assert refusal(COSIGNED_ROWS_MAX=101) == "upgrade-incomplete"
 
 
+def test_a_node_that_knows_no_large_answers_is_asked_for_a_small_one(cluster):
+    leader = answers(cluster.nodes[0])
+    receipt = leader.receipt
+
+    async def older(sender, reading, query, *arguments):
+        if query.large:
+            raise Problem("unknown-parameter", "no such parameter", field="large")
+        return await receipt(sender, reading, query, *arguments)
+
+    with patch.object(leader, "receipt", older), patch.object(limits, "QUERY_ROWS_MAX", 100):
+        assert cluster.books.query("1", cosigned=True) == [1]
+        with pytest.raises(SteleError, match="upgrade"):
+            cluster.books.query("SELECT no FROM invoices", cosigned=True)
+
+
 def test_after_a_rotation_with_a_node_down(tmp_path):
     with running_cluster(tmp_path) as own:
         rotate_replica(own.nodes[1].config, ml_dsa=True)

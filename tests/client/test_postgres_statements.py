@@ -251,6 +251,13 @@ async def test_a_cosigned_answer_covers_dialect_and_types(cluster, sql):
         assert await sqlstate(sql.cosigned(Statement(text))) == "0A000"
 
 
+async def test_a_cosigned_answer_is_large_only_on_request(sql):
+    assert len((await sql.cosigned(Statement(MANY), large=True)).rows) == MANY_ROWS
+    with pytest.raises(SteleError) as caught:
+        await sql.cosigned(Statement(MANY))
+    assert caught.value.slug == "query-too-large"
+
+
 async def test_a_cosigned_answer_covers_the_time_zone(cluster, sql):
     text = "SELECT '2026-01-03 12:00'::timestamptz FROM invoices WHERE no = 7"
     policy = TrustPolicy.parse((cluster.root / "trust.policy").read_text())

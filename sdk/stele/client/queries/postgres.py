@@ -186,12 +186,20 @@ class PostgresStatements:
         return _whole(found)
 
     async def cosigned(
-        self, statement: Statement, *, timeout_s: float | None = None, as_of_seq: int | None = None
+        self,
+        statement: Statement,
+        *,
+        timeout_s: float | None = None,
+        as_of_seq: int | None = None,
+        large: bool = False,
     ) -> Part:
-        """Run a query on the policy's replicas, and verify their signatures. It has at most 10,000 rows."""
+        """Run a query on the policy's replicas, and verify their signatures.
+
+        It has at most 10,000 rows, or with `large` 500,000.
+        """
         moment = None if as_of_seq is None else Moment(seq=as_of_seq)
         query = CosignedQuery(
-            statement.text, (), moment, members=statement.members(), timeout_s=timeout_s, may_be_large=False
+            statement.text, (), moment, members=statement.members(), timeout_s=timeout_s, may_be_large=large
         )
         with _explaining_older_nodes():
             _, opened = await query.ask(self._session, self._reads)
