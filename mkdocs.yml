@@ -58,6 +58,7 @@ nav:
   - Verify:
       - verify/policies.md
       - verify/receipts.md
+      - verify/questions.md
       - verify/audits.md
       - verify/reports.md
       - verify/witnesses.md

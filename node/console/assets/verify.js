@@ -770,17 +770,19 @@ function ledgerOf(origin) {
 }
 
 // src/verify/policy.ts
-var OTHER_KEYS = "A key rotation, a recovery or a move between the policy and the checkpoint has this effect: use the policy of the checkpoint's time and cluster";
+var OTHER_KEYS = "A key rotation, a recovery or a move between the policy and the checkpoint has this effect: use the policy of the checkpoint's time and cluster. After a routine rotation, `stele policy update` writes one policy for all receipts";
 var NO_QUORUM = "none";
+var FORMER = "#stele-former-keys";
 var POLICY_LENGTH_MAX = 1 << 18;
 var POLICY_ENTRIES_MAX = 256;
 var TrustPolicy = class _TrustPolicy {
-  constructor(logs, witnesses, groups, quorum, outsiders = /* @__PURE__ */ new Set()) {
+  constructor(logs, witnesses, groups, quorum, outsiders = /* @__PURE__ */ new Set(), former = []) {
     this.logs = logs;
     this.witnesses = witnesses;
     this.groups = groups;
     this.quorum = quorum;
     this.outsiders = outsiders;
+    this.former = former;
     demand(logs.length, "the policy names no log");
     if ([...witnesses.values()].some((key) => key.type === ML_DSA_44)) {
       throw new Unsupported("this verifier cannot check ML-DSA keys; make a policy without --ml-dsa");
@@ -802,6 +804,7 @@ var TrustPolicy = class _TrustPolicy {
   groups;
   quorum;
   outsiders;
+  former;
   /** Reads a policy file, as `stele policy make` writes it, also one saved on Windows. */
   static async parse(text2) {
     demand(
@@ -814,7 +817,8 @@ var TrustPolicy = class _TrustPolicy {
     for (const [index, line] of lines.entries())
       await asPolicy(`policy, line ${index + 1}`, reader.read(line));
     demand(reader.quorum, "the policy has no quorum line");
-    return new _TrustPolicy(reader.logs, reader.witnesses, reader.groups, reader.quorum, reader.outsiders);
+    const { logs, witnesses, groups, quorum, outsiders, former } = reader;
+    return new _TrustPolicy(logs, witnesses, groups, quorum, outsiders, former);
   }
   /** Trusts these keys of logs, without cosigners. Every node of a cluster can sign with its log key. */
   static async ofKeys(...verifierKeys) {
@@ -894,7 +898,7 @@ var TrustPolicy = class _TrustPolicy {
     };
     return encode(this.quorum);
   }
-  /** The text of a policy file, without URLs. */
+  /** The text of a policy file, without URLs and former keys. */
   toString() {
     return [
       ...this.logs.map((key) => `log ${key.text}`),
@@ -913,11 +917,13 @@ var Reader = class {
   witnesses = /* @__PURE__ */ new Map();
   groups = /* @__PURE__ */ new Map();
   outsiders = /* @__PURE__ */ new Set();
+  former = [];
   quorum;
   #entries = 0;
   async read(line) {
     demand(!/[\0-\x08\v-\x1f\x7f]/.test(line), "the line has a control character");
     const [kind, name, value, ...rest] = line.match(/[^ \t]+/g) ?? [];
+    if (kind === FORMER) return this.#readFormer(name ?? "", value ?? "", rest);
     if (!kind || kind.startsWith("#")) return;
     demand(++this.#entries <= POLICY_ENTRIES_MAX, `a policy has at most ${POLICY_ENTRIES_MAX} entries`);
     if (kind === "log" && name && rest.length === 0) {
@@ -934,6 +940,16 @@ var Reader = class {
       demand(!this.quorum, "there are two quorum lines");
       this.quorum = name === NO_QUORUM ? name : this.#defined(name);
     }
+  }
+  async #readFormer(replacedAt, logKey, keys) {
+    const time2 = new Date(replacedAt).toJSON()?.replace(".000Z", "Z");
+    demand(time2 === replacedAt && time2.length === 20, "a time has the form 2026-01-31T12:00:00Z");
+    const [log, replicas] = [await parseNoteKey(logKey), await Promise.all(keys.map(parseNoteKey))];
+    demand(
+      log.type === ED25519 && new Set(replicas.map((key) => key.name)).size === replicas.length,
+      "former keys are the log's key, then one key for each replica"
+    );
+    this.former.push({ replacedAt, log, replicas });
   }
   #unused(name) {
     demand(
@@ -973,6 +989,7 @@ function checkPolicy(policy) {
 
 // src/verify/answer.ts
 var RESULT = ["columns", "rows", "row_types"];
+var TABLES = "stele.tables/v1";
 var values = list((value) => value);
 var Proof = struct({ checkpoint: text, signatures: text });
 var AnswerReceipt = struct({
@@ -999,6 +1016,8 @@ var AnswerReceipt = struct({
   row_types: optional(object),
   proof: object
 });
+var TableRead = struct({ id: text, block: count, from_block: optional(count) });
+var Tables = struct({ tables: list(TableRead) });
 function replicaPolicy(policy, origin) {
   const replicas = policy.ofReplicas(origin);
   ensure(
@@ -1022,7 +1041,9 @@ ${splitNote(note).text}`;
     signed += `${toHex(await sha256(decoded("receipt", () => utf8(canonical(Object.fromEntries(part))))))}
 `;
   }
-  const signers = await signersOf(signed, signatures, replicas);
+  const lines = linesOf(signed, signatures);
+  const keys = await signersOf(signed, lines, replicas);
+  replicas.checkQuorum(keys, "answer");
   const receipt = readProved(AnswerReceipt, shown, "receipt");
   expect("ledger", verifier.origin, receipt.ledger);
   expect("ledger id", verifier.ledgerId, receipt.ledger_id);
@@ -1032,7 +1053,9 @@ ${splitNote(note).text}`;
     "malformed",
     "receipt: column_types must have one type for each column"
   );
-  return { receipt, checkpoint, signers, replicas: namesOf([...replicas.witnesses.values()]).length };
+  const tables = await tablesOf(signed, lines, replicas);
+  const all = namesOf([...replicas.witnesses.values()]);
+  return { receipt, checkpoint, signers: namesOf(keys), replicas: all.length, tables };
 }
 function checkQuestion({ receipt, checkpoint }, question) {
   const { seq = checkpoint.size - 1, at } = question.moment ?? {};
@@ -1044,7 +1067,7 @@ function checkQuestion({ receipt, checkpoint }, question) {
   expect("time asked for", at ?? null, receipt.as_of ?? null);
   if (at === void 0) expect("block of the answer", seq, receipt.read_seq);
 }
-async function signersOf(signed, signatures, replicas) {
+function linesOf(signed, signatures) {
   const { text: whole, lines } = splitNote(`${signed}
 ${signatures}`);
   const byLabel = new Map(lines.map(parseSignature).map(({ label, signature }) => [label, signature]));
@@ -1053,9 +1076,12 @@ ${signatures}`);
     "malformed",
     "the signatures of the answer have an empty line, or name a signer twice"
   );
+  return byLabel;
+}
+async function signersOf(signed, lines, replicas, prefix = "") {
   const signers = [];
   for (const key of replicas.witnesses.values()) {
-    const signature = byLabel.get(labelOf(key));
+    const signature = lines.get(prefix + labelOf(key));
     if (!signature) continue;
     ensure(
       await verifiesEd25519(key.publicKey, signature, utf8(signed)),
@@ -1064,8 +1090,25 @@ ${signatures}`);
     );
     signers.push(key);
   }
-  replicas.checkQuorum(signers, "answer");
-  return namesOf(signers);
+  return signers;
+}
+async function tablesOf(answer, lines, replicas) {
+  const [listed, another] = [...lines].filter(([label]) => label.startsWith(`${TABLES}+`)).map(([label, rest]) => concat(fromHex(label.slice(TABLES.length + 1), KEY_ID_SIZE_BYTES), rest));
+  if (!listed) return null;
+  ensure(!another, "malformed", "the signatures of the answer have two lists of tables");
+  const signed = `${TABLES}
+${toHex(await sha256(utf8(answer)))}
+${toHex(await sha256(listed))}
+`;
+  const signers = await signersOf(signed, lines, replicas, `${TABLES}:`);
+  try {
+    replicas.checkQuorum(signers);
+  } catch (error) {
+    if (error instanceof VerificationError && error.code === "unsigned") return null;
+    throw error;
+  }
+  const members = decoded("the list of tables", () => parseJson(listed));
+  return readProved(Tables, members, "the list of tables").tables;
 }
 function namesOf(keys) {
   return [...new Set(keys.map((key) => key.name))].sort();
@@ -2741,6 +2784,68 @@ function totalRow({ columns }, { sum }, { count: count2, units: units2 } = { cou
   );
 }
 
+// src/verify/former-keys.ts
+var ROTATION_GRACE_S = 300;
+async function withFormerKeys(policy, check, blockTimes2) {
+  checkPolicy(policy);
+  const present = await check(policy).catch(ifCode("unsigned"));
+  if (!(present instanceof VerificationError)) return { ...present, policy, keysReplacedAt: null };
+  let late;
+  for (const keys of [...policy.former].sort((a, b) => seconds(b.replacedAt) - seconds(a.replacedAt))) {
+    const former = await withKeys(policy, keys).catch(ifCode("invalid-policy"));
+    if (!(former instanceof TrustPolicy)) continue;
+    const result = await check(former).catch(ifCode("unsigned"));
+    if (result instanceof VerificationError) continue;
+    const timesS = [...cosignedAtS(result.checkpoint.note, former), ...blockTimes2(result).map(seconds)];
+    if (timesS.every((each) => each <= seconds(keys.replacedAt) + ROTATION_GRACE_S))
+      return { ...result, policy: former, keysReplacedAt: keys.replacedAt };
+    late ??= new VerificationError(
+      "unsigned",
+      `the receipt is dated after its keys were replaced, at ${keys.replacedAt}. A client with an outdated policy, or a wrong clock, has this effect, and so has a forgery with former keys: ask for a new receipt, made with this policy`
+    );
+  }
+  throw late ?? present;
+}
+async function withKeys(policy, former) {
+  const log = policy.logs.find((key) => clusterOf(key.name) === clusterOf(former.log.name));
+  if (!log) return void 0;
+  const replicas = policy.ofReplicas(log.name).witnesses;
+  const keys = former.replicas.filter((key) => key.type === COSIGNATURE);
+  const witnesses = new Map([...policy.witnesses].filter(([name]) => !replicas.has(name)));
+  const groups = new Map(policy.groups);
+  const whole = [...groups].find(
+    ([, { members }]) => members.length === replicas.size && members.every((each) => replicas.has(each))
+  );
+  if (whole && !replicas.has(policy.quorum)) {
+    for (const key of keys) witnesses.set(`former ${key.name}`, key);
+    const required = whole[1].required + Math.max(0, keys.length - replicas.size);
+    groups.set(whole[0], { required, members: keys.map((key) => `former ${key.name}`) });
+  } else {
+    for (const [name, present] of replicas) {
+      const key = keys.find((each) => each.name === present.name);
+      if (key) witnesses.set(name, key);
+    }
+  }
+  const logs = [await makeKey(log.name, log.type, former.log.publicKey)];
+  return new TrustPolicy(logs, witnesses, groups, policy.quorum, policy.outsiders);
+}
+function cosignedAtS(note, policy) {
+  const signatures = splitNote(note).lines.map(parseSignature);
+  return [...policy.witnesses.values()].map((key) => {
+    const found = signatures.find(({ label }) => label === labelOf(key));
+    return found ? Number(toBigInt(found.signature.subarray(0, TIMESTAMP_SIZE_BYTES))) : 0;
+  });
+}
+function ifCode(code) {
+  return (error) => {
+    if (error instanceof VerificationError && error.code === code) return error;
+    throw error;
+  };
+}
+function seconds(time2) {
+  return Date.parse(`${time2.slice(0, 19)}Z`) / 1e3;
+}
+
 // src/verify/statement-receipt.ts
 var PARTS_MAX = 64;
 var OTHER_RANGE = "the proof is of another range than the statement reads";
@@ -2862,6 +2967,7 @@ function messageImprint(response) {
 
 // src/verify/receipt.ts
 var RECEIPT_SIZE_BYTES_MAX = 64 << 20;
+var ANSWER_RECEIPT_SIZE_BYTES_MAX = 200 << 20;
 var values2 = list((value) => value);
 var Receipt = struct({
   receipt: oneOf(1),
@@ -2897,12 +3003,21 @@ async function verifyReceipt(file, policy, options = {}) {
   if (unknown !== void 0)
     throw new Unsupported(`cannot enforce the option ${unknown}: the only one is signers`);
   const members = membersOf(file);
-  if (members.receipt === 3 && members.kind === "cosigned")
-    return cosignedReport(members, { ...options, policy });
+  const verify = members.receipt === 3 && members.kind === "cosigned" ? cosignedReport : provedReport;
+  return withFormerKeys(policy, (keys) => verify(members, { ...options, policy: keys }), blockTimes);
+}
+function blockTimes({ receipt: { proof, block }, proven, answer }) {
+  if (answer) return [answer.receipt.at, answer.receipt.sealed_at];
+  if (block) return [Header(block.header, "header").at];
+  const sealed = proven ? proof : proof.parts[0]?.head.root;
+  const revisions = proven ? [proven.revision, ...proven.older] : [];
+  const times = revisions.flatMap((each) => each?.at ?? []);
+  return sealed?.seal ? [Header(object(sealed.seal, "seal").header, "header").at, ...times] : times;
+}
+async function provedReport(members, trust) {
   const receipt = parseReceipt(members);
   const verifier = await ProofVerifier.create({
-    ...options,
-    policy,
+    ...trust,
     origin: receipt.ledger,
     ledgerId: receipt.ledger_id
   });
@@ -2927,15 +3042,14 @@ async function cosignedReport(members, trust) {
   };
 }
 function membersOf(file) {
-  ensure(
-    file?.length <= RECEIPT_SIZE_BYTES_MAX,
-    "malformed",
-    `a receipt is JSON text of at most ${RECEIPT_SIZE_BYTES_MAX} bytes`
-  );
-  return object(
+  const limit = (max) => ensure(file?.length <= max, "malformed", `a receipt is JSON text of at most ${max} bytes`);
+  limit(ANSWER_RECEIPT_SIZE_BYTES_MAX);
+  const members = object(
     decoded("receipt", () => parseJson(file)),
     "receipt"
   );
+  if (members.kind !== "cosigned") limit(RECEIPT_SIZE_BYTES_MAX);
+  return members;
 }
 function parseReceipt(members) {
   if ("erasure_list" in members && !("receipt" in members)) {
@@ -3015,11 +3129,11 @@ function blockReceipt(verifier, response) {
   return receiptOf(verifier, "block", { block, proof });
 }
 export {
+  ANSWER_RECEIPT_SIZE_BYTES_MAX,
   NewerFormat,
   PASSKEY,
   POINT_SIZE_BYTES,
   ProofVerifier,
-  RECEIPT_SIZE_BYTES_MAX,
   TrustPolicy,
   UnknownForm,
   VerificationError,
