@@ -67,6 +67,8 @@ class ChangeReader(TableReader):
 
     def _decoded(self, wanted: Wanted, page: Page) -> Iterator[tuple[str, Value]]:
         used = wanted.members or frozenset()
+        for warning in page.warnings:
+            self.warn(warning)
         for table, encoded in page.documents:
             change = _decode(encoded)
             if change.commit.is_context_erased and used & OF_CONTEXT:

@@ -285,7 +285,7 @@ def _lag_warnings(ask: Ask, sources: Iterable[Past], read_pages: ReadPages) -> l
     for source in sources:
         is_dated = isinstance(source, Snapshot) and source.moment is None and ask.as_of_us is not None
         past = Snapshot(source.table, Moment(time_us=ask.as_of_us)) if is_dated else source
-        moment = past.moment if isinstance(past, Snapshot) else past.end
+        moment = past.moment if isinstance(past, Snapshot) else past.end or past.start
         if moment is None or moment.seq is not None or isinstance(past, History):
             continue
         # Replicas of 0.3.0 must sign the same warnings for AS OF TIME.

@@ -28,6 +28,16 @@ PAGE_COST_MAX = 4_000
 BLOCK_COST = 10
 """The work of one turn, and of reading a block or its author, in decoded leaves."""
 
+LAG_US_MAX = 60_000_000
+"""A commit time that is further from its block's gets a warning if it takes a change out of a period."""
+
+PARTS_MAX = 1_024
+"""The later blocks of a transaction in which its claim is sought."""
+
+_LEFT_OUT = (
+    "changes that were recorded in this period are left out, because their commit times lie outside it"
+)
+
 SOUGHT_DOCUMENTS_MAX = 64
 """For more documents, a seek for each costs more than reading the next block."""
 
@@ -86,6 +96,8 @@ class JournalChanges:
         self._block = _Block(-1, [], False)
         """The last one read, because a large block has many pages."""
         self._cost = 0
+        self._claims: dict[object, str | None] = {}
+        """By its xid, the user of the last transaction that has several blocks."""
 
     def page(self, wanted: Wanted) -> Page:
         """The page from the place `after` on. It may be short or empty without being the last one."""
@@ -93,11 +105,11 @@ class JournalChanges:
         rows_max = min(wanted.rows, limits.QUERY_PAGE_ROWS)
         found: list[tuple[str, bytes]] = []
         declarations: list[Declaration | None] = []
-        commit = None
+        commit, warnings = None, list[str]()
         self._cost = size_bytes = 0
         for seq, ordinal, shown in self._places(walk, wanted.after):
             if len(found) >= rows_max or size_bytes > limits.QUERY_PAGE_SIZE_BYTES or shown is None:
-                return Page(found, f"{seq} {ordinal}", declarations=declarations)
+                return Page(found, f"{seq} {ordinal}", declarations=declarations, warnings=warnings)
             index, leaf = shown
             name = self.tables[leaf.table]
             if not _is_among(name, walk.tables) or not _is_among(leaf.key, walk.keys):
@@ -114,7 +126,9 @@ class JournalChanges:
                 change = Change(commit, ordinal, leaf.key, leaf.version, before, after)
                 found.append((name, msgspec.msgpack.encode(change)))
                 size_bytes += len(commit.context)
-        return Page(found, declarations=declarations)
+            elif seq in self.extent.recorded and abs(commit.recorded_us - commit.time_us) > LAG_US_MAX:
+                warnings = [_LEFT_OUT]
+        return Page(found, declarations=declarations, warnings=warnings)
 
     def _places(self, walk: Walk, after: str) -> Iterator[tuple[int, int, tuple[int, Leaf] | None]]:
         """The block, ordinal and leaf of each change. A place without a leaf ends the turn."""
@@ -173,6 +187,8 @@ class JournalChanges:
         self._cost += BLOCK_COST
         found = commit_of(revision, self._authors, is_of_source=self._block.is_of_source)
         context = members_of(found.context) if self._block.is_of_source else {}
+        if found.claimed_user is None and context.get("last") is False and needs_author:
+            found = replace(found, claimed_user=self._later_claim(revision.seq, context.get("xid")))
         if not isinstance(names := context.get("unreconciled"), list):
             return found
         # The source names other tables of the transaction here.
@@ -180,6 +196,22 @@ class JournalChanges:
         if not context["unreconciled"]:
             del context["unreconciled"]
         return replace(found, context=msgspec.json.encode(context))
+
+    def _later_claim(self, seq: int, xid: object) -> str | None:
+        """The user whom a later block of the same transaction of PostgreSQL claims."""
+        if not isinstance(xid, int):
+            return None
+        if xid not in self._claims:
+            self._claims = {xid: None}
+            later = self.view.revisions(SOURCE_TABLE, seq + 1, limit=PARTS_MAX, key=SOURCE_POSITION)
+            for position in later.revisions:
+                if members_of(position.payload).get("xid") != xid:
+                    break
+                self._cost += BLOCK_COST
+                if user := commit_of(position, self._authors, is_of_source=True).claimed_user:
+                    self._claims[xid] = user
+                    break
+        return self._claims[xid]
 
     def _side(
         self, table: str, revision: Revision | None, declarations: list[Declaration | None] | None

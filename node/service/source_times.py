@@ -88,6 +88,26 @@ class SourceTimes:
         tables = members_of(found[0].payload).get("tables") if found else None
         return {*tables} if isinstance(tables, dict) else set()
 
+    def was_followed(self, table: str, seq: int) -> bool:
+        """Whether the source recorded a table's changes as of a block."""
+        if self._table is None or seq < self._table.created_seq:
+            return False
+        found = self._store.view(self._view.ledger, seq).history(SOURCE_TABLE, "settings", None, 1)
+        tables = members_of(found[0].payload).get("tables") if found else None
+        state = tables.get(table) if isinstance(tables, dict) else None
+        return isinstance(state, dict) and bool(state.get("is_published")) and not state.get("is_pending")
+
+    def complete_us(self) -> int:
+        """The time up to which the ledger is known to have all commits."""
+        times_us = [0]
+        for position, commit in self._backwards(self._view.seq):
+            times_us.append(_time_us(members_of(position.payload).get("complete_at")) or 0)
+            if commit.time_from == "source":
+                times_us.append(commit.time_us)
+            if max(times_us):
+                break
+        return max(times_us)
+
     async def reach(self, time_us: int) -> Reach:
         """A binary search, whose steps stay the same while the ledger grows."""
         found = None

@@ -32,6 +32,7 @@ from node.service.statement_tables import tables_of as tables_of
 from node.service.views import Views
 from stele.format.index_keys import Range
 from stele.format.names import is_table_id, make_table_id, table_name
+from stele.format.times import format_time
 from stele.query.plan.past import (
     INFORMATION_SCHEMA,
     USER_TABLES,
@@ -65,6 +66,7 @@ COMMIT_DISORDER_US = 2_000_000
 """PostgreSQL reads its clock before it writes a commit, so commit times ascend only roughly."""
 
 _NOT_REACHED = "the source has not yet recorded all commits up to that time"
+_NOT_EXACT = "the next changes in the ledger have no commit time"
 
 _decode_entry = msgspec.json.Decoder(CatalogueEntry).decode
 
@@ -404,9 +406,16 @@ class StatementReads:
         if wanted.is_lag:
             end_us = changes.extent.end_us
             is_mirrored = any(map(self._may_read, self._source_times.tables))
-            if end_us is None or not is_mirrored or (await self._reach(end_us)).is_reached:
+            if past.end is None and is_mirrored and (complete_us := self._source_times.complete_us()):
+                warning = f"the source has recorded PostgreSQL's commits up to {format_time(complete_us)}"
+                return Page([], warnings=[warning])
+            if end_us is None or not is_mirrored:
                 return Page([])
-            return Page([], warnings=[f"changes() may lack changes of mirrored tables: {_NOT_REACHED}"])
+            reach = await self._reach(end_us)
+            if reach.is_reached and reach.is_exact:
+                return Page([])
+            reason = _NOT_EXACT if reach.is_reached else _NOT_REACHED
+            return Page([], warnings=[f"changes() may lack changes of mirrored tables: {reason}"])
         if self.transaction is not None and not wanted.after and (past.end is None or past.end.seq is None):
             self.transaction.read_catalogue()
             for table in tables_of(self.view):
@@ -457,7 +466,10 @@ class StatementReads:
         table, moment = table_name(past.table), past.moment or Moment()
         if moment.source_time_us is not None:
             await self._in_ledger(past)
-            if (await self._reach(moment.source_time_us)).is_exact:
+            reach = await self._reach(moment.source_time_us)
+            if not self._source_times.was_followed(table, reach.seq):
+                return [f"table {table!r} may lack commits up to that time: the source did not follow it"]
+            if reach.is_exact:
                 return []
             return [
                 f"table {table!r} may lack commits up to that time: the next changes in the ledger have no "
@@ -475,7 +487,7 @@ class StatementReads:
             ]
         if reach.is_reached and reach.is_exact:
             return []
-        reason = "the next changes in the ledger have no commit time" if reach.is_reached else _NOT_REACHED
+        reason = _NOT_EXACT if reach.is_reached else _NOT_REACHED
         return [f"table {table!r} is mirrored, and may lack commits before that time: {reason}"]
 
     async def _in_ledger(self, past: Snapshot) -> Snapshot:

@@ -75,6 +75,28 @@ def test_commits_keep_their_times_across_an_outage(mirror, monkeypatch):
     assert len(in_postgres_dialect(mirror, "SELECT * FROM changes()")) == 8
 
 
+def test_an_erasure_takes_no_change_out_of_a_period_in_silence(mirror, monkeypatch):
+    monkeypatch.setattr("node.service.statement_reads.COMMIT_DISORDER_US", 0)
+    mirror.follow("--table", "t")
+    calm = now()
+    mirror.sql("INSERT INTO t VALUES (9, 9)")
+    during = now()
+    mirror.sql("DELETE FROM t WHERE id = 9")
+    mirror.follow()
+    mirror.ledger.erase("t", "9", "all", reason="asked")
+    assert mirror.ledger.query("SELECT * FROM changes(?, ?)", calm, during).warnings
+
+
+def test_a_table_that_is_no_longer_followed_warns(mirror):
+    mirror.sql("CREATE TABLE u (id int PRIMARY KEY, v int); INSERT INTO u VALUES (1, 1)")
+    mirror.follow("--table", "t", "--table", "u")
+    mirror.follow("--exclude-table", "u")
+    mirror.sql("UPDATE u SET v = 2")
+    time = now()
+    mirror.follow()
+    assert "did not follow" in mirror.ledger.query("SELECT * FROM u AS OF SOURCE TIME ?", time).warnings[0]
+
+
 @pytest.mark.slow
 def test_an_idle_source_records_how_far_it_is_complete(mirror, monkeypatch):
     monkeypatch.setattr("stele.source.stream.IDLE_INTERVAL_MAX_S", 0.1)
@@ -87,3 +109,19 @@ def test_an_idle_source_records_how_far_it_is_complete(mirror, monkeypatch):
             lambda: not mirror.ledger.query("SELECT * FROM t AS OF TIME ?", time).warnings, "a block"
         )
     assert mirror.ledger.query("SELECT VALUE v FROM t AS OF SOURCE TIME ?", time) == [1, 2, 3]
+
+
+def test_a_period_says_what_it_may_lack_and_a_late_claim_covers_all_parts(mirror, monkeypatch):
+    monkeypatch.setattr("node.service.journal_changes.LAG_US_MAX", 0)
+    mirror.follow("--table", "t")
+    before = now()
+    mirror.sql(
+        "INSERT INTO t SELECT n, n FROM generate_series(100, 1199) n; "
+        """SELECT pg_logical_emit_message(true, 'stele', '{"user": "bob"}')"""
+    )
+    between = now()
+    mirror.follow()
+    found = mirror.ledger.query("SELECT VALUE COUNT(*) FROM changes(?) WHERE claimed_user = 'bob'", before)
+    assert (found, len(found.warnings)) == ([1100], 1)
+    found = mirror.ledger.query("SELECT * FROM changes(?)", between)
+    assert (found, len(found.warnings)) == ([], 2)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 from itertools import accumulate
 from pathlib import Path
@@ -108,7 +109,7 @@ def update_policy(old: Path, /, *, file: File = None, connection: Connection = C
                 )
             # Changed keys are cosigned within a moment.
             sleep(FOLLOW_KEYS_PAUSE_S)
-    _write(present, file, connection)
+    _write(present, file, connection, earlier=policy.former)
     if len(present.witnesses) < len(policy.witnesses):
         complain(
             f"the policy now needs {present.demand()}. It leaves out replicas that were removed, and in a "
@@ -116,9 +117,16 @@ def update_policy(old: Path, /, *, file: File = None, connection: Connection = C
         )
 
 
-def _write(policy: TrustPolicy, file: File, connection: Connection) -> None:
+def _write(
+    policy: TrustPolicy, file: File, connection: Connection, earlier: Sequence[FormerKeys] = ()
+) -> None:
     """Write a policy with the former keys that the cluster's history proves, and that fit into the file."""
-    former = _former_keys(policy, connection)
+    former = _former_keys(policy, connection, are_required=bool(earlier))
+    if dropped := {each.replaced_at for each in earlier} - {each.replaced_at for each in former}:
+        complain(
+            f"warning: keys that were replaced up to {max(dropped)} are left out as lost or stolen: "
+            "receipts that need them no longer verify"
+        )
     room_bytes = POLICY_SIZE_BYTES_MAX - len(str(policy).encode())
     fitting = sum(size <= room_bytes for size in accumulate(len(f"{each}\n".encode()) for each in former))
     if fitting < len(former):
@@ -130,8 +138,13 @@ def _write(policy: TrustPolicy, file: File, connection: Connection) -> None:
         out.write(str(replace(policy, former=former[:fitting])).encode())
 
 
-def _former_keys(policy: TrustPolicy, connection: Connection) -> tuple[FormerKeys, ...]:
-    """Wait for proved former keys. Without them the policy still serves live reads, so this only warns."""
+def _former_keys(
+    policy: TrustPolicy, connection: Connection, *, are_required: bool
+) -> tuple[FormerKeys, ...]:
+    """Wait for proved former keys. Without them the policy still serves live reads, so this only warns.
+
+    `are_required`: raise instead, because the new file may replace one that has former keys.
+    """
     late_s = monotonic() + FOLLOW_KEYS_TIMEOUT_S
     with connection.open() as client:
         while True:
@@ -139,6 +152,8 @@ def _former_keys(policy: TrustPolicy, connection: Connection) -> tuple[FormerKey
                 return client.former_keys(policy)
             except SteleError as error:
                 if not isinstance(error, Unavailable) or monotonic() > late_s:
+                    if are_required:
+                        raise
                     complain(f"warning: the policy has no former keys; update it later to add them: {error}")
                     return ()
             sleep(FOLLOW_KEYS_PAUSE_S)

@@ -79,6 +79,8 @@ class TableRead(msgspec.Struct, forbid_unknown_fields=True, frozen=True, omit_de
     def __str__(self) -> str:
         if self.from_block is None:
             return f"{self.id} as of block {self.block}"
+        if self.from_block > self.block:
+            return f"{self.id} in no block, because the range is empty"
         return f"{self.id} from block {self.from_block} to block {self.block}"
 
 

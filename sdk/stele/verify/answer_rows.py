@@ -35,9 +35,9 @@ class AnswerText:
         members = _members_of(text)
         self._rows: list[Raw] = []
         self._types: dict[str, Raw] = {}
-        if memoryview(members.get("rows", b""))[:1] == b"[":
+        if _first_byte(members.get("rows", b"")) == b"[":
             self._rows, members["rows"] = _decoded(members["rows"], list[Raw]), Raw(b"[]")
-        if memoryview(members.get("row_types", b""))[:1] == b"{":
+        if _first_byte(members.get("row_types", b"")) == b"{":
             self._types, members["row_types"] = _members_of(members["row_types"]), Raw(b"{}")
         self.members = _parsed(members)[0]
 
@@ -46,7 +46,7 @@ class AnswerText:
 
     @property
     def has_only_objects(self) -> bool:
-        return all(memoryview(row)[:1] == b"{" for row in self._rows)
+        return all(_first_byte(row) == b"{" for row in self._rows)
 
     def result_digest(self) -> str:
         """The SHA-256 of the canonical result, in hex. It checks each row."""
@@ -95,6 +95,10 @@ def _batched(items: Iterable[_Item], size_of: Callable[[_Item], int]) -> Iterato
             batch, size_bytes = [], 0
     if batch:
         yield batch
+
+
+def _first_byte(text: Raw | bytes) -> bytes:
+    return memoryview(text)[:1].tobytes()
 
 
 def _members_of(text: bytes | Raw) -> dict[str, Raw]:

@@ -75,7 +75,8 @@ class OtherKeys(Unsigned):
     likely_cause = (
         "A key rotation, a recovery or a move between the policy and the checkpoint has this effect: use the "
         "policy of the checkpoint's time and cluster. After a routine rotation, `stele policy update` writes "
-        "one policy for all receipts"
+        "one policy for all receipts. It leaves out keys that were retired as lost or stolen: their "
+        "signatures prove nothing unless a timestamp precedes the theft"
     )
 
     def __str__(self) -> str:

@@ -86,6 +86,12 @@ async def proved_former_keys(transport: Transport, policy: TrustPolicy) -> tuple
         raise VerificationFailed(f"the server shows another history of the keys: {error}") from error
     if found is None or found.size <= replay.statements[-1].seq:
         raise Unavailable("the policy's cosigners have not cosigned the last change of keys")
+    # An earlier part of the history is cosigned too, but may end before a stolen key was retired.
+    standing = replay.standings[found.size]
+    replicas = policy.of_replicas(standing.logs[-1].name).witnesses.values()
+    logs = {key.public_key for key in standing.logs}
+    if any(each.key not in standing.known for each in replicas) or policy.logs[0].public_key not in logs:
+        raise Unavailable("the server's history of keys ends before the policy's keys")
     return former
 
 
