@@ -10,7 +10,8 @@ import msgspec
 from node.api.edge.route import Call
 from node.console.own_api import OwnApi, Refused
 from node.console.selection import Selection
-from node.console.statements import ask, explained, quoted
+from node.console.statements import ask, explained
+from stele.client.queries.changes import quoted
 
 
 class Commit(msgspec.Struct):

@@ -14,8 +14,9 @@ from node import limits
 from node.api.edge.parameters import Query
 from node.api.edge.route import Call
 from node.console.own_api import OwnApi
-from node.console.statements import Answer, ask, quoted
+from node.console.statements import Answer, ask
 from node.problems import Problem
+from stele.client.queries.changes import quoted
 from stele.query.values.names import COMMITTED
 
 CONSOLE_SKIPPED_ROWS_MAX = 100_000

@@ -37,11 +37,6 @@ async def ask(
     return msgspec.json.decode(answered, type=Answer[kind])  # type: ignore[valid-type]
 
 
-def quoted(name: str) -> str:
-    """A name as an identifier that matches only itself."""
-    return '"' + name.replace('"', '""') + '"'
-
-
 def explained(refused: Refused, narrowing: str) -> str:
     """Why a query has failed, and what to do. Raises `refused` if the reader has to sign in."""
     if refused.slug == "unauthenticated":

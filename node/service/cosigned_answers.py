@@ -136,7 +136,7 @@ class _CoveredReads(StatementReads):
         if isinstance(source, JournalRange):
             changes = await self._journal(source)
             return [(table, changes.extent.last_seq, changes.extent.first_seq) for table in changes.tables]
-        source = await self._in_ledger(source) if isinstance(source, Snapshot) else source
+        source = await self._mirrors.in_ledger(source) if isinstance(source, Snapshot) else source
         moment = source.moment if isinstance(source, Snapshot) else source.end
         if moment is not None and await self._seq_of(moment) is None:
             return []

@@ -21,18 +21,17 @@ from node.query.pages import Page, Wanted, history_after
 from node.query.revisions import MEMBERS
 from node.service.counters import Counters
 from node.service.journal_changes import Extent, JournalChanges
+from node.service.mirror_reads import MirrorReads
 from node.service.query_workers import ReadPage
 from node.service.revision_texts import RevisionTexts
 from node.service.scan_choice import prefers_scan
 from node.service.sender import Sender
-from node.service.source_times import Reach, SourceTimes
 from node.service.statement_columns import columns_page
 from node.service.statement_tables import hold_tables
 from node.service.statement_tables import tables_of as tables_of
 from node.service.views import Views
 from stele.format.index_keys import Range
 from stele.format.names import is_table_id, make_table_id, table_name
-from stele.format.times import format_time
 from stele.query.plan.past import (
     INFORMATION_SCHEMA,
     USER_TABLES,
@@ -65,9 +64,6 @@ SUBTOTAL_STEPS_AT_ONCE = 64
 COMMIT_DISORDER_US = 2_000_000
 """PostgreSQL reads its clock before it writes a commit, so commit times ascend only roughly."""
 
-_NOT_REACHED = "the source has not yet recorded all commits up to that time"
-_NOT_EXACT = "the next changes in the ledger have no commit time"
-
 _decode_entry = msgspec.json.Decoder(CatalogueEntry).decode
 
 
@@ -93,7 +89,6 @@ class StatementReads:
     _addends: Iterator[list[Addend] | None] | None = field(default=None, init=False)
     """The rest of the subtotals that are being read."""
     _journals: dict[JournalRange, JournalChanges] = field(default_factory=dict, init=False)
-    _reaches: dict[int, Reach] = field(default_factory=dict, init=False)
 
     async def check(self) -> None:
         """Raise Problem if the sender may no longer read what the statement has read."""
@@ -171,8 +166,8 @@ class StatementReads:
             return await self._changes(wanted, past)
         if isinstance(past, Snapshot):
             if wanted.is_lag:
-                return Page([], warnings=await self._lag_warnings(past))
-            past = await self._in_ledger(past)
+                return Page([], warnings=await self._mirrors.table_warnings(past))
+            past = await self._mirrors.in_ledger(past)
         if wanted.is_declaration and past is not None:
             return Page([], declarations=[await self._declaration(wanted.table, past)])
         if wanted.table not in INFORMATION_SCHEMA:
@@ -380,7 +375,7 @@ class StatementReads:
                 continue
             if given.table in INFORMATION_SCHEMA or not self._may_read(table_name(given.table)):
                 continue
-            each = await self._in_ledger(given) if isinstance(given, Snapshot) else given
+            each = await self._mirrors.in_ledger(given) if isinstance(given, Snapshot) else given
             # A query that needs no document of a source succeeds even if its table or moment does not exist.
             with suppress(TableUnknown, BlockUnknown, NotPast, TimeAhead):
                 table, since = each.table, None
@@ -404,18 +399,7 @@ class StatementReads:
             return Page([])
         changes = await self._journal(past)
         if wanted.is_lag:
-            end_us = changes.extent.end_us
-            is_mirrored = any(map(self._may_read, self._source_times.tables))
-            if past.end is None and is_mirrored and (complete_us := self._source_times.complete_us()):
-                warning = f"the source has recorded PostgreSQL's commits up to {format_time(complete_us)}"
-                return Page([], warnings=[warning])
-            if end_us is None or not is_mirrored:
-                return Page([])
-            reach = await self._reach(end_us)
-            if reach.is_reached and reach.is_exact:
-                return Page([])
-            reason = _NOT_EXACT if reach.is_reached else _NOT_REACHED
-            return Page([], warnings=[f"changes() may lack changes of mirrored tables: {reason}"])
+            return Page([], warnings=await self._mirrors.period_warnings(past))
         if self.transaction is not None and not wanted.after and (past.end is None or past.end.seq is None):
             self.transaction.read_catalogue()
             for table in tables_of(self.view):
@@ -444,9 +428,11 @@ class StatementReads:
         recorded = range(first_seq, last_seq + 1)
         if self.view.table(SOURCE_TABLE) is not None:
             if start.time_us is not None:
-                first_seq = min(first_seq, (await self._reach(start.time_us - COMMIT_DISORDER_US)).next_seq)
+                reach = await self._mirrors.reach(start.time_us - COMMIT_DISORDER_US)
+                first_seq = min(first_seq, reach.next_seq)
             if end.time_us is not None:
-                last_seq = max(last_seq, (await self._reach(end.time_us + COMMIT_DISORDER_US)).seq)
+                reach = await self._mirrors.reach(end.time_us + COMMIT_DISORDER_US)
+                last_seq = max(last_seq, reach.seq)
         return Extent(first_seq, last_seq, recorded, start.time_us, end.time_us)
 
     async def _erased_sides(self, past: JournalRange) -> int:
@@ -459,61 +445,9 @@ class StatementReads:
         journal = self.views.store.journal(view.ledger)
         return sum(journal.erased_sides(each, extent.first_seq, extent.last_seq) for each in tables)
 
-    # The time of a source.
-
-    async def _lag_warnings(self, past: Snapshot) -> list[str]:
-        """The warnings if a mirrored table lacks commits that its source had made by a time."""
-        table, moment = table_name(past.table), past.moment or Moment()
-        if moment.source_time_us is not None:
-            await self._in_ledger(past)
-            reach = await self._reach(moment.source_time_us)
-            if not self._source_times.was_followed(table, reach.seq):
-                return [f"table {table!r} may lack commits up to that time: the source did not follow it"]
-            if reach.is_exact:
-                return []
-            return [
-                f"table {table!r} may lack commits up to that time: the next changes in the ledger have no "
-                "commit time, because they were copied, reconciled or replicated, or their context is erased"
-            ]
-        if moment.time_us is None or not self._is_mirrored(table):
-            return []
-        store, ledger = self.views.store, self.view.ledger
-        # The statement's own view may be as of that time, and so lack the late blocks.
-        reach = await SourceTimes(store, self.views.reads, store.view(ledger)).reach(moment.time_us)
-        if reach.seq > (store.seq_at(ledger, moment.time_us) or 0):
-            return [
-                f"table {table!r} is mirrored, and commits before that time were recorded later: for "
-                "PostgreSQL's rows at that time, read it AS OF SOURCE TIME"
-            ]
-        if reach.is_reached and reach.is_exact:
-            return []
-        reason = _NOT_EXACT if reach.is_reached else _NOT_REACHED
-        return [f"table {table!r} is mirrored, and may lack commits before that time: {reason}"]
-
-    async def _in_ledger(self, past: Snapshot) -> Snapshot:
-        """Replace the time of a source with its block. Raises Problem."""
-        if past.moment is None or past.moment.source_time_us is None:
-            return past
-        if not self._is_mirrored(table_name(past.table)):
-            detail = f"AS OF SOURCE TIME needs a mirrored table, and {past.table!r} is none: use AS OF TIME"
-            raise Problem("query-invalid", detail)
-        reach = await self._reach(past.moment.source_time_us)
-        if not reach.is_reached:
-            detail = f"table {past.table!r} cannot be read as of that source time yet: {_NOT_REACHED}"
-            raise Problem("query-invalid", f"{detail}. Give an earlier time, or check that the source runs")
-        return msgspec.structs.replace(past, moment=Moment(seq=reach.seq))
-
-    def _is_mirrored(self, table: str) -> bool:
-        return self._may_read(table) and table in self._source_times.tables
-
-    async def _reach(self, time_us: int) -> Reach:
-        if time_us not in self._reaches:
-            self._reaches[time_us] = await self._source_times.reach(time_us)
-        return self._reaches[time_us]
-
     @cached_property
-    def _source_times(self) -> SourceTimes:
-        return SourceTimes(self.views.store, self.views.reads, self.view)
+    def _mirrors(self) -> MirrorReads:
+        return MirrorReads(self.views, self.view, self._may_read)
 
     # The past.
 

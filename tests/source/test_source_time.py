@@ -95,6 +95,7 @@ def test_a_table_that_is_no_longer_followed_warns(mirror):
     time = now()
     mirror.follow()
     assert "did not follow" in mirror.ledger.query("SELECT * FROM u AS OF SOURCE TIME ?", time).warnings[0]
+    assert "did not follow" in mirror.ledger.query("SELECT * FROM u AS OF TIME ?", time).warnings[0]
 
 
 @pytest.mark.slow

@@ -24,9 +24,8 @@ from stele.cli.queries import (
     showing_warnings,
 )
 from stele.cli.query_progress import QueryProgress
-from stele.cli.source_time import quoted
 from stele.client import BlockingLedger, verify_query_receipt
-from stele.client.queries.changes import COLUMNS, ChangeFilter, bound_of
+from stele.client.queries.changes import COLUMNS, ChangeFilter, bound_of, quoted
 from stele.files import write_whole
 from stele.rules.contexts import SOURCE_TABLE
 from stele.rules.system import SYSTEM_TABLES

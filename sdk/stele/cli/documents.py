@@ -19,8 +19,9 @@ from stele.cli.output import Printer, item_of
 from stele.cli.queries import report_erased_count, showing_warnings, value_of
 from stele.cli.reverts import revert
 from stele.cli.signing_keys import AUTHOR, Author
-from stele.cli.source_time import NOW, SourceMoment, quoted
+from stele.cli.source_time import NOW, SourceMoment
 from stele.client import Revision
+from stele.client.queries.changes import quoted
 from stele.load.sources import STANDARD_INPUT, read_whole
 
 REVISION_COLUMNS = (

@@ -20,7 +20,8 @@ from stele.cli.queries import (
     statement_text,
     value_of,
 )
-from stele.cli.source_time import NOW, SourceMoment, quoted, tables_in
+from stele.cli.source_time import NOW, SourceMoment, tables_in
+from stele.client.queries.changes import quoted
 from stele.files import destination, write_whole
 from stele.load.sources import read_whole
 from stele.verify.limits import RECEIPT_SIZE_BYTES_MAX

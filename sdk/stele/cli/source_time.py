@@ -11,6 +11,7 @@ from cyclopts import Parameter
 from stele.cli.connection import Flag, Moment  # noqa: F401 (cyclopts resolves inherited annotations here)
 from stele.cli.exits import UsageError, complain
 from stele.client import BlockingLedger, Forbidden, Invalid, NotFound
+from stele.client.queries.changes import quoted
 from stele.client.times import time_text
 from stele.rules.contexts import SOURCE_TABLE
 
@@ -53,10 +54,6 @@ class SourceMoment(Moment):
 
 
 NOW = SourceMoment()
-
-
-def quoted(table: str) -> str:
-    return '"' + table.replace('"', '""') + '"'
 
 
 def tables_in(statement: str) -> Iterator[str]:

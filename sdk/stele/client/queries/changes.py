@@ -55,6 +55,11 @@ class ChangeFilter:
         return text, parameters
 
 
+def quoted(name: str) -> str:
+    """A name as an identifier that matches only itself."""
+    return '"' + name.replace('"', '""') + '"'
+
+
 def bound_of(text: str | None, *, is_end: bool = False) -> int | str | None:
     """A block or a time, from a block's number, a date, a time, or a duration before now such as 7d.
 

@@ -1,0 +1,94 @@
+"""Turns a source's commit times into blocks for a statement, and warns of commits that it may lack."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+
+from node.problems import Problem
+from node.service.source_times import Reach, SourceTimes
+from node.service.views import Views
+from stele.format.names import table_name
+from stele.format.times import format_time
+from stele.query.plan.past import JournalRange, Moment, Snapshot
+from storage.view import View
+
+_NOT_REACHED = "the source has not yet recorded all commits up to that time"
+_NOT_EXACT = "the next changes in the ledger have no commit time"
+
+
+class MirrorReads:
+    """For one statement, as of `view`."""
+
+    def __init__(self, views: Views, view: View, may_read: Callable[[str], bool]) -> None:
+        self._views, self._view, self._may_read = views, view, may_read
+        self._source_times = SourceTimes(views.store, views.reads, view)
+        self._reaches: dict[int, Reach] = {}
+
+    async def period_warnings(self, past: JournalRange) -> list[str]:
+        """The warnings if `changes()` may lack commits of a period."""
+        if not any(map(self._may_read, self._source_times.tables)):
+            return []
+        if past.end is None and (complete_us := self._source_times.complete_us()):
+            return [f"the source has recorded PostgreSQL's commits up to {format_time(complete_us)}"]
+        if past.end is None or past.end.time_us is None:
+            return []
+        reach = await self.reach(past.end.time_us)
+        if reach.is_reached and reach.is_exact:
+            return []
+        reason = _NOT_EXACT if reach.is_reached else _NOT_REACHED
+        return [f"changes() may lack changes of mirrored tables: {reason}"]
+
+    async def table_warnings(self, past: Snapshot) -> list[str]:
+        """The warnings if a mirrored table lacks commits that its source had made by a time."""
+        table, moment = table_name(past.table), past.moment or Moment()
+        if moment.source_time_us is not None:
+            await self.in_ledger(past)
+            reach = await self.reach(moment.source_time_us)
+            if not self._source_times.was_followed(table, reach.seq):
+                return [f"table {table!r} may lack commits up to that time: the source did not follow it"]
+            if reach.is_exact:
+                return []
+            return [
+                f"table {table!r} may lack commits up to that time: the next changes in the ledger have no "
+                "commit time, because they were copied, reconciled or replicated, or their context is erased"
+            ]
+        if moment.time_us is None or not self._is_mirrored(table):
+            return []
+        store, ledger = self._views.store, self._view.ledger
+        # The statement's own view may be as of that time, and so lack the late blocks.
+        reach = await SourceTimes(store, self._views.reads, store.view(ledger)).reach(moment.time_us)
+        seq = store.seq_at(ledger, moment.time_us) or 0
+        if reach.seq > seq:
+            return [
+                f"table {table!r} is mirrored, and commits before that time were recorded later: for "
+                "PostgreSQL's rows at that time, read it AS OF SOURCE TIME"
+            ]
+        if not self._source_times.was_followed(table, seq):
+            return [f"table {table!r} is mirrored, and the source did not follow it at that time"]
+        if reach.is_reached and reach.is_exact:
+            return []
+        reason = _NOT_EXACT if reach.is_reached else _NOT_REACHED
+        return [f"table {table!r} is mirrored, and may lack commits before that time: {reason}"]
+
+    async def in_ledger(self, past: Snapshot) -> Snapshot:
+        """Replace the time of a source with its block. Raises Problem."""
+        if past.moment is None or past.moment.source_time_us is None:
+            return past
+        if not self._is_mirrored(table_name(past.table)):
+            detail = f"AS OF SOURCE TIME needs a mirrored table, and {past.table!r} is none: use AS OF TIME"
+            raise Problem("query-invalid", detail)
+        reach = await self.reach(past.moment.source_time_us)
+        if not reach.is_reached:
+            detail = f"table {past.table!r} cannot be read as of that source time yet: {_NOT_REACHED}"
+            raise Problem("query-invalid", f"{detail}. Give an earlier time, or check that the source runs")
+        return msgspec.structs.replace(past, moment=Moment(seq=reach.seq))
+
+    def _is_mirrored(self, table: str) -> bool:
+        return self._may_read(table) and table in self._source_times.tables
+
+    async def reach(self, time_us: int) -> Reach:
+        if time_us not in self._reaches:
+            self._reaches[time_us] = await self._source_times.reach(time_us)
+        return self._reaches[time_us]
