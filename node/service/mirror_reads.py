@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cached_property
 
 import msgspec
 
@@ -23,8 +24,11 @@ class MirrorReads:
 
     def __init__(self, views: Views, view: View, may_read: Callable[[str], bool]) -> None:
         self._views, self._view, self._may_read = views, view, may_read
-        self._source_times = SourceTimes(views.store, views.reads, view)
         self._reaches: dict[int, Reach] = {}
+
+    @cached_property
+    def _source_times(self) -> SourceTimes:
+        return SourceTimes(self._views.store, self._views.reads, self._view)
 
     async def period_warnings(self, past: JournalRange) -> list[str]:
         """The warnings if `changes()` may lack commits of a period."""
