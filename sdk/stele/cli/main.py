@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import gc
 from collections.abc import Sequence
+from importlib import import_module
 
 from cyclopts import App, CycloptsError, Group
 
@@ -129,9 +131,19 @@ def run(arguments: Sequence[str]) -> int:
         return exit_of(error)
 
 
+def _import_and_run(arguments: Sequence[str]) -> int:
+    """Keep the command's modules from the garbage collector, which would search them again and again."""
+    if arguments and arguments[0] in COMMANDS:
+        gc.disable()
+        import_module(f"stele.cli.{COMMANDS[arguments[0]][0].partition(':')[0]}")
+        gc.freeze()
+        gc.enable()
+    return run(arguments)
+
+
 def main() -> None:
     """Entry point of the console script."""
-    run_process(run)
+    run_process(_import_and_run)
 
 
 if __name__ == "__main__":
