@@ -770,7 +770,7 @@ function ledgerOf(origin) {
 }
 
 // src/verify/policy.ts
-var OTHER_KEYS = "A key rotation, a recovery or a move between the policy and the checkpoint has this effect: use the policy of the checkpoint's time and cluster. After a routine rotation, `stele policy update` writes one policy for all receipts";
+var OTHER_KEYS = "A key rotation, a recovery or a move has this effect. After a routine rotation, run `stele policy update`; else use the policy of the checkpoint's time and cluster, unless its keys were stolen";
 var NO_QUORUM = "none";
 var FORMER = "#stele-former-keys";
 var POLICY_LENGTH_MAX = 1 << 18;

@@ -73,10 +73,8 @@ class OtherKeys(Unsigned):
     """A checkpoint that the keys of a policy have not signed. It may be genuine."""
 
     likely_cause = (
-        "A key rotation, a recovery or a move between the policy and the checkpoint has this effect: use the "
-        "policy of the checkpoint's time and cluster. After a routine rotation, `stele policy update` writes "
-        "one policy for all receipts. It leaves out keys that were retired as lost or stolen: their "
-        "signatures prove nothing unless a timestamp precedes the theft"
+        "A key rotation, a recovery or a move has this effect. After a routine rotation, run `stele policy "
+        "update`; else use the policy of the checkpoint's time and cluster, unless its keys were stolen"
     )
 
     def __str__(self) -> str:

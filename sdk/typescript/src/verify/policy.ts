@@ -15,7 +15,7 @@ import { clusterOf, ledgerOf } from "./origin.js";
 
 /** Why a genuine checkpoint may lack the signatures of a policy. */
 export const OTHER_KEYS =
-  "A key rotation, a recovery or a move between the policy and the checkpoint has this effect: use the policy of the checkpoint's time and cluster. After a routine rotation, `stele policy update` writes one policy for all receipts";
+  "A key rotation, a recovery or a move has this effect. After a routine rotation, run `stele policy update`; else use the policy of the checkpoint's time and cluster, unless its keys were stolen";
 
 export const NO_QUORUM = "none";
 
