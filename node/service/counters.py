@@ -1,6 +1,6 @@
 """Gives out the numbers of serial and identity columns.
 
-A counter is a document of a system table, with the first number that nobody has reserved. The leader reserves
+A counter is a document of a system table, with the first unreserved number. The leader reserves
 a range with a conditional write, and gives it out from memory. A range is valid only while the document is
 the one that this process has written, so another leader or another copy of the ledger ends it.
 """

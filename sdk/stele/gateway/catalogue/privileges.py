@@ -50,7 +50,7 @@ def _of_schemas(rows: Rows, wanted: set[str]) -> dict[int, bool]:
 
 
 def _of_relations(rows: Rows, wanted: set[str]) -> dict[int, bool]:
-    """The catalogue lists only what the principal may read. Nobody can truncate a table or add a trigger."""
+    """The catalogue lists only what the principal may read. No role has TRUNCATE or TRIGGER."""
     contents, found = rows.contents, {}
     for each in rows.of["pg_class"]:
         held = {"select"} if each["relkind"] in ("r", "v") else set()
