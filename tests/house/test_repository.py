@@ -104,6 +104,8 @@ def test_the_sdk_ships_one_package(source: Path, tmp_path: Path) -> None:
         "encryption",
         "format",
         "gateway",
+        "period",
+        "receiver",
         "hardware",
         "journal",
         "load",
