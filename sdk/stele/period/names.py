@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Literal
+
+from stele.errors import UsageError
+from stele.format.limits import NAME_LENGTH_MAX
 
 if TYPE_CHECKING:
     from stele.wire.ledgers import LedgerInfo
@@ -13,7 +17,36 @@ CLOSED_QUOTA_SIZE_BYTES = 1
 """A ledger with this quota refuses documents. Setting a quota adds no block."""
 LIST_SUFFIX = "-periods"
 
+Unit = Literal["day", "month", "year"]
+
 _DATE = r"[0-9]{4}(-[0-9]{2}){0,2}"
+_DATE_PARTS: dict[Unit, int] = {"year": 1, "month": 2, "day": 3}
+_SERIES_LENGTH_MAX = NAME_LENGTH_MAX - len("-2027-02-14")
+
+
+def check_series_name(series: str) -> None:
+    """Raise UsageError unless the name leaves room for suffixes, and is not that of a period or a list."""
+    if not re.fullmatch(f"[A-Za-z0-9_][A-Za-z0-9_-]{{0,{_SERIES_LENGTH_MAX - 1}}}", series):
+        raise UsageError(
+            f"the name of a series has 1 to {_SERIES_LENGTH_MAX} characters A-Z a-z 0-9 _ -, and does not "
+            "begin with -"
+        )
+    if suffix := re.search(f"(-{_DATE}|{LIST_SUFFIX})$", series):
+        raise UsageError(
+            f"{series!r} names a ledger of the series {series[: suffix.start()]!r}: give that series, or "
+            "choose a name with another ending"
+        )
+
+
+def period_name(series: str, unit: Unit, at: datetime) -> str:
+    """The name of the period that contains a time."""
+    return "-".join([series, *at.astimezone(UTC).date().isoformat().split("-")[: _DATE_PARTS[unit]]])
+
+
+def is_period_name(series: str, unit: Unit, name: str) -> bool:
+    """Whether a series with this unit can have a period of this name."""
+    date = f"[0-9]{{4}}(-[0-9]{{2}}){{{_DATE_PARTS[unit] - 1}}}"
+    return re.fullmatch(f"{re.escape(series)}-{date}", name) is not None
 
 
 def list_name(series: str) -> str:

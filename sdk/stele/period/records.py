@@ -1,0 +1,199 @@
+"""The records in the list of a series, and the periods that follow from them. No I/O.
+
+The records are numbered documents of one write-once table. A run takes the first free number, so its record
+is refused if another run has changed the list since it was read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta
+from itertools import count
+from typing import Annotated, Any, Literal, Protocol
+
+import msgspec
+
+from stele.period.names import Unit, is_period_name
+from stele.rules.changes import RETENTION_DAYS_MAX
+from stele.verify.limits import CLOCKS_DIFFER_MAX
+
+RECORDS_TABLE = "records"
+SUMMARIES_TABLE = "summaries"
+"""Repeats each record in a key of the same block, because the role auditor sees keys and no contents."""
+
+State = Literal["open", "closing", "ended", "deleted"]
+_FileName = Annotated[str, msgspec.Meta(pattern=r"^\w[\w.-]*$")]
+
+
+class _Record(msgspec.Struct, frozen=True, tag_field="kind", tag=str.lower):
+    pass
+
+
+class Settings(_Record, frozen=True):
+    """The settings from now on. Without `keep_days`, no period is deleted."""
+
+    unit: Unit
+    keep_days: Annotated[int, msgspec.Meta(ge=1, le=RETENTION_DAYS_MAX)] | None = None
+    exports: bool = False
+    encrypts: bool = False
+
+    def may_follow(self, former: Settings) -> bool:
+        """Whether the unit is the same, and no promise is weaker."""
+        return (
+            self.unit == former.unit
+            and (self.keep_days or 0) >= (former.keep_days or 0)
+            and self.exports >= former.exports
+            and self.encrypts >= former.encrypts
+        )
+
+
+class Beginning(_Record, frozen=True):
+    """A ledger has all its definitions, and is to be opened with this quota."""
+
+    period: str
+    ledger_id: str
+    quota_size_bytes: int = 0
+
+
+class End(_Record, frozen=True):
+    """A closed period has `size` blocks with this `root` in hex. `checkpoint` is their signed note."""
+
+    period: str
+    ledger_id: str
+    size: int
+    root: str
+    checkpoint: str = ""
+
+
+class Deletion(_Record, frozen=True):
+    """A ledger was verified with `size` blocks, and is about to be deleted. `export` is a file's name.
+
+    If the ledger survives and grows, a later record replaces this one.
+    """
+
+    period: str
+    ledger_id: str
+    size: int
+    root: str
+    export: _FileName | None = None
+
+
+Record = Settings | Beginning | End | Deletion
+
+
+class Stored(Protocol):
+    """A document of the table of records, such as the client's `Document`."""
+
+    @property
+    def key(self) -> str: ...
+    @property
+    def seq(self) -> int: ...
+    @property
+    def at(self) -> datetime: ...
+    @property
+    def data(self) -> Any: ...
+
+
+@dataclass
+class Period:
+    """A period as the list has it. The times are those of the records' blocks.
+
+    "closing": a later period has begun, and the end is not recorded yet. The ledger of a "deleted" period
+    still exists if its deletion was interrupted or refused.
+    """
+
+    name: str
+    ledger_id: str
+    quota_size_bytes: int
+    begun_at: datetime
+    state: State = "open"
+    end: End | None = None
+    ended_at: datetime | None = None
+    deletion: Deletion | None = None
+    deleted_at: datetime | None = None
+
+
+@dataclass
+class Series:
+    """A series with its periods, oldest first. `faults` describes the records that do not count."""
+
+    name: str
+    settings: Settings | None = None
+    periods: dict[str, Period] = field(default_factory=dict)
+    faults: list[str] = field(default_factory=list)
+    next_key: str = ""
+
+    @property
+    def newest(self) -> Period | None:
+        return next(reversed(self.periods.values()), None)
+
+    def kept_until(self, period: Period) -> datetime | None:
+        """The end of a period's retention; None before its end, and without a retention."""
+        if period.ended_at is None or self.settings is None or self.settings.keep_days is None:
+            return None
+        return period.ended_at + timedelta(days=self.settings.keep_days)
+
+
+def series_of(name: str, documents: Iterable[Stored]) -> Series:
+    """The series that all documents of the table of records describe."""
+    series, keys = Series(name), set()
+    for document in sorted(documents, key=lambda document: (document.seq, document.key)):
+        keys.add(document.key)
+        try:
+            fault = _apply(series, msgspec.convert(document.data, Record), document.at)
+        except msgspec.ValidationError as error:
+            fault = f"is malformed: {error}"
+        if fault is not None:
+            series.faults.append(f"record {document.key!r} in block {document.seq} of the list {fault}")
+    series.next_key = next(key for number in count() if (key := f"{number:08}") not in keys)
+    return series
+
+
+def summary_key(key: str, data: dict[str, Any]) -> str:
+    """The key that repeats a record, without its signed note."""
+    members = {name: value for name, value in data.items() if name != "checkpoint"}
+    return f"{key} {msgspec.json.encode(members, order='sorted').decode()}"
+
+
+def _apply(series: Series, record: Record, at: datetime) -> str | None:
+    """Change the series, or return why the record does not count."""
+    if isinstance(record, Settings):
+        if series.settings is not None and not record.may_follow(series.settings):
+            return "changes the unit, lowers the retention, or ends exports or their encryption"
+        series.settings = record
+        return None
+    if series.settings is None:
+        return "precedes the settings"
+    if isinstance(record, Beginning):
+        return _begin(series, series.settings.unit, record, at)
+    period = series.periods.get(record.period)
+    if period is None or period.ledger_id != record.ledger_id:
+        return f"names a ledger {record.period!r} that the series has not begun"
+    if isinstance(record, Deletion):
+        return _delete(series, series.settings, period, record, at)
+    if period.state != "closing":
+        return f"ends period {period.name}, which is {period.state}"
+    period.state, period.end, period.ended_at = "ended", record, at
+    return None
+
+
+def _begin(series: Series, unit: Unit, record: Beginning, at: datetime) -> str | None:
+    former = series.newest
+    if not is_period_name(series.name, unit, record.period) or (former and record.period <= former.name):
+        return f"begins {record.period!r}, which is not a later period of the series"
+    if former is not None:
+        former.state = "closing"
+    series.periods[record.period] = Period(record.period, record.ledger_id, record.quota_size_bytes, at)
+    return None
+
+
+def _delete(series: Series, settings: Settings, period: Period, record: Deletion, at: datetime) -> str | None:
+    kept_until = series.kept_until(period)
+    # Another leader, whose clock differs, may have dated the record.
+    if kept_until is None or at + CLOCKS_DIFFER_MAX < kept_until:
+        return f"deletes period {period.name} before its retention has ended"
+    if settings.exports and record.export is None:
+        return f"deletes period {period.name} without an export"
+    period.state, period.deletion, period.deleted_at = "deleted", record, at
+    return None
