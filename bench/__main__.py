@@ -28,6 +28,7 @@ from bench import (
     gateway,
     instructions,
     limits,
+    logs,
     move,
     report,
     security,
@@ -417,6 +418,18 @@ def gateway_command(
     data: folder for the cluster's data; by default a temporary one under var/
     """
     _with_stele(lambda stele: gateway.run(stele, rows, seconds, _show), data)
+
+
+@app.command(name="logs")
+def logs_command(*, records: Documents = limits.LOGS_RECORDS, data: Path | None = None) -> None:
+    """Measure `stele gateway logs` with JSON lines and OTLP, beside `stele bulk` of the same documents.
+
+    Parameters
+    ----------
+    records: number of records of each kind
+    data: folder for the cluster's data; by default a temporary one under var/
+    """
+    _with_stele(lambda stele: logs.run(stele, records, _show), data)
 
 
 @app.command(name="cost")

@@ -8,24 +8,32 @@ import socket
 import ssl
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 from cyclopts import App, Parameter
 
 from stele.cli.connection import ENDPOINTS_DEFAULT, Connection, KeyText
 from stele.cli.exits import InputError, UsageError, complain
+from stele.cli.key_secret import read_key_secret
 from stele.cli.running import host_and_port, needing_extra, run_until_stopped
 from stele.client import Client
 from stele.client.limits import TIMEOUT_S_DEFAULT
+from stele.client.transport.credentials import TokenSource
 from stele.client.trust.memory import InProcessMemory
+from stele.format.errors import InvalidName
+from stele.format.names import check_ledger_name, check_table_name
 from stele.gateway.limits import CONNECTIONS_MAX_DEFAULT
 from stele.pem import openssl_file
+from stele.receiver import limits as receiver_limits
+from stele.receiver.records import TIME_FIELDS, UID_FIELD, KeyRules
+from stele.runner.listening import TlsMissing
 from stele.text import NotText
 
 if TYPE_CHECKING:
     from stele.gateway.server import Gateway
+    from stele.receiver.server import Receiver
 
-gateway_app = App(name="gateway", help="Serve psql, JDBC, ODBC and other clients of PostgreSQL.")
+gateway_app = App(name="gateway", help="Serve clients of PostgreSQL, or receive logs.")
 
 
 @gateway_app.command
@@ -82,10 +90,7 @@ def postgres(
         import uvloop
 
         from stele.gateway.server import Gateway
-    if connections_max < 1:
-        raise UsageError("--connections-max must be at least 1")
-    if tls_key_file is not None and tls_certificate_file is None:
-        raise UsageError("--tls-key-file needs --tls-certificate-file")
+    _check_listener(connections_max, tls_certificate_file, tls_key_file)
     connection = Connection(policy=policy, verifier_key=verifier_key, ca_file=ca_file)
     trust, cluster_tls = connection.trust(first_use=True), connection.tls()
     # A key that is trusted on first use must not outlive its ledger.
@@ -103,7 +108,7 @@ def postgres(
         )
 
     client_of(None, {})  # Raises Invalid for malformed endpoints.
-    tls = None if tls_certificate_file is None else _server_tls(tls_certificate_file, tls_key_file)
+    tls = _server_tls(tls_certificate_file, tls_key_file, "postgresql")
     gateway = Gateway(
         client_of,
         tls,
@@ -112,17 +117,114 @@ def postgres(
         commits_in_parts=commit_in_parts,
     )
     logging.basicConfig(format="stele: %(message)s")
-    uvloop.run(run_until_stopped(_serve(gateway, listen), gateway.metrics, metrics_listen, once=False))
+    serving = _serve(gateway, listen, "127.0.0.1:5432")
+    uvloop.run(run_until_stopped(serving, gateway.metrics, metrics_listen, once=False))
 
 
-async def _serve(gateway: Gateway, listen: str) -> None:
-    from stele.gateway.server import TlsMissing
+@gateway_app.command
+def logs(
+    ledger: str,
+    /,
+    *,
+    listen: Annotated[str, Parameter(env_var="STELE_RECEIVER_LISTEN")] = "127.0.0.1:4318",
+    series: Annotated[bool, Parameter(env_var="STELE_RECEIVER_SERIES")] = False,
+    table: Annotated[str, Parameter(env_var="STELE_RECEIVER_TABLE")] = "events",
+    id_field: Annotated[str, Parameter(env_var="STELE_RECEIVER_ID_FIELD")] = UID_FIELD,
+    time_field: Annotated[str | None, Parameter(env_var="STELE_RECEIVER_TIME_FIELD")] = None,
+    key_secret_file: Annotated[Path | None, Parameter(env_var="STELE_RECEIVER_KEY_SECRET_FILE")] = None,
+    tls_certificate_file: Annotated[
+        Path | None, Parameter(env_var="STELE_RECEIVER_TLS_CERTIFICATE_FILE")
+    ] = None,
+    tls_key_file: Annotated[Path | None, Parameter(env_var="STELE_RECEIVER_TLS_KEY_FILE")] = None,
+    connections_max: Annotated[
+        int, Parameter(env_var="STELE_RECEIVER_CONNECTIONS_MAX")
+    ] = receiver_limits.CONNECTIONS_MAX_DEFAULT,
+    metrics_listen: Annotated[str | None, Parameter(env_var="STELE_RECEIVER_METRICS_LISTEN")] = None,
+    endpoints: Annotated[str, Parameter(env_var="STELE_ENDPOINTS")] = ENDPOINTS_DEFAULT,
+    ca_file: Annotated[Path | None, Parameter(env_var="STELE_CA_FILE")] = None,
+    timeout_s: Annotated[
+        float, Parameter(env_var="STELE_TIMEOUT_S")
+    ] = receiver_limits.CLUSTER_TIMEOUT_S_DEFAULT,
+) -> None:
+    """Receive logs: JSON lines or arrays at /, and OTLP/HTTP at /v1/logs.
 
+    The response is 200 only when every record is committed. The receiver has no token of its own: it passes
+    on the sender's, which needs the role writer.
+
+    Parameters
+    ----------
+    ledger
+        The ledger, or with --series the series.
+    listen
+        HOST:PORT for senders, or fd://N for an inherited socket. An address
+        beyond the loopback needs --tls-certificate-file.
+    series
+        Write to the newest open period of a series.
+    table
+        A write-once table. Without --series, it is created if the sender's token may do that.
+    id_field
+        The field or attribute with a record's id, such as event.id. Such records are stored once.
+    time_field
+        The field with the time of a JSON record. By default time, timestamp, @timestamp, ISODATE, ts or date.
+    key_secret_file
+        A secret for the hashes in keys. Without it, a key confirms a guess of an erased record.
+    tls_certificate_file
+        PEM file of the receiver's certificate.
+    tls_key_file
+        PEM file of its private key, unless that is in the file of the certificate.
+    connections_max
+        A further connection replaces an idle one, or is closed.
+    metrics_listen
+        Serve Prometheus metrics at this HOST:PORT.
+    endpoints
+        Addresses of one or more nodes, separated by commas.
+    ca_file
+        PEM file of the authority that certifies the nodes. By default, this machine's authorities.
+    timeout_s
+        Deadline of a call to the cluster, including retries, in seconds.
+    """
+    with needing_extra("logs"):
+        import uvloop
+
+        from stele.receiver.destination import Destination
+        from stele.receiver.server import Receiver
+    _check_listener(connections_max, tls_certificate_file, tls_key_file)
+    try:
+        check_ledger_name(ledger)
+        check_table_name(table)
+    except InvalidName as error:
+        raise UsageError(str(error)) from error
+    time_fields = TIME_FIELDS if time_field is None else (time_field,)
+    rules = KeyRules(id_field, time_fields, read_key_secret(key_secret_file))
+    cluster_tls = Connection(ca_file=ca_file).tls()
+
+    def client_of(token: TokenSource | None) -> Client:
+        return Client(
+            endpoints, token=token, tls=cluster_tls, timeout_s=timeout_s, typed=False, batch_writes=False
+        )
+
+    tls = _server_tls(tls_certificate_file, tls_key_file, "http/1.1")
+    destination = Destination(client_of, ledger, table, is_series=series)
+    receiver = Receiver(destination, rules, tls, connections_max=connections_max)
+    logging.basicConfig(format="stele: %(message)s")
+    serving = _serve(receiver, listen, "127.0.0.1:4318")
+    uvloop.run(run_until_stopped(serving, receiver.metrics, metrics_listen, once=False))
+
+
+def _check_listener(connections_max: int, certificate_file: Path | None, key_file: Path | None) -> None:
+    if connections_max < 1:
+        raise UsageError("--connections-max must be at least 1")
+    if key_file is not None and certificate_file is None:
+        raise UsageError("--tls-key-file needs --tls-certificate-file")
+
+
+async def _serve(gateway: Gateway | Receiver, listen: str, example: str) -> None:
+    server: Any
     try:
         if inherited := re.fullmatch("fd://([0-9]{1,6})", listen):
             server = await gateway.listen(socket.socket(fileno=int(inherited[1])))
         else:
-            server = await gateway.listen(host_and_port("--listen", listen, "127.0.0.1:5432"))
+            server = await gateway.listen(host_and_port("--listen", listen, example))
     except TlsMissing as error:
         raise UsageError(f"{error}: give --tls-certificate-file and --tls-key-file") from error
     except (OSError, ValueError) as error:
@@ -132,10 +234,12 @@ async def _serve(gateway: Gateway, listen: str) -> None:
     await gateway.serve(server)
 
 
-def _server_tls(certificate_file: Path, key_file: Path | None) -> ssl.SSLContext:
+def _server_tls(certificate_file: Path | None, key_file: Path | None, protocol: str) -> ssl.SSLContext | None:
+    if certificate_file is None:
+        return None
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
-    context.set_alpn_protocols(["postgresql"])
+    context.set_alpn_protocols([protocol])
     try:
         with openssl_file(certificate_file) as certificate, openssl_file(key_file or certificate_file) as key:
             # An empty password, because OpenSSL would prompt for that of an encrypted key.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import ipaddress
 import logging
 import secrets
 import socket
@@ -22,14 +21,10 @@ from stele.gateway.memory import Account, Budget
 from stele.gateway.metrics import Metrics
 from stele.gateway.session import Session
 from stele.gateway.settings import Settings
+from stele.runner.listening import BACKLOG, Address, TlsMissing, needs_tls
 from stele.wire.postgres import OUTCOME_UNKNOWN
 
-_BACKLOG = 1024
 _logger = logging.getLogger("stele.gateway")
-
-
-class TlsMissing(Exception):
-    """Tokens would cross a network in clear text."""
 
 
 class Gateway:
@@ -56,21 +51,19 @@ class Gateway:
         self.metrics.connections.set_function(lambda: len(self._sessions))
         self.metrics.connections_max.set(connections_max)
 
-    async def listen(self, address: tuple[str, int] | socket.socket) -> asyncio.Server:
+    async def listen(self, address: Address) -> asyncio.Server:
         """Raises OSError and TlsMissing."""
         if isinstance(address, socket.socket):
             server = await asyncio.start_server(
-                self._accept, sock=address, backlog=_BACKLOG, start_serving=False
+                self._accept, sock=address, backlog=BACKLOG, start_serving=False
             )
         else:
-            server = await asyncio.start_server(self._accept, *address, backlog=_BACKLOG, start_serving=False)
-        # By the listener and not by the peer: a proxy on this machine makes every peer look local.
-        self._needs_tls = not all(
-            ipaddress.ip_address(each.getsockname()[0]).is_loopback for each in server.sockets
-        )
-        if self._needs_tls and self._tls is None:
+            server = await asyncio.start_server(self._accept, *address, backlog=BACKLOG, start_serving=False)
+        try:
+            self._needs_tls = needs_tls(server.sockets, self._tls)
+        except TlsMissing:
             server.close()
-            raise TlsMissing("an address beyond the loopback needs TLS")
+            raise
         await server.start_serving()
         return server
 

@@ -1,1 +1,1 @@
-"""The receiver of logs: JSON lines and OTLP over HTTP, stored as documents."""
+"""A receiver of logs over HTTP, which stores each record as a document of a write-once table."""

@@ -1,0 +1,53 @@
+"""Bounds and timeouts of the receiver. Names end in their unit."""
+
+from __future__ import annotations
+
+from stele.format.limits import JSON_DEPTH_MAX
+
+CONNECTIONS_MAX_DEFAULT = 128
+HANDSHAKE_TIMEOUT_S = 10.0
+IDLE_TIMEOUT_S = 120.0
+"""For the headers of the next request. Longer than the 90 s after which Go's senders close a connection."""
+BODY_TIMEOUT_S = 30.0
+ACCEPT_PAUSE_S = 0.1
+SHUTDOWN_TIMEOUT_S = 5.0
+
+BODY_SIZE_BYTES_MAX = 16 << 20
+"""Before and after decompression."""
+READ_SIZE_BYTES = 64 << 10
+WAITING_SIZE_BYTES_MAX = 32 << 20
+"""The decompressed bodies of all requests."""
+RECORDS_MAX = 20_000
+ENVELOPE_FIELDS_MAX = 10 * RECORDS_MAX
+"""The fields of an OTLP request outside its records."""
+REPEATED_SIZE_BYTES_MAX = 64 << 20
+"""The resources and scopes of an OTLP request, counted once for each of their records."""
+
+WRITING_REQUESTS_MAX = 8
+TURN_TIMEOUT_S = 10.0
+"""A request waits this long to become one of the writing requests."""
+RETRY_AFTER_S = 1
+CLUSTER_TIMEOUT_S_DEFAULT = 20.0
+
+INLINE_SIZE_BYTES_MAX = 512 << 10
+"""A thread splits larger bodies into records."""
+DECODE_SLICE_S = 0.02
+"""After decoding for this long, a request lets the others run."""
+
+DECODED_SIZE_BYTES_MAX = 2 << 20
+VALUES_MAX = 50_000
+"""A record beyond these is not decoded, because its values would take many times its size."""
+FIELD_SIZE_BYTES_MAX = 64 << 10
+"""The member that has the id or the time of such a record."""
+DEPTH_MAX = JSON_DEPTH_MAX - 5
+"""A batch of transactions puts five levels around a document."""
+
+CHUNK_RECORDS_MAX = 1_000
+CHUNK_SIZE_BYTES = 512 << 10
+"""A transaction ends with the record that reaches this size."""
+
+TOKENS_CACHED_MAX = 1_024
+TOKEN_CACHED_S = 5.0
+LOOKUPS_MAX = 3
+"""Attempts to write a chunk, each after a new search for the ledger and the table."""
+WARNING_INTERVAL_S = 10.0

@@ -1,0 +1,237 @@
+"""OTLP's two encodings: splits a request into its records, and decodes them one by one.
+
+A parser of the whole request would refuse it for one bad record, and inflate empty messages without a bound.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import islice
+from typing import Any, NamedTuple, TypeVar
+
+import msgspec
+from google.protobuf import json_format
+from google.protobuf.message import DecodeError, Message
+
+from stele.receiver import limits
+from stele.receiver.errors import Malformed, TooLarge
+from stele.receiver.json_values import is_small, object_of
+from stele.receiver.scanner import Scanner
+
+M = TypeVar("M", bound=Message)
+
+_RECORD_LEVEL = 3
+"""A request has resources, which have scopes, which have records."""
+_VARINT, _FIXED_64, _DELIMITED, _FIXED_32 = 0, 1, 2, 5
+_CHILD_NUMBERS = (1, 2, 2)
+_CHILD_NAMES = (
+    (b'"resourceLogs"', b'"resource_logs"'),
+    (b'"scopeLogs"', b'"scope_logs"'),
+    (b'"logRecords"', b'"log_records"'),
+)
+_TIME_NUMBERS = (1, 11)
+# The first byte of the tag of a nested message, also of a tag that is longer than it needs to be.
+_MESSAGE_TAGS = bytes(number << 3 | _DELIMITED | more for number in range(1, 7) for more in (0, 0x80))
+
+
+class Group(NamedTuple):
+    """A message, of which `head` has the encoded fields beside its children."""
+
+    head: bytes
+    children: list[Any]
+
+
+class Encoding:
+    """Splits one request."""
+
+    content_type: str
+    success: bytes
+    """An ExportLogsServiceResponse without a partial success."""
+
+    def __init__(self) -> None:
+        self._fields = self._records = 0
+
+    def split(self, body: bytes) -> list[Group]:
+        """The resources, whose children are scopes, whose children are encoded records. Raises Refusal."""
+        request = self._request(body)
+        if request.head and not request.children:
+            raise Malformed("the body is not an ExportLogsServiceRequest; send plain JSON to the path /")
+        repeated_bytes = sum(
+            (len(resource.head) + len(scope.head)) * len(scope.children)
+            for resource in request.children
+            for scope in resource.children
+        )
+        if repeated_bytes > limits.REPEATED_SIZE_BYTES_MAX:
+            raise TooLarge(limits.REPEATED_SIZE_BYTES_MAX, "bytes of resources and scopes in its records")
+        return request.children
+
+    def _count(self, *, is_record: bool) -> None:
+        self._fields += not is_record
+        self._records += is_record
+        if self._records > limits.RECORDS_MAX:
+            raise TooLarge(limits.RECORDS_MAX, "records")
+        if self._fields > limits.ENVELOPE_FIELDS_MAX:
+            raise TooLarge(limits.ENVELOPE_FIELDS_MAX, "fields outside its records")
+
+    def _request(self, body: bytes) -> Group:
+        raise NotImplementedError
+
+    def decode(self, kind: type[M], encoded: bytes) -> M | None:
+        """None if the message is invalid or too large."""
+        raise NotImplementedError
+
+    def time_ns(self, record: bytes) -> int:
+        """The time of a record that cannot be decoded, or 0."""
+        raise NotImplementedError
+
+    def request_of(self, resource: Group, scope: Group, record: bytes) -> bytes:
+        """A request with this record alone."""
+        raise NotImplementedError
+
+    def status(self, message: str) -> bytes:
+        """The google.rpc.Status of a refusal."""
+        raise NotImplementedError
+
+
+class Protobuf(Encoding):
+    content_type, success = "application/x-protobuf", b""
+
+    def _request(self, body: bytes) -> Group:
+        return self._group(memoryview(body), 0)
+
+    def _group(self, message: memoryview, level: int) -> Group:
+        head, children = bytearray(), list[Any]()
+        child_tag, has_records = _CHILD_NUMBERS[level] << 3 | _DELIMITED, level + 1 == _RECORD_LEVEL
+        for tag, start, value_start, end in _fields(message):
+            self._count(is_record=has_records and tag == child_tag)
+            if tag != child_tag:
+                head += message[start:end]
+            else:
+                child = message[value_start:end]
+                children.append(bytes(child) if has_records else self._group(child, level + 1))
+        return Group(bytes(head), children)
+
+    def decode(self, kind: type[M], encoded: bytes) -> M | None:
+        try:
+            return kind.FromString(encoded) if is_small(encoded, _MESSAGE_TAGS) else None
+        except (DecodeError, UnicodeDecodeError):
+            return None
+
+    def time_ns(self, record: bytes) -> int:
+        times = {}
+        with suppress(Malformed):  # The times may precede the damage.
+            for tag, _, start, end in islice(_fields(memoryview(record)), limits.VALUES_MAX):
+                if tag & 7 == _FIXED_64:
+                    times[tag >> 3] = int.from_bytes(record[start:end], "little")
+        return next(filter(None, map(times.get, _TIME_NUMBERS)), 0)
+
+    def request_of(self, resource: Group, scope: Group, record: bytes) -> bytes:
+        return b"".join(_delimited(1, resource.head, *_delimited(2, scope.head, *_delimited(2, record))))
+
+    def status(self, message: str) -> bytes:
+        return b"".join(_delimited(2, message.encode()))
+
+
+def _fields(message: memoryview) -> Iterator[tuple[int, int, int, int]]:
+    """Each field's tag and start, and the start and end of its value. Raises Malformed."""
+    start = 0
+    while start < len(message):
+        tag, value_start = _varint(message, start)
+        wire_type = tag & 7
+        if wire_type == _DELIMITED:
+            size_bytes, value_start = _varint(message, value_start)
+            end = value_start + size_bytes
+        elif wire_type == _VARINT:
+            _, end = _varint(message, value_start)
+        else:
+            end = value_start + (8 if wire_type == _FIXED_64 else 4)
+        if end > len(message) or tag < 8 or wire_type not in (_VARINT, _FIXED_64, _DELIMITED, _FIXED_32):
+            raise Malformed("the body is not protobuf: a field is invalid or truncated")
+        yield tag, start, value_start, end
+        start = end
+
+
+def _varint(message: memoryview, start: int) -> tuple[int, int]:
+    number = 0
+    for place, byte in enumerate(message[start : start + 10]):
+        number |= (byte & 0x7F) << 7 * place
+        if byte < 0x80:
+            return number, start + place + 1
+    raise Malformed("the body is not protobuf: a number is too long or truncated")
+
+
+def _delimited(number: int, *parts: bytes) -> tuple[bytes, ...]:
+    prefix, size_bytes = bytearray([number << 3 | _DELIMITED]), sum(map(len, parts))
+    while size_bytes >= 0x80:
+        prefix.append(size_bytes & 0x7F | 0x80)
+        size_bytes >>= 7
+    return bytes([*prefix, size_bytes]), *parts
+
+
+class _Times(msgspec.Struct, rename="camel"):
+    time_unix_nano: int = 0
+    observed_time_unix_nano: int = 0
+
+
+class Json(Encoding):
+    content_type, success = "application/json", b"{}"
+
+    def _request(self, body: bytes) -> Group:
+        scanner = Scanner(body)
+        request = self._group(scanner, 0)
+        scanner.finish()
+        return request
+
+    def _group(self, scanner: Scanner, level: int) -> Group:
+        members, children, has_records = [], list[Any](), level + 1 == _RECORD_LEVEL
+        for name in scanner.members():
+            self._count(is_record=False)
+            if name not in _CHILD_NAMES[level]:
+                members.append(name + b":" + scanner.value())
+            elif scanner.peek() == b"[":
+                for _ in scanner.elements():
+                    self._count(is_record=has_records)
+                    children.append(scanner.value() if has_records else self._group(scanner, level + 1))
+            elif scanner.value() != b"null":
+                raise Malformed(f"the member {name.decode()} must be an array")
+        return Group(b"{%b}" % b",".join(members) if members else b"", children)
+
+    def decode(self, kind: type[M], encoded: bytes) -> M | None:
+        if not is_small(encoded):
+            return None
+        try:
+            fields = json.loads(encoded.decode() or "{}", object_pairs_hook=_checked_object)
+            for name in fields.keys() & {"traceId", "spanId", "trace_id", "span_id"}:
+                fields[name] = base64.b64encode(bytes.fromhex(fields[name] or "")).decode()
+            return json_format.ParseDict(fields, kind(), ignore_unknown_fields=True)
+        except (json_format.ParseError, ValueError, TypeError, AttributeError, OverflowError, RecursionError):
+            return None
+
+    def time_ns(self, record: bytes) -> int:
+        try:
+            times = msgspec.json.decode(record, type=_Times, strict=False)
+        except (ValueError, RecursionError):
+            return 0
+        return times.time_unix_nano or times.observed_time_unix_nano
+
+    def request_of(self, resource: Group, scope: Group, record: bytes) -> bytes:
+        before = [group.head[:-1] + b"," if group.head else b"{" for group in (resource, scope)]
+        return b'{"resourceLogs":[%b"scopeLogs":[%b"logRecords":[%b]}]}]}' % (*before, record)
+
+    def status(self, message: str) -> bytes:
+        return msgspec.json.encode({"message": message})
+
+
+def _checked_object(members: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Raises ValueError for values that protobuf's parser would drop or change without an error."""
+    fields = object_of(members)
+    if isinstance(text := fields.get("bytesValue"), str):
+        base64.b64decode(text.rstrip("=") + "=" * (-len(text.rstrip("=")) % 4), b"-_", validate=True)
+    if isinstance(name := fields.get("severityNumber"), str) and not name.startswith("SEVERITY_NUMBER_"):
+        int(name)
+    if isinstance(fields.get("intValue"), float):
+        raise ValueError("an integer with a point or an exponent may have been rounded")
+    return fields

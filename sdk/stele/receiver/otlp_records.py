@@ -1,0 +1,161 @@
+"""Turns the records of an OTLP request into documents."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import msgspec
+from google.protobuf.json_format import MessageToDict
+from opentelemetry.proto.common.v1.common_pb2 import AnyValue, KeyValue
+from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord, ResourceLogs, ScopeLogs
+
+from stele.format.canonical import encode_parsed
+from stele.format.limits import INTEGER_MAX
+from stele.format.times import format_time
+from stele.receiver.json_values import fraction_of, is_too_deep
+from stele.receiver.otlp_encodings import Encoding, Group
+from stele.receiver.records import (
+    UID_FIELD,
+    KeyRules,
+    Record,
+    arrival,
+    as_base64,
+    field_of,
+    key_by_position,
+    record_of,
+    time_of,
+)
+
+_NOT_FINITE = {"nan": "NaN", "inf": "Infinity", "-inf": "-Infinity"}
+
+
+def otlp_records(encoding: Encoding, body: bytes, rules: KeyRules) -> Iterator[Record]:
+    """Split the body at once, and decode each record when it is needed. Raises Refusal."""
+    return _records(encoding, encoding.split(body), rules.digest(body), rules)
+
+
+def _records(encoding: Encoding, resources: list[Group], digest: str, rules: KeyRules) -> Iterator[Record]:
+    arrived, random_id = arrival()
+    for position, (resource, scope, shared, encoded) in enumerate(_with_shared_fields(encoding, resources)):
+        message = encoding.decode(LogRecord, encoded)
+        fields = {} if message is None else _record_fields(message)
+        document = None if message is None or shared is None else _encoded(fields | shared)
+        source = document or encoding.request_of(resource, scope, encoded)
+        if message is None:
+            time = time_of(encoding.time_ns(encoded))
+        else:
+            time = time_of(message.time_unix_nano) or time_of(message.observed_time_unix_nano)
+        attributes = fields.get("attributes")
+        if field_of(attributes, UID_FIELD) or rules.has_id(attributes) or rules.has_id(fields):
+            key = rules.key_by_content(time, source)
+        elif time is None:
+            # Without times, separate batches can be equal.
+            key = key_by_position(arrived, random_id, position)
+        else:
+            key = key_by_position(time, digest, position)
+        yield record_of(key, document, source)
+
+
+def _with_shared_fields(
+    encoding: Encoding, resources: list[Group]
+) -> Iterator[tuple[Group, Group, dict[str, Any] | None, bytes]]:
+    """Each record with the fields of its resource and scope, which are None if they cannot be decoded."""
+    for resource in resources:
+        scopes = [scope for scope in resource.children if scope.children]
+        of_resource = _resource_fields(encoding.decode(ResourceLogs, resource.head)) if scopes else None
+        for scope in scopes:
+            of_scope = _scope_fields(encoding.decode(ScopeLogs, scope.head))
+            shared = None if of_resource is None or of_scope is None else of_resource | of_scope
+            for encoded in scope.children:
+                yield resource, scope, shared, encoded
+
+
+def _encoded(fields: dict[str, Any]) -> bytes | None:
+    text = encode_parsed(fields)
+    return None if is_too_deep(fields, text) else text
+
+
+def _shared(fields: dict[str, Any]) -> dict[str, Any] | None:
+    """The fields as JSON, which all their records then reuse."""
+    if _encoded(fields) is None:
+        return None
+    return {name: msgspec.Raw(encode_parsed(value)) for name, value in fields.items() if value}
+
+
+def _resource_fields(message: ResourceLogs | None) -> dict[str, Any] | None:
+    if message is None:
+        return None
+    resource = message.resource
+    references = getattr(resource, "entity_refs", ())  # Older packages lack the field.
+    return _shared(
+        {
+            "resource": _attributes(resource.attributes),
+            "resource_dropped_attributes_count": resource.dropped_attributes_count,
+            "resource_entity_refs": [
+                MessageToDict(reference, preserving_proto_field_name=True) for reference in references
+            ],
+            "resource_schema_url": message.schema_url,
+        }
+    )
+
+
+def _scope_fields(message: ScopeLogs | None) -> dict[str, Any] | None:
+    if message is None:
+        return None
+    fields = {
+        "name": message.scope.name,
+        "version": message.scope.version,
+        "attributes": _attributes(message.scope.attributes),
+        "dropped_attributes_count": message.scope.dropped_attributes_count,
+        "schema_url": message.schema_url,
+    }
+    return _shared({"scope": {name: value for name, value in fields.items() if value}})
+
+
+def _record_fields(message: LogRecord) -> dict[str, Any]:
+    fields: dict[str, Any] = {}
+    for field, value in message.ListFields():
+        name, convert = _CONVERSIONS.get(field.name) or (field.name, None)
+        fields[name] = convert(value) if convert else value
+    return fields
+
+
+def _time(time_ns: int) -> str:
+    time_us, rest_ns = divmod(time_ns, 1000)
+    return f"{format_time(time_us)[:-1]}{rest_ns:03d}Z"
+
+
+def _attributes(pairs: Sequence[KeyValue]) -> object:
+    """An object, or a list of pairs if a key is repeated."""
+    members = [(pair.key, pair.value.string_value or _value(pair.value)) for pair in pairs]
+    fields = dict(members)
+    return fields if len(fields) == len(members) else [{"key": key, "value": value} for key, value in members]
+
+
+def _value(message: AnyValue) -> object:
+    kind = message.WhichOneof("value")
+    value: Any = None if kind is None else getattr(message, kind)
+    match kind:
+        case "int_value":
+            return value if abs(value) <= INTEGER_MAX else str(value)
+        case "double_value":
+            return _NOT_FINITE.get(repr(value)) or fraction_of(repr(value))
+        case "bytes_value":
+            return as_base64(value)
+        case "array_value":
+            return [_value(element) for element in value.values]
+        case "kvlist_value":
+            return _attributes(value.values)
+    return value
+
+
+_CONVERSIONS: dict[str, tuple[str, Any]] = {
+    "time_unix_nano": ("time", _time),
+    "observed_time_unix_nano": ("observed_time", _time),
+    "severity_text": ("severity", None),
+    "body": ("body", _value),
+    "attributes": ("attributes", _attributes),
+    "trace_id": ("trace_id", bytes.hex),
+    "span_id": ("span_id", bytes.hex),
+}

@@ -1,0 +1,73 @@
+"""Finds where JSON values end, without decoding or checking them.
+
+A parser would refuse a whole batch for one bad record, and allocate for each of millions of tiny values.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from stele.receiver.errors import Malformed
+
+_STRING = rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"'
+_space = re.compile(rb"[ \t\r\n]*+")
+_scalar = re.compile(_STRING + rb'|[^ \t\r\n"\[\]{},:]++', re.DOTALL)
+_up_to_bracket = re.compile(rb'(?:[^"\[\]{}]++|' + _STRING + rb")*+[\[\]{}]", re.DOTALL)
+
+
+class Scanner:
+    """A position in a text. Methods raise Malformed."""
+
+    def __init__(self, text: bytes) -> None:
+        self._text, self._position = text, 0
+
+    def peek(self) -> bytes:
+        """The next byte after white space. It is empty at the end."""
+        self._advance(_space)
+        return self._text[self._position : self._position + 1]
+
+    def value(self) -> bytes:
+        """Pass the next value, and return its text."""
+        is_nested, start = self.peek() in (b"[", b"{"), self._position
+        if not is_nested:
+            self._advance(_scalar)
+        depth = 0
+        while is_nested:
+            self._advance(_up_to_bracket)
+            depth += 1 if self._text[self._position - 1] in b"[{" else -1
+            is_nested = depth > 0
+        return self._text[start : self._position]
+
+    def elements(self, opening: bytes = b"[", closing: bytes = b"]") -> Iterator[None]:
+        """Stop before each element of an array. The caller passes the element."""
+        self._expect(opening)
+        if self.peek() != closing:
+            yield
+            while self.peek() == b",":
+                self._position += 1
+                yield
+        self._expect(closing)
+
+    def members(self) -> Iterator[bytes]:
+        """The quoted name of each member of an object. The caller passes the member's value."""
+        for _ in self.elements(b"{", b"}"):
+            name = self.value()
+            self._expect(b":")
+            yield name
+
+    def finish(self) -> None:
+        self._expect(b"")
+
+    def _expect(self, byte: bytes) -> None:
+        if self.peek() != byte:
+            raise self._malformed()
+        self._position += len(byte)
+
+    def _advance(self, pattern: re.Pattern[bytes]) -> None:
+        if (match := pattern.match(self._text, self._position)) is None:
+            raise self._malformed()
+        self._position = match.end()
+
+    def _malformed(self) -> Malformed:
+        return Malformed(f"the body is not JSON of the expected form, at byte {self._position}")

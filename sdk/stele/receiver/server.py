@@ -1,0 +1,142 @@
+"""Answers the requests of log shippers: 200 only when every record is committed."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import ssl
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from functools import partial
+from http import HTTPStatus
+
+from aiohttp import web
+
+from stele.client import Forbidden, SteleError, Unauthenticated
+from stele.receiver import limits
+from stele.receiver.bodies import Bodies
+from stele.receiver.connections import Connections
+from stele.receiver.destination import Destination
+from stele.receiver.errors import Refusal, TryLater
+from stele.receiver.json_records import json_records
+from stele.receiver.metrics import Metrics
+from stele.receiver.otlp_encodings import Encoding, Json, Protobuf
+from stele.receiver.otlp_records import otlp_records
+from stele.receiver.records import KeyRules, Record
+from stele.receiver.writing import Writing
+from stele.runner.listening import Address, Listener, listening_sockets
+
+_OTLP_PATH = "/v1/logs"
+_HEADERS = {
+    HTTPStatus.UNAUTHORIZED: {"WWW-Authenticate": "Bearer"},
+    HTTPStatus.METHOD_NOT_ALLOWED: {"Allow": "POST"},
+    HTTPStatus.SERVICE_UNAVAILABLE: {"Retry-After": str(limits.RETRY_AFTER_S)},
+}
+_logger = logging.getLogger("stele.receiver")
+
+
+class Receiver:
+    def __init__(
+        self,
+        destination: Destination,
+        rules: KeyRules,
+        tls: ssl.SSLContext | None = None,
+        *,
+        connections_max: int = limits.CONNECTIONS_MAX_DEFAULT,
+    ) -> None:
+        self._destination, self._rules, self._tls = destination, rules, tls
+        self._connections, self._bodies = Connections(self._respond, tls, connections_max), Bodies()
+        self._turns = asyncio.Semaphore(limits.WRITING_REQUESTS_MAX)
+        self._splitter = ThreadPoolExecutor(1)
+        self._quiet_until_s: dict[HTTPStatus, float] = {}
+        self.metrics = Metrics()
+        self.metrics.connections.set_function(lambda: len(self._connections))
+        self.metrics.connections_max.set(connections_max)
+        self.metrics.waiting_bytes.set_function(lambda: self._bodies.waiting_bytes)
+
+    async def listen(self, address: Address) -> Listener:
+        """Raises OSError and TlsMissing."""
+        return Listener(listening_sockets(address, self._tls))
+
+    async def serve(self, listener: Listener) -> None:
+        """Serve until cancelled."""
+        try:
+            await self._connections.serve(listener.sockets)
+        finally:
+            self._splitter.shutdown(wait=False, cancel_futures=True)
+            await self._destination.close()
+
+    async def _respond(self, request: web.BaseRequest) -> web.Response:
+        is_protobuf = request.path == _OTLP_PATH and request.content_type == Protobuf.content_type
+        encoding = Protobuf() if is_protobuf else Json()
+        status, message = await self._outcome(request, encoding)
+        self.metrics.requests.labels(status.value).inc()
+        if status != HTTPStatus.OK and time.monotonic() >= self._quiet_until_s.get(status, 0):
+            self._quiet_until_s[status] = time.monotonic() + limits.WARNING_INTERVAL_S
+            _logger.warning("answered %d to %s: %s", status, request.remote, message)
+        body = encoding.success if status == HTTPStatus.OK else encoding.status(message)
+        return web.Response(
+            status=status, body=body, content_type=encoding.content_type, headers=_HEADERS.get(status)
+        )
+
+    async def _outcome(self, request: web.BaseRequest, encoding: Encoding) -> tuple[HTTPStatus, str]:
+        try:
+            await self._store(request, encoding)
+        except Refusal as refusal:
+            return refusal.status, str(refusal)
+        except Unauthenticated as error:
+            return HTTPStatus.UNAUTHORIZED, str(error)
+        except Forbidden as error:
+            return HTTPStatus.FORBIDDEN, str(error)
+        except SteleError as error:
+            return HTTPStatus.SERVICE_UNAVAILABLE, str(error)
+        except Exception:
+            _logger.exception("a request failed")
+            return HTTPStatus.SERVICE_UNAVAILABLE, "internal error; see the receiver's log"
+        return HTTPStatus.OK, ""
+
+    async def _store(self, request: web.BaseRequest, encoding: Encoding) -> None:
+        _check_route(request, encoding)
+        token = _token_of(request)
+        await self._destination.ledger(token)
+        with ExitStack() as stack:
+            body = await self._bodies.read(request, stack)
+            try:
+                async with asyncio.timeout(limits.TURN_TIMEOUT_S):
+                    await self._turns.acquire()
+            except TimeoutError:
+                raise TryLater("too many requests wait to be committed") from None
+            stack.callback(self._turns.release)
+            records = await self._split(body, encoding if request.path == _OTLP_PATH else None)
+            del body  # The records have copies.
+            await Writing(self._destination, token, self.metrics).store(records)
+
+    async def _split(self, body: bytes, otlp: Encoding | None) -> Iterator[Record]:
+        split = json_records if otlp is None else partial(otlp_records, otlp)
+        if len(body) <= limits.INLINE_SIZE_BYTES_MAX:
+            return split(body, self._rules)
+        return await asyncio.get_running_loop().run_in_executor(self._splitter, split, body, self._rules)
+
+
+def _check_route(request: web.BaseRequest, encoding: Encoding) -> None:
+    if request.path not in ("/", _OTLP_PATH):
+        raise Refusal(HTTPStatus.NOT_FOUND, f"send JSON to the path /, and OTLP to {_OTLP_PATH}")
+    if request.method != "POST":
+        raise Refusal(HTTPStatus.METHOD_NOT_ALLOWED, "send records with POST")
+    # Without access control, any page in a browser on this machine could add records.
+    if "Origin" in request.headers:
+        raise Refusal(HTTPStatus.FORBIDDEN, "web pages may not send records")
+    if request.path == _OTLP_PATH and request.content_type != encoding.content_type:
+        message = f"the Content-Type of OTLP is {Protobuf.content_type} or {Json.content_type}"
+        raise Refusal(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, message)
+
+
+def _token_of(request: web.BaseRequest) -> str | None:
+    if (header := request.headers.get("Authorization")) is None:
+        return None
+    scheme, _, token = header.partition(" ")
+    if scheme.lower() != "bearer":
+        raise Refusal(HTTPStatus.UNAUTHORIZED, "send the header Authorization: Bearer TOKEN")
+    return token

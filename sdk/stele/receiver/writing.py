@@ -1,0 +1,118 @@
+"""Commits records. The table is write-once, so it refuses each key that it ever had, also an erased one."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import Counter
+from collections.abc import Iterator
+
+import msgspec
+
+from stele.client import Ledger, Put, SteleError, Unauthenticated, Unavailable, Write, WriteOnceViolation
+from stele.receiver import limits
+from stele.receiver.destination import Destination
+from stele.receiver.errors import TryLater
+from stele.receiver.metrics import Metrics
+from stele.receiver.records import ATTACHMENT_NAME, Record, record_of
+
+_CONTENT_REFUSED = ("constraint-violation", "unique-violation", "index-value-too-large")
+
+
+class Writing:
+    """The writes of one request. Methods raise Refusal and SteleError."""
+
+    def __init__(self, destination: Destination, token: str | None, metrics: Metrics) -> None:
+        self._destination, self._table, self._token = destination, destination.table, token
+        self._metrics = metrics
+        self._pending: dict[str, Record] = {}
+        """The records of the present chunk that are not known to be stored, by key."""
+
+    async def store(self, records: Iterator[Record]) -> None:
+        """Return when all records are committed."""
+        size_bytes, pause_at_s = 0, time.monotonic() + limits.DECODE_SLICE_S
+        for record in records:
+            if self._pending.setdefault(record.key, record) is not record:
+                self._metrics.records.labels("duplicate").inc()
+            size_bytes += max(len(record.document), len(record.source))
+            if size_bytes >= limits.CHUNK_SIZE_BYTES or len(self._pending) >= limits.CHUNK_RECORDS_MAX:
+                await self._store_chunk()
+                size_bytes = 0
+            if time.monotonic() > pause_at_s:
+                await asyncio.sleep(0)
+                pause_at_s = time.monotonic() + limits.DECODE_SLICE_S
+        if self._pending:
+            await self._store_chunk()
+
+    async def _store_chunk(self) -> None:
+        for attempt in range(1, limits.LOOKUPS_MAX + 1):
+            try:
+                await self._write(await self._destination.ledger(self._token, cached=attempt == 1))
+                return
+            except (Unavailable, Unauthenticated):
+                raise
+            except SteleError:
+                # The period may have been closed, or the ledger or the table replaced.
+                if attempt == limits.LOOKUPS_MAX:
+                    raise
+
+    async def _write(self, ledger: Ledger) -> None:
+        if together := [record for record in self._pending.values() if record.form != "attachment"]:
+            try:
+                await ledger.write_json(msgspec.json.encode({"operations": [*map(self._put, together)]}))
+            except SteleError as error:
+                if not isinstance(error, WriteOnceViolation) and error.slug not in _CONTENT_REFUSED:
+                    raise
+                await self._write_each(ledger, together)
+            else:
+                for form, count in Counter(self._pending.pop(record.key).form for record in together).items():
+                    self._metrics.records.labels(form).inc(count)
+        # A refused document becomes raw text, whose escapes take more space, so it may need several requests.
+        while raw := self._next_raw():
+            await self._write_each(ledger, raw)
+        for record in list(self._pending.values()):
+            try:
+                data = msgspec.Raw(record.document)
+                await ledger.attach(self._table, record.key, record.source, name=ATTACHMENT_NAME, data=data)
+            except SteleError as error:
+                self._settle(record, error)
+            else:
+                self._settle(record, None)
+
+    def _next_raw(self) -> list[Record]:
+        records, size_bytes = [], 0
+        for record in self._pending.values():
+            if record.form == "raw" and size_bytes < limits.CHUNK_SIZE_BYTES:
+                records.append(record)
+                size_bytes += len(record.document)
+        return records
+
+    async def _write_each(self, ledger: Ledger, records: list[Record]) -> None:
+        """One request, with a transaction for each record."""
+        outcomes = await ledger.write_many(Write([self._put(record)]) for record in records)
+        failure = None
+        for record, outcome in zip(records, outcomes, strict=True):
+            try:
+                self._settle(record, outcome if isinstance(outcome, SteleError) else None)
+            except SteleError as error:
+                failure = error  # The remaining records may be committed, and must not be written again.
+        if failure is not None:
+            raise failure
+
+    def _settle(self, record: Record, error: SteleError | None) -> None:
+        """Count a record as stored, or replace it by its raw form, or raise."""
+        if error is None or isinstance(error, WriteOnceViolation):
+            del self._pending[record.key]
+            self._metrics.records.labels(record.form if error is None else "duplicate").inc()
+        elif error.slug not in _CONTENT_REFUSED:
+            raise error
+        elif record.form == "document":
+            self._pending[record.key] = record_of(record.key, None, record.source)
+        else:
+            raise TryLater(
+                f"the rules of table {self._table!r} refuse a record even in its raw form ({error.slug}): "
+                "let the table accept documents that have only the field _raw, _raw_base64 or _attachment"
+            )
+
+    def _put(self, record: Record) -> Put:
+        return Put(self._table, record.key, msgspec.Raw(record.document))
