@@ -20,6 +20,9 @@ _STEPS_MAX = 8
 _STEPPED_SIZE_BYTES_MAX = 16 << 10
 """The older rows of a document, and their likely size, that cost less to read than a seek."""
 
+_BACKWARD_COST_ROWS = 4
+"""Rows of a scan that cost as much as the two seeks of one step backwards."""
+
 _SUFFIX = keys.REVISION_SUFFIX_SIZE_BYTES
 _HEAD = rows.REVISION_HEAD_SIZE_BYTES
 _FIRST_VERSION = bytes(8)
@@ -136,6 +139,38 @@ def live_documents(
             if start is not None:
                 break
     return found, None
+
+
+def live_documents_backwards(
+    disk: Disk, base: bytes, seq: int, *, prefix: str, before: str, limit: int, size_bytes_max: int
+) -> tuple[list[Revision], str | None]:
+    """As View.scan_backwards, for the table whose rows begin with `base`."""
+    if _CONTROL.search(prefix):
+        return [], None
+    start = base + prefix.encode()
+    end = keys.end_of(start)
+    if before:
+        end = min(end, base + (_behind(before) if _CONTROL.search(before) else before.encode()))
+    newest_place, stored = keys.revision_suffix(seq, LEAF_MAX), disk.frozen()
+    found: list[Revision] = []
+    size_bytes, read_bytes_left = 0, 2 * limits.SCAN_SIZE_BYTES_MAX
+    for _ in range(0, limits.SCAN_ROWS_MAX, _BACKWARD_COST_ROWS):
+        oldest = stored.last(start, end)
+        if oldest is None:
+            return found, None
+        end = oldest[0][:-_SUFFIX]
+        key = end[len(base) : -1].decode()
+        shown = next(stored.scan(end + newest_place, keys.end_of(end)), None)
+        if shown is not None and rows.is_live(shown[1]):
+            size_bytes += len(shown[1]) - _HEAD
+            if len(found) >= limit or (size_bytes > size_bytes_max and found):
+                break
+            found.append(revision_of(key, *shown))
+        before = key
+        read_bytes_left -= len(oldest[1])
+        if read_bytes_left <= 0:
+            break
+    return found, before
 
 
 def revisions_between(

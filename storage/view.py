@@ -49,6 +49,7 @@ from storage.scans import (
     Make,
     content_of,
     live_documents,
+    live_documents_backwards,
     revision_of,
     revisions_between,
 )
@@ -314,6 +315,20 @@ class View:
         were read.
         """
         return Page(*self._page(self._active(table), prefix, after, limit, size_bytes_max, revision_of))
+
+    def scan_backwards(self, table: str, prefix: str, before: str, limit: int, size_bytes_max: int) -> Page:
+        """Like `scan`, in descending order: from the last key, or from the one that precedes `before`."""
+        base = self._active(table).revisions_prefix
+        page = live_documents_backwards(
+            self._disk,
+            base,
+            self.seq,
+            prefix=prefix,
+            before=before,
+            limit=limit,
+            size_bytes_max=size_bytes_max,
+        )
+        return Page(*page)
 
     def contents(
         self, table: str, prefix: str, after: str, limit: int, size_bytes_max: int

@@ -88,6 +88,7 @@ class ListQuery(ViewQuery, kw_only=True, frozen=True):
             "table-dropped.",
         ),
     ] = ""
+    descending: Annotated[bool, Meta(description="Reverse the order, and the meaning of `after`.")] = False
     limit: Limit = limits.PAGE_LIMIT_DEFAULT
 
 
@@ -334,17 +335,18 @@ async def list_documents(call: Call, query: ListQuery, views: Views) -> WholeAns
     """List the documents of a table in key order.
 
     A page may have fewer documents than `limit`, and still a `next`: it ends at 8 MiB, and after 2,000 rows,
-    including those of deleted documents. After 50,000 such rows, it may be empty.
+    including those of deleted documents. After 50,000 such rows, it may be empty. In descending order, each
+    document counts as four rows.
     """
     _, table = call.names
     view = await views.view(call.reading(query))
     after, _, tag = query.after.partition("/")
     if tag and tag != view.tag(table):
         raise TableDropped(table, replaced=True)
-    pages = 0
+    pages, scan = 0, view.scan_backwards if query.descending else view.scan
     while True:
         async with views.reads.turn():
-            page = view.scan(table, query.prefix, after, query.limit, limits.PAGE_SIZE_BYTES_MAX)
+            page = scan(table, query.prefix, after, query.limit, limits.PAGE_SIZE_BYTES_MAX)
         pages += 1
         if page.revisions or page.after is None or pages >= EMPTY_PAGES_MAX:
             break
