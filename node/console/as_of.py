@@ -1,4 +1,4 @@
-"""What a reader types into "As of": a block, a date or a time."""
+"""What a reader types into "As of", "From" and "Until": a block, a date or a time."""
 
 from __future__ import annotations
 
@@ -55,6 +55,20 @@ def parse_as_of(text: str, now: datetime) -> AsOf:
     if zone is not UTC or not found["time"]:
         meaning += f" ({in_utc} UTC)"
     return AsOf(at=f"{in_utc.isoformat(timespec='microseconds')}Z", meaning=meaning)
+
+
+def parse_bound(text: str, *, is_end: bool) -> datetime:
+    """The first or last instant of a day, a minute, a second or a fraction. Raises ValueError."""
+    found = _MOMENT.fullmatch(text)
+    if found is None:
+        raise ValueError(text)
+    typed, filler = found["time"] or "", "23:59:59.999999" if is_end else "00:00:00.000000"
+    clock = time.fromisoformat(typed + filler[len(typed) :]).replace(fold=int(is_end))
+    try:
+        zone = _zone(found["offset"], found["zone"])
+        return datetime.combine(date.fromisoformat(found["day"]), clock, zone).astimezone(UTC)
+    except (Problem, OverflowError) as error:
+        raise ValueError(text) from error
 
 
 def _zone(offset: str | None, name: str | None) -> tzinfo:

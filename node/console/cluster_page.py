@@ -12,6 +12,8 @@ from aiohttp import web
 from node.api.edge.route import Call, Routes
 from node.console.own_api import OwnApi, Refused
 from node.console.pages import HTML, ROOT, page, show
+from node.console.series_page import ListedLedger, with_series
+from stele.wire.ledgers import LedgerList
 
 ROUTES = Routes("console", ROOT)
 
@@ -70,15 +72,15 @@ async def _cluster_page(call: Call, api: OwnApi) -> web.Response:
     return await show(call, api, "cluster.html", cluster=cluster, zones=zones, ledgers=ledgers)
 
 
-async def _ledgers(call: Call, api: OwnApi, consistency: str) -> list[Any] | None:
+async def _ledgers(call: Call, api: OwnApi, consistency: str) -> list[ListedLedger] | None:
     """The ledgers, or None from a node that has not heard since its start who may see them."""
     try:
-        found: list[Any] = (await api.get(call, "ledgers", consistency=consistency))["ledgers"]
+        listed: LedgerList = await api.get(call, "ledgers", kind=LedgerList, consistency=consistency)
     except Refused as refused:
         if refused.status != 503:
             raise
         return None
-    return found
+    return with_series(listed.ledgers)
 
 
 async def _look(call: Call, api: OwnApi, member: Any) -> dict[str, Any]:

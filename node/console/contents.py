@@ -29,6 +29,15 @@ class Document(msgspec.Struct):
     data: msgspec.Raw
 
 
+class Documents(msgspec.Struct):
+    """A page of a table as the API lists it."""
+
+    documents: list[Document]
+    read_seq: int
+    next: str | None = None
+    erased: int = 0
+
+
 class Shown(NamedTuple):
     """The text of a document.
 

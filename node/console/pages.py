@@ -17,6 +17,7 @@ from node.api.edge.route import Call, Content
 from node.background import on_thread
 from node.console.own_api import OwnApi, Refused
 from node.problems import Problem
+from stele.client.times import time_text
 from stele.format.names import table_name
 from stele.format.visible import escape, make_visible
 
@@ -83,6 +84,7 @@ _templates = Environment(
 )
 _templates.globals["path_of"] = path_of
 _templates.filters["moment"] = _moment
+_templates.filters["time_text"] = time_text
 _templates.filters["size"] = _size
 _templates.filters["table_name"] = table_name
 

@@ -10,9 +10,11 @@ from node.console import (
     block_pages,
     cluster_page,
     csv_files,
+    events_page,
     ledger_pages,
     proofs,
     query_page,
+    series_page,
     sign_in,
     static_files,
     table_page,
@@ -21,8 +23,10 @@ from node.console import (
 
 ROUTES: tuple[Route, ...] = (
     *cluster_page.ROUTES,
+    *series_page.ROUTES,
     *ledger_pages.ROUTES,
     *table_page.ROUTES,
+    *events_page.ROUTES,
     *attachments.ROUTES,
     *csv_files.ROUTES,
     *activity_page.ROUTES,

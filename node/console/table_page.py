@@ -16,8 +16,9 @@ from node.background import on_thread
 from node.console.as_of import AsOf, parse_as_of
 from node.console.authors import authors_of, lag_warnings
 from node.console.columns import Cell, cells_of, columns_of
-from node.console.contents import Document, Shown, preview
+from node.console.contents import Document, Documents, Shown, preview
 from node.console.erased import erased_between
+from node.console.events_page import is_event_key
 from node.console.own_api import OwnApi, Refused
 from node.console.pages import HTML, ROOT, page, show_of_ledger
 from node.console.protection import protection_of
@@ -33,13 +34,6 @@ from stele.wire.ledgers import TableInfo
 ROUTES = Routes("console", ROOT)
 
 _NARROWING = "Give a prefix of the keys, or filter by a field that has an index"
-
-
-class _Documents(msgspec.Struct):
-    documents: list[Document]
-    read_seq: int
-    next: str | None = None
-    erased: int = 0
 
 
 class _Row(NamedTuple):
@@ -60,7 +54,7 @@ async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response
     typed = query.as_of.strip() or query.block.strip()
     show = partial(show_of_ledger, call, api, "table.html", table=table, query=query, typed=typed)
     show = partial(show, rules=None, protection=None, denied=None, mistake=None, rows=[], erased=0, next=None)
-    show = partial(show, comparisons=COMPARISONS, total=None, notes=(), is_mirrored=False)
+    show = partial(show, comparisons=COMPARISONS, total=None, notes=(), is_mirrored=False, has_events=False)
     try:
         as_of = parse_as_of(typed, datetime.now(UTC)) if query.as_of.strip() else AsOf(seq=typed or None)
     except Problem as problem:
@@ -70,11 +64,11 @@ async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response
     # As of an earlier block, the name may mean a table with other rules.
     protection = None if as_of.is_past else await protection_of(call, api, table)
     try:
-        found: _Documents = await api.get(
+        found: Documents = await api.get(
             call,
             *path,
             "documents",
-            kind=_Documents,
+            kind=Documents,
             prefix=query.prefix,
             after=query.after,
             as_of_seq=as_of.seq,
@@ -118,6 +112,7 @@ async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response
     lag = await lag_warnings(call, api, as_of.at) if as_of.at and not source_time else []
     return await show(
         authors=authors,
+        has_events=any(map(is_event_key, [found.next or "", *(row.document.key for row in rows)])),
         is_mirrored=bool(lag or authors.commits) or await has_source(call, api),
         source_time=source_time,
         selects=selects,
@@ -166,7 +161,7 @@ async def _mistake(call: Call, api: OwnApi, as_of: AsOf, refused: Refused) -> st
 
 
 async def _with_erased(
-    call: Call, api: OwnApi, query: TableQuery, found: _Documents, rows: list[_Row]
+    call: Call, api: OwnApi, query: TableQuery, found: Documents, rows: list[_Row]
 ) -> tuple[list[_Row], str | None]:
     """The rows of a page, with erased documents in their places, and `after` of the next page."""
     if not found.erased:

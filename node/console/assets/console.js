@@ -93,6 +93,7 @@ function shows(element, value) {
   if (content === "none") return value === undefined;
   if (content === "whole") return text === jsonOf(value) || text === laidOut(value);
   if (content === "beginning") return text !== "" && jsonOf(value).startsWith(text);
+  if (content === "time-of-key") return text === value.slice(0, 23).replace("T", " ");
   if (dateTime === undefined) return text === String(value);
   return showsTime(element, value);
 }

@@ -8,12 +8,14 @@ from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+import msgspec
 import pytest
 import pytest_asyncio
 from cryptography.hazmat.primitives.asymmetric.mldsa import MLDSA44PrivateKey
 
 from node import limits
 from stele.format.cosignature import Cosigner
+from stele.period.records import Beginning, Settings
 from stele.verify.note import VerifierKey
 from stele.verify.receipt import verify_receipt
 from storage.check.tamper import Target, alter
@@ -35,7 +37,10 @@ RECORDS = "/console/ledgers/shop/tables/records"
 RECORD = f"{RECORDS}/documents/ada"
 LONG = f"{RECORDS}/documents/long"
 FILE = ("<ü> report.html", b"<script>document.title='taken'</script>" * 20_000)
+EVENTS = "/console/ledgers/audit-2026-01/tables/events/events"
 PAGES = (
+    EVENTS,
+    "/console/series/audit",
     RECORDS,
     RECORD,
     f"{RECORDS}/documents/shapes",
@@ -88,8 +93,30 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServedNode]:
     served.ask("PUT", "/v1/ledgers/shop/tables/boats/documents/k", {})
     assert served.ask("DELETE", "/v1/ledgers/shop/tables/boats").status == 200
     write_records(served)
+    write_series(served)
     yield served
     served.stop()
+
+
+def write_series(node: ServedNode) -> None:
+    period, listed = "/v1/ledgers/audit-2026-01", "/v1/ledgers/audit-periods"
+    ledger_id = node.ask("PUT", period).json["id"]
+    for path in (listed, f"{listed}/tables/records", f"{period}/tables/events"):
+        assert node.ask("PUT", path).status == 201
+    records = (Settings("month", keep_days=400), Beginning("audit-2026-01", ledger_id))
+    for number, record in enumerate(records):
+        node.ask("PUT", f"{listed}/tables/records/documents/{number}", msgspec.to_builtins(record))
+    events = (
+        {"severity": "WARN", "body": {"user": "ada"}, "attributes": {"ip": "192.0.2.1", "try": 3}},
+        {"message": "<script>document.title='taken'</script>" * 20},
+        {"_raw": "not JSON \u202e"},
+        {"message": "to be erased"},
+    )
+    for second, event in enumerate(events):
+        key = f"2026-01-05T08:15:0{second}.123456Z-a"
+        assert node.ask("PUT", f"{period}/tables/events/documents/{key}", event).status == 201
+    erasure = {"table": "events", "key": key, "versions": "all", "reason": "asked for"}
+    assert node.ask("POST", f"{period}/erasures", erasure).status == 202
 
 
 def write_records(node: ServedNode) -> None:
@@ -159,6 +186,17 @@ async def test_each_page_fits_a_phone_and_proves_what_it_shows(watched: Watched,
         assert await watched.page.title() != "taken"
         width = await watched.page.evaluate("() => document.documentElement.scrollWidth")
         assert width <= 375, path
+
+
+async def test_the_badge_of_an_event_covers_its_time_and_fields(watched: Watched) -> None:
+    async def alter_page(route: Route) -> None:
+        response = await route.fetch()
+        text = (await response.text()).replace(" 08:15:02.123<", " 08:15:09.123<").replace(">WARN<", ">INFO<")
+        await route.fulfill(response=response, body=text)
+
+    await watched.page.route(f"**{EVENTS}", alter_page)
+    await watched.open(EVENTS)
+    assert [state for state, _ in await watched.badges()] == ["proved", "wrong", "proved", "wrong"]
 
 
 async def test_the_block_list_needs_no_sideways_scrolling(watched: Watched) -> None:

@@ -1,0 +1,160 @@
+"""A series of periods: its row in the list of ledgers, and its page."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from datetime import datetime
+from functools import partial
+from typing import Any, NamedTuple
+
+import msgspec
+from aiohttp import web
+
+from node import limits
+from node.access.roles import Principal
+from node.api.edge.parameters import Query
+from node.api.edge.route import Call, Routes
+from node.background import on_thread
+from node.console.own_api import OwnApi, Refused
+from node.console.pages import HTML, ROOT, page, show
+from node.problems import Problem
+from stele.period.names import LIST_SUFFIX, is_open, list_name, periods_among
+from stele.period.records import RECORDS_TABLE, Period, Series, series_of
+from stele.wire.ledgers import LedgerInfo, LedgerList
+
+CONSOLE_RECORD_PAGES_MAX = 50
+"""Pages of a list's records that the console reads: about 45 years of daily periods."""
+
+ROUTES = Routes("console", ROOT)
+
+_EVENTS_TABLE = "events"
+_DATE_SUFFIX = re.compile(r"-[0-9]{4}(-[0-9]{2}){0,2}$")
+
+
+class SeriesQuery(Query, kw_only=True, frozen=True):
+    before: str = ""
+    """The period at which the previous page has ended."""
+
+
+class ListedLedger(NamedTuple):
+    """A row of the list of ledgers. With `periods`, it stands for all ledgers of the series."""
+
+    ledger: LedgerInfo
+    series: str | None = None
+    periods: int = 0
+
+
+class _Record(msgspec.Struct):
+    key: str
+    seq: int
+    at: datetime
+    data: Any
+
+
+class _Records(msgspec.Struct):
+    documents: list[_Record]
+    read_seq: int
+    next: str | None = None
+    erased: int = 0
+
+
+class _Row(NamedTuple):
+    """A period as the list has it and as the cluster has it, and how they contradict each other."""
+
+    name: str
+    period: Period | None
+    ledger: LedgerInfo | None
+    fault: str | None
+    has_events: bool
+
+
+def with_series(ledgers: Sequence[LedgerInfo]) -> list[ListedLedger]:
+    """The ledgers, with one row for each series. Only names and quotas decide, so this needs no request."""
+    rows = {ledger.name: ListedLedger(ledger) for ledger in ledgers}
+    dated: dict[str, list[LedgerInfo]] = {}
+    for ledger in sorted(ledgers, key=lambda ledger: ledger.name):
+        if date := _DATE_SUFFIX.search(ledger.name):
+            dated.setdefault(ledger.name[: date.start()], []).append(ledger)
+        elif ledger.name.endswith(LIST_SUFFIX):
+            rows[ledger.name] = ListedLedger(ledger, ledger.name.removesuffix(LIST_SUFFIX))
+    for series, periods in dated.items():
+        # A reader may have roles on the periods only. A closed one shows that they are a series.
+        if list_name(series) in rows or not all(map(is_open, periods)):
+            for ledger in periods:
+                del rows[ledger.name]
+            rows[list_name(series)] = ListedLedger(periods[-1], series, len(periods))
+    return [rows[name] for name in sorted(rows)]
+
+
+@ROUTES("GET", "/series/{ledger}", "A page.", permission="public", content=HTML)
+@page
+async def show_series(call: Call, query: SeriesQuery, api: OwnApi) -> web.Response:
+    """List the periods of a series, newest first."""
+    (name,) = call.names
+    ledgers = await _period_ledgers(call, api, name)
+    unread = None
+    try:
+        series = await _listed_series(call, api, name)
+    except Refused as refused:
+        if refused.slug == "unauthenticated" or refused.status >= 500:
+            raise
+        series, unread = Series(name), refused
+    # A period that is created or deleted meanwhile must not seem to be missing.
+    ledgers |= await _period_ledgers(call, api, name)
+    reader = await api.principal(call)
+    names = sorted(series.periods.keys() | ledgers.keys(), reverse=True)
+    rows = [_row(period, series, ledgers.get(period), reader) for period in names]
+    remaining = [row for row in rows if not query.before or row.name < query.before]
+    shown = remaining[: limits.CONSOLE_PAGE_ROWS]
+    return await show(
+        call,
+        api,
+        "series.html",
+        status=unread.status if unread and not rows else 200,
+        series=series,
+        list_name=list_name(name),
+        unread=unread,
+        faults=[*(f"{row.name} is {row.fault}" for row in rows if row.fault), *series.faults],
+        rows=shown,
+        events_table=_EVENTS_TABLE,
+        is_first=not query.before,
+        next=shown[-1].name if len(remaining) > len(shown) else None,
+    )
+
+
+async def _period_ledgers(call: Call, api: OwnApi, series: str) -> dict[str, LedgerInfo]:
+    listed: LedgerList = await api.get(call, "ledgers", kind=LedgerList)
+    return {ledger.name: ledger for ledger in periods_among(series, listed.ledgers)}
+
+
+async def _listed_series(call: Call, api: OwnApi, name: str) -> Series:
+    """The series as its list describes it. Raises Refused, Problem."""
+    path = ("ledgers", list_name(name), "tables", RECORDS_TABLE, "documents")
+    records: list[_Record] = []
+    after, seq = None, None
+    for _ in range(CONSOLE_RECORD_PAGES_MAX):
+        listed: _Records = await api.get(
+            call, *path, kind=_Records, after=after, as_of_seq=seq, limit=limits.PAGE_LIMIT_MAX
+        )
+        records += listed.documents
+        after, seq = listed.next, listed.read_seq
+        if after is None:
+            series = await on_thread(partial(series_of, name, records))
+            if listed.erased:
+                series.faults.insert(0, f"{listed.erased} of the list's records were erased")
+            return series
+    raise Problem("query-too-large", f"the list is too long for the console: run stele period list {name}")
+
+
+def _row(name: str, series: Series, ledger: LedgerInfo | None, reader: Principal) -> _Row:
+    period, fault = series.periods.get(name), None
+    if period is not None and ledger is None:
+        # The list of ledgers omits those on which the reader has no role.
+        fault = "missing" if period.state != "deleted" and reader.may("verify", name) else None
+    elif period is not None and ledger is not None:
+        if ledger.id != period.ledger_id:
+            fault = "replaced"
+        elif period.end is not None and ledger.size < period.end.size:
+            fault = "shortened"
+    return _Row(name, period, ledger, fault, ledger is not None and reader.may("read", name, _EVENTS_TABLE))
