@@ -62,6 +62,8 @@ def delta(
     location: str,
     /,
     *,
+    series: Flag = False,
+    accept_gap: Annotated[tuple[str, ...], Parameter(negative="")] = (),
     target_policy: Path | None = None,
     interval_s: Interval = 5.0,
     how: SinkOptions = SINK_DEFAULTS,
@@ -72,9 +74,19 @@ def delta(
     ----------
     location
         A directory, or s3://bucket/folder.
+    series
+        LEDGER is a series. Copy each of its periods to LOCATION/PERIOD.
+    accept_gap
+        With --series: go on although this period is gone and its end was not copied; may be repeated.
     target_policy
         With --policy: that of another cluster behind the same proxy, to which the ledger may move.
     """
+    if accept_gap and not series:
+        raise UsageError("--accept-gap needs --series")
+    if target_policy is not None and series:
+        raise UsageError(
+            "--series cannot be combined with --target-policy: it lists the ledgers of one cluster"
+        )
     if target_policy is not None and not how.connection.trusts:
         raise UsageError("--target-policy needs --policy, that of the ledger's present cluster")
     trust = _trust(how.connection)
@@ -83,7 +95,10 @@ def delta(
     with needing_extra("delta"):
         from stele.sink.delta.destination import DeltaDestination
 
-        asyncio.run(_follow(ledger, DeltaDestination(location), how, interval_s, trust))
+        if series:
+            asyncio.run(_follow_series(ledger, location, accept_gap, how, interval_s, trust))
+        else:
+            asyncio.run(_follow(ledger, DeltaDestination(location), how, interval_s, trust))
 
 
 @sink_app.command
@@ -153,7 +168,7 @@ def compare_copy(ledger: str, location: str, /, *, session: Session = SESSION) -
     Parameters
     ----------
     location
-        The directory or s3://bucket/folder of `stele sink delta`.
+        The directory or s3://bucket/folder of `stele sink delta`, or one period's folder in it.
     """
     with needing_extra("delta"):
         from stele.sink.delta.compare import Comparison, compare
@@ -192,6 +207,25 @@ async def _follow(
         work = sink.run(once=True, timeout_s=how.connection.timeout_s) if how.once else sink.run()
         if await run_until_stopped(work, sink.metrics, how.metrics_listen, once=how.once):
             complain(f"caught up with block {sink.metrics.position_seq}")
+
+
+async def _follow_series(
+    series: str,
+    location: str,
+    accepted_gaps: tuple[str, ...],
+    how: SinkOptions,
+    interval_s: float,
+    trust: TrustPolicy,
+) -> None:
+    from stele.sink.delta.series import SeriesSink
+
+    async with how.connection.open_async(trust, how.connection.memory()) as client:
+        sink = SeriesSink(
+            client, series, location, how.table, interval_s=interval_s, accepted_gaps=accepted_gaps
+        )
+        work = sink.run(once=True, timeout_s=how.connection.timeout_s) if how.once else sink.run()
+        if await run_until_stopped(work, sink.metrics, how.metrics_listen, once=how.once):
+            complain(f"caught up with series {series}")
 
 
 def _private_text(path: Path) -> str:

@@ -36,9 +36,19 @@ class Sink:
     """Delivers the changes of some `tables`, or of all. It gathers a batch for up to `interval_s`."""
 
     def __init__(
-        self, ledger: Ledger, destination: Destination, tables: Iterable[str] = (), *, interval_s: float = 1.0
+        self,
+        ledger: Ledger,
+        destination: Destination,
+        tables: Iterable[str] = (),
+        *,
+        interval_s: float = 1.0,
+        metrics: Metrics | None = None,
+        tables_must_exist: bool = True,
     ) -> None:
-        self.metrics = Metrics(ledger.name)
+        self.metrics = metrics or Metrics(ledger.name)
+        self.writing = asyncio.Lock()
+        """Held while a batch is written. Hold it to cancel the sink between two batches."""
+        self._tables_must_exist = tables_must_exist
         self._ledger = ledger
         self._destination = destination
         self._tables = tuple(sorted(set(tables)))
@@ -80,14 +90,17 @@ class Sink:
         if self._tables and (unknown := set(self._tables) - {each.name for each in await ledger.tables()}):
             if unknown & SYSTEM_TABLES:
                 raise Invalid("a sink does not copy system tables; each revision has its context")
-            raise NotFound(f"ledger {ledger.name!r} has no table {min(unknown)!r}")
+            if self._tables_must_exist:
+                raise NotFound(f"ledger {ledger.name!r} has no table {min(unknown)!r}")
         async with (
             destination.open(ledger, self._tables) as progress,
             aclosing(Batches(ledger, progress, destination.batch_size_bytes, last_seq)) as batches,
         ):
             self.metrics.position_seq = seq_of(progress.position)
             while last_seq is None or self.metrics.position_seq < last_seq:
-                await self._write(await batches.take(self._interval_s))
+                changes = await batches.take(self._interval_s)
+                async with self.writing:
+                    await self._write(changes)
 
     async def _write(self, changes: list[RawChange]) -> None:
         writing = asyncio.create_task(self._destination.write(self._ledger, changes))

@@ -12,3 +12,7 @@ class DestinationDown(SideDown):
 
 class DestinationRefused(Conflict):
     """The sink cannot continue until its settings or the destination are changed."""
+
+
+class PeriodMissed(Conflict):
+    """A period's ledger is gone, and the sink has not delivered its end."""

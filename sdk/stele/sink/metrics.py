@@ -20,13 +20,11 @@ class Metrics(RunMetrics):
 
     def __init__(self, ledger: str) -> None:
         super().__init__("sink", ledger, ("cluster", "destination"))
-        self.position_seq = -1
-        self._newest_seq = -1
         self._complete_at_s = time.time()
-        self._timed_seq: int | None = None
+        self.begin_ledger()
         for name, text, read in (
             ("position_seq", "The last block delivered.", lambda: self.position_seq),
-            ("lag_blocks", "Blocks not yet delivered.", lambda: max(0, self._newest_seq - self.position_seq)),
+            ("lag_blocks", "Blocks not yet delivered.", self._lag_blocks),
             (
                 "lag_seconds",
                 "Time since the destination is last known to have had every block.",
@@ -34,6 +32,14 @@ class Metrics(RunMetrics):
             ),
         ):
             self._gauge(name, text, read)
+
+    def begin_ledger(self, position_seq: int = -1, newest_seq: int = -1, other_blocks: int = 0) -> None:
+        """Measure another period. `other_blocks` are undelivered blocks in the rest of its series."""
+        self.position_seq, self._newest_seq, self._other_blocks = position_seq, newest_seq, other_blocks
+        self._timed_seq: int | None = None
+
+    def _lag_blocks(self) -> int:
+        return max(0, self._newest_seq - self.position_seq) + self._other_blocks
 
     async def watch(self, ledger: Ledger) -> None:
         """Keep the lag current until cancelled."""

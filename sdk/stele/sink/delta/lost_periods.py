@@ -1,0 +1,57 @@
+"""The Delta table `lost_periods`: the periods whose ledgers are gone, and whether their copies were complete.
+
+It tells a period that was deleted before the first run from a period that the sink has missed. It also lets
+users delete the folders of these periods.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection
+
+import pyarrow as pa
+
+from stele.period.records import Period
+from stele.sink.changes import seq_of
+from stele.sink.delta import catalogue
+from stele.sink.delta.folders import Folder, storage_errors
+from stele.sink.delta.table import Stamp, Table
+from stele.sink.errors import PeriodMissed
+
+FOLDER = "lost_periods"
+SCHEMA = pa.schema({"period": pa.string(), "is_complete": pa.bool_()})
+
+_logger = logging.getLogger("stele.sink")
+
+
+@storage_errors()
+def record_lost(root: Folder, periods: Collection[Period], accepted_gaps: Collection[str]) -> None:
+    """Add the periods that the table lacks. Raises PeriodMissed and DestinationDown."""
+    table = Table.ensure(root.child(FOLDER), SCHEMA)
+    is_first_run = table.seq < 0
+    rows = [row for file in table.files() for row in table.open(file).read().to_pylist()]
+    recorded, missed = {row["period"] for row in rows}, []
+    for period in [period for period in periods if period.name not in recorded]:
+        size, last_record = _copied_size(root.child(period.name)), period.deletion or period.end
+        is_complete = last_record is not None and size >= last_record.size
+        if is_first_run and size == 0 and period.deletion is not None:
+            _logger.warning("period %s was deleted before this sink's first run", period.name)
+        elif not is_complete and period.name not in accepted_gaps:
+            missed.append(period.name)
+            continue
+        rows.append({"period": period.name, "is_complete": is_complete})
+    if is_first_run or len(rows) > len(recorded):
+        table.commit(Stamp(0, {}), list(table.write([pa.Table.from_pylist(rows, SCHEMA)])), table.files())
+    if missed:
+        raise PeriodMissed(
+            f"the sink has not copied the end of {', '.join(missed)}: the ledger was deleted or replaced, or "
+            "the token has no role on it. To go on with an incomplete copy, which may lack erasures, run "
+            f"once with {' '.join(f'--accept-gap {name}' for name in missed)}"
+        )
+
+
+def _copied_size(copy: Folder) -> int:
+    """The number of blocks that a period's folder has."""
+    folder = copy.child(catalogue.FOLDER)
+    progress = catalogue.read_progress(Table(folder)) if folder.has_log() else None
+    return 0 if progress is None else seq_of(progress.position) + 1
