@@ -118,4 +118,4 @@ def _otlp(numbers: range) -> bytes:
         record.body.string_value = "an invoice was read"
         for name, value in _attributes(number).items():
             record.attributes.add(key=name).value.string_value = value
-    return request.SerializeToString()
+    return bytes(request.SerializeToString())

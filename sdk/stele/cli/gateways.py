@@ -186,6 +186,7 @@ def logs(
     with needing_extra("logs"):
         import uvloop
 
+        from stele.receiver.allocator import release_large_buffers
         from stele.receiver.destination import Destination
         from stele.receiver.server import Receiver
     _check_listener(connections_max, tls_certificate_file, tls_key_file)
@@ -207,6 +208,7 @@ def logs(
     destination = Destination(client_of, ledger, table, is_series=series)
     receiver = Receiver(destination, rules, tls, connections_max=connections_max)
     logging.basicConfig(format="stele: %(message)s")
+    release_large_buffers()
     serving = _serve(receiver, listen, "127.0.0.1:4318")
     uvloop.run(run_until_stopped(serving, receiver.metrics, metrics_listen, once=False))
 

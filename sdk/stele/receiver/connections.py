@@ -25,7 +25,7 @@ class _Protocol(web.RequestHandler):
             server,
             loop=asyncio.get_running_loop(),
             logger=_silent,
-            access_log=None,
+            access_log=None,  # type: ignore[arg-type]
             auto_decompress=False,
             read_bufsize=limits.READ_SIZE_BYTES,
         )

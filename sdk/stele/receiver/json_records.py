@@ -14,8 +14,8 @@ import msgspec
 
 from stele.receiver import limits
 from stele.receiver.errors import Malformed, TooLarge
-from stele.receiver.json_values import parse_document
-from stele.receiver.records import RESERVED_FIELDS, KeyRules, Record, arrival, key_by_position, record_of
+from stele.receiver.json_values import parse_document, without_surrogates
+from stele.receiver.records import RESERVED_FIELDS, Arrival, KeyRules, Record, key_by_position, record_of
 from stele.receiver.scanner import Scanner
 
 _begins_array_of_objects = re.compile(rb"\s*+\[\s*+\{").match
@@ -31,7 +31,8 @@ def json_records(body: bytes, rules: KeyRules) -> Iterator[Record]:
         texts = _all(
             line.removesuffix(b"\n").removesuffix(b"\r") for line in io.BytesIO(body) if not line.isspace()
         )
-    return _records(texts, rules)
+    arrived = Arrival()
+    return (_record(text, position, arrived, rules) for position, text in enumerate(texts))
 
 
 def _all(texts: Iterator[bytes]) -> list[bytes]:
@@ -62,25 +63,23 @@ def _is_json(text: bytes) -> bool:
     return True
 
 
-def _records(texts: list[bytes], rules: KeyRules) -> Iterator[Record]:
-    arrived, batch_id = arrival()
-    for position, text in enumerate(texts):
-        fields, document = parse_document(text) or (_key_fields(text, rules), None)
-        if not RESERVED_FIELDS.isdisjoint(fields):
-            document = None
-        time = rules.time_in(fields)
-        if rules.has_id(fields):
-            key = rules.key_by_content(time, document or text)
-        else:
-            key = key_by_position(time or arrived, batch_id, position)
-        yield record_of(key, document, text)
+def _record(text: bytes, position: int, arrived: Arrival, rules: KeyRules) -> Record:
+    fields, document = parse_document(text) or (_key_fields(text, rules), None)
+    if not RESERVED_FIELDS.isdisjoint(fields):
+        document = None
+    time = rules.time_in(fields)
+    if rules.has_id(fields):
+        key = rules.key_by_content(time, document or text)
+    else:
+        key = key_by_position(time or arrived.time, arrived.batch_id, position)
+    return record_of(key, document, text)
 
 
 def _key_fields(text: bytes, rules: KeyRules) -> dict[str, object]:
     """The members with the id and the time of an object that cannot be a document."""
     names, decoder = _key_decoder((rules.id_field, *rules.time_fields))
     try:
-        values = msgspec.structs.astuple(decoder.decode(text))
+        values = msgspec.structs.astuple(decoder.decode(without_surrogates(text)))
     except (ValueError, RecursionError):
         return {}
     fields: dict[str, object] = {}

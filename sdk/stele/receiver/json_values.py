@@ -51,6 +51,11 @@ def is_small(text: bytes, value_marks: bytes = b",[{") -> bool:
     )
 
 
+def without_surrogates(text: bytes) -> bytes:
+    """A text in which msgspec can find a time or an id. It refuses lone surrogates even where it skips."""
+    return text.replace(b"\\ud", b"\\u0").replace(b"\\uD", b"\\u0")
+
+
 def parse_document(text: bytes) -> tuple[dict[str, object], bytes] | None:
     """The fields and the JSON of a document, or None if the text cannot be one."""
     if not is_small(text):

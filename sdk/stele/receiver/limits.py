@@ -15,7 +15,7 @@ SHUTDOWN_TIMEOUT_S = 5.0
 BODY_SIZE_BYTES_MAX = 16 << 20
 """Before and after decompression."""
 READ_SIZE_BYTES = 64 << 10
-WAITING_SIZE_BYTES_MAX = 32 << 20
+WAITING_SIZE_BYTES_MAX = 24 << 20
 """The decompressed bodies of all requests."""
 RECORDS_MAX = 20_000
 ENVELOPE_FIELDS_MAX = 10 * RECORDS_MAX
@@ -29,7 +29,7 @@ TURN_TIMEOUT_S = 10.0
 RETRY_AFTER_S = 1
 CLUSTER_TIMEOUT_S_DEFAULT = 20.0
 
-INLINE_SIZE_BYTES_MAX = 512 << 10
+INLINE_SIZE_BYTES_MAX = 256 << 10
 """A thread splits larger bodies into records."""
 DECODE_SLICE_S = 0.02
 """After decoding for this long, a request lets the others run."""

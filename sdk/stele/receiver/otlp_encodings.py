@@ -13,12 +13,12 @@ from itertools import islice
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
-from google.protobuf import json_format
-from google.protobuf.message import DecodeError, Message
+from google.protobuf import json_format  # type: ignore[import-untyped]
+from google.protobuf.message import DecodeError, Message  # type: ignore[import-untyped]
 
 from stele.receiver import limits
 from stele.receiver.errors import Malformed, TooLarge
-from stele.receiver.json_values import is_small, object_of
+from stele.receiver.json_values import is_small, object_of, without_surrogates
 from stele.receiver.scanner import Scanner
 
 M = TypeVar("M", bound=Message)
@@ -38,7 +38,7 @@ _MESSAGE_TAGS = bytes(number << 3 | _DELIMITED | more for number in range(1, 7) 
 
 
 class Group(NamedTuple):
-    """A message, of which `head` has the encoded fields beside its children."""
+    """A message, of which `head` has the encoded fields beside its children. Empty groups are left out."""
 
     head: bytes
     children: list[Any]
@@ -109,9 +109,10 @@ class Protobuf(Encoding):
             self._count(is_record=has_records and tag == child_tag)
             if tag != child_tag:
                 head += message[start:end]
-            else:
-                child = message[value_start:end]
-                children.append(bytes(child) if has_records else self._group(child, level + 1))
+            elif has_records:
+                children.append(bytes(message[value_start:end]))
+            elif (child := self._group(message[value_start:end], level + 1)).children:
+                children.append(child)
         return Group(bytes(head), children)
 
     def decode(self, kind: type[M], encoded: bytes) -> M | None:
@@ -194,7 +195,10 @@ class Json(Encoding):
             elif scanner.peek() == b"[":
                 for _ in scanner.elements():
                     self._count(is_record=has_records)
-                    children.append(scanner.value() if has_records else self._group(scanner, level + 1))
+                    if has_records:
+                        children.append(scanner.value())
+                    elif (child := self._group(scanner, level + 1)).children:
+                        children.append(child)
             elif scanner.value() != b"null":
                 raise Malformed(f"the member {name.decode()} must be an array")
         return Group(b"{%b}" % b",".join(members) if members else b"", children)
@@ -206,13 +210,14 @@ class Json(Encoding):
             fields = json.loads(encoded.decode() or "{}", object_pairs_hook=_checked_object)
             for name in fields.keys() & {"traceId", "spanId", "trace_id", "span_id"}:
                 fields[name] = base64.b64encode(bytes.fromhex(fields[name] or "")).decode()
-            return json_format.ParseDict(fields, kind(), ignore_unknown_fields=True)
+            json_format.ParseDict(fields, message := kind(), ignore_unknown_fields=True)
         except (json_format.ParseError, ValueError, TypeError, AttributeError, OverflowError, RecursionError):
             return None
+        return message
 
     def time_ns(self, record: bytes) -> int:
         try:
-            times = msgspec.json.decode(record, type=_Times, strict=False)
+            times = msgspec.json.decode(without_surrogates(record), type=_Times, strict=False)
         except (ValueError, RecursionError):
             return 0
         return times.time_unix_nano or times.observed_time_unix_nano

@@ -6,20 +6,21 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 import msgspec
-from google.protobuf.json_format import MessageToDict
+from google.protobuf.json_format import MessageToDict  # type: ignore[import-untyped]
 from opentelemetry.proto.common.v1.common_pb2 import AnyValue, KeyValue
 from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord, ResourceLogs, ScopeLogs
 
 from stele.format.canonical import encode_parsed
 from stele.format.limits import INTEGER_MAX
 from stele.format.times import format_time
+from stele.receiver import limits
 from stele.receiver.json_values import fraction_of, is_too_deep
 from stele.receiver.otlp_encodings import Encoding, Group
 from stele.receiver.records import (
     UID_FIELD,
+    Arrival,
     KeyRules,
     Record,
-    arrival,
     as_base64,
     field_of,
     key_by_position,
@@ -32,12 +33,11 @@ _NOT_FINITE = {"nan": "NaN", "inf": "Infinity", "-inf": "-Infinity"}
 
 def otlp_records(encoding: Encoding, body: bytes, rules: KeyRules) -> Iterator[Record]:
     """Split the body at once, and decode each record when it is needed. Raises Refusal."""
-    return _records(encoding, encoding.split(body), rules.digest(body), rules)
+    resources, digest, arrived = encoding.split(body), rules.digest(body), Arrival()
 
-
-def _records(encoding: Encoding, resources: list[Group], digest: str, rules: KeyRules) -> Iterator[Record]:
-    arrived, random_id = arrival()
-    for position, (resource, scope, shared, encoded) in enumerate(_with_shared_fields(encoding, resources)):
+    def record(
+        position: int, resource: Group, scope: Group, shared: dict[str, Any] | None, encoded: bytes
+    ) -> Record:
         message = encoding.decode(LogRecord, encoded)
         fields = {} if message is None else _record_fields(message)
         document = None if message is None or shared is None else _encoded(fields | shared)
@@ -51,10 +51,14 @@ def _records(encoding: Encoding, resources: list[Group], digest: str, rules: Key
             key = rules.key_by_content(time, source)
         elif time is None:
             # Without times, separate batches can be equal.
-            key = key_by_position(arrived, random_id, position)
+            key = key_by_position(arrived.time, arrived.batch_id, position)
         else:
             key = key_by_position(time, digest, position)
-        yield record_of(key, document, source)
+        return record_of(key, document, source)
+
+    return (
+        record(position, *parts) for position, parts in enumerate(_with_shared_fields(encoding, resources))
+    )
 
 
 def _with_shared_fields(
@@ -62,9 +66,8 @@ def _with_shared_fields(
 ) -> Iterator[tuple[Group, Group, dict[str, Any] | None, bytes]]:
     """Each record with the fields of its resource and scope, which are None if they cannot be decoded."""
     for resource in resources:
-        scopes = [scope for scope in resource.children if scope.children]
-        of_resource = _resource_fields(encoding.decode(ResourceLogs, resource.head)) if scopes else None
-        for scope in scopes:
+        of_resource = _resource_fields(encoding.decode(ResourceLogs, resource.head))
+        for scope in resource.children:
             of_scope = _scope_fields(encoding.decode(ScopeLogs, scope.head))
             shared = None if of_resource is None or of_scope is None else of_resource | of_scope
             for encoded in scope.children:
@@ -73,7 +76,7 @@ def _with_shared_fields(
 
 def _encoded(fields: dict[str, Any]) -> bytes | None:
     text = encode_parsed(fields)
-    return None if is_too_deep(fields, text) else text
+    return None if len(text) > limits.DECODED_SIZE_BYTES_MAX or is_too_deep(fields, text) else text
 
 
 def _shared(fields: dict[str, Any]) -> dict[str, Any] | None:

@@ -8,7 +8,7 @@ import hmac
 import re
 import secrets
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Literal
@@ -76,9 +76,8 @@ def time_of(value: object) -> datetime | None:
     """A time with a zone, or seconds to nanoseconds since 1970. None if it is unreadable or absurd."""
     if not isinstance(value, str | int | float):
         return None
-    text = str(value)
     try:
-        if number := _epoch_number(text):
+        if number := _epoch_number(text := str(value)):
             time = datetime_of(int(Decimal(text) * _MICROSECONDS_BY_DIGITS[len(number[1])]))
         else:
             time = datetime.fromisoformat(text.upper())
@@ -93,7 +92,7 @@ class KeyRules:
 
     id_field: str = UID_FIELD
     time_fields: tuple[str, ...] = TIME_FIELDS
-    secret: bytes | None = None
+    secret: bytes | None = field(default=None, repr=False)
 
     def has_id(self, fields: object) -> bool:
         return field_of(fields, self.id_field) not in (None, "")
@@ -119,6 +118,8 @@ def key_by_position(time: datetime, batch_id: str, position: int) -> str:
     return f"{time_prefix(time)}-{batch_id}-{position:05d}"
 
 
-def arrival() -> tuple[datetime, str]:
-    """The time and the batch id for the records of a request that have no identity."""
-    return datetime.now(UTC), secrets.token_hex(_DIGEST_SIZE_BYTES)
+class Arrival:
+    """The time and the random batch id for the records of a request that have no identity."""
+
+    def __init__(self) -> None:
+        self.time, self.batch_id = datetime.now(UTC), secrets.token_hex(_DIGEST_SIZE_BYTES)
