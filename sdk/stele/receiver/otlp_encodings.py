@@ -206,11 +206,12 @@ class Json(Encoding):
     def decode(self, kind: type[M], encoded: bytes) -> M | None:
         if not is_small(encoded):
             return None
+        message: M = kind()
         try:
             fields = json.loads(encoded.decode() or "{}", object_pairs_hook=_checked_object)
             for name in fields.keys() & {"traceId", "spanId", "trace_id", "span_id"}:
                 fields[name] = base64.b64encode(bytes.fromhex(fields[name] or "")).decode()
-            json_format.ParseDict(fields, message := kind(), ignore_unknown_fields=True)
+            json_format.ParseDict(fields, message, ignore_unknown_fields=True)
         except (json_format.ParseError, ValueError, TypeError, AttributeError, OverflowError, RecursionError):
             return None
         return message
