@@ -62,7 +62,7 @@ def write_whole(path: Path, content: bytes, *, mode: int = 0o666, owner_of: Path
         with contextlib.suppress(OSError):
             temporary.unlink(missing_ok=True)
         raise
-    _sync_directory(path.parent)
+    sync_directory(path.parent)
 
 
 def token_in(path: Path) -> str | None:
@@ -182,7 +182,7 @@ def _own_groups() -> set[int]:
     return {os.getegid(), *os.getgroups()}
 
 
-def _sync_directory(path: Path) -> None:
+def sync_directory(path: Path) -> None:
     """Sync a directory, so that a new file name survives a power failure."""
     if sys.platform != "win32":
         descriptor = os.open(path, os.O_RDONLY)

@@ -87,7 +87,11 @@ class Connection:
 
         `first_use`: without a key, pin and trust the one that the server shows. `typed` is as for Client.
         """
-        trust, how = self.trust(first_use=first_use), self._how() | {"typed": typed}
+        return self.open_trusting(self.trust(first_use=first_use), typed=typed)
+
+    def open_trusting(self, trust: TrustPolicy | None, *, typed: bool = False) -> BlockingClient:
+        """A client with another policy than that of the settings."""
+        how = self._how() | {"typed": typed}
         return BlockingClient(self.endpoints, trust=trust, memory=self.memory(), **how)
 
     def open_async(self, trust: TrustPolicy | None = None, memory: CheckpointFile | None = None) -> Client:

@@ -108,28 +108,36 @@ class Client(AccessControl):
         )
 
     async def create_ledger(
-        self, name: str, *, deletion_protection: bool | None = None, quota_size_bytes: int | None = None
+        self,
+        name: str,
+        *,
+        deletion_protection: bool | None = None,
+        quota_size_bytes: int | None = None,
+        ledger_id: str | None = None,
     ) -> LedgerInfo:
         """Create a ledger, or change the given settings of an existing one.
 
-        `quota_size_bytes` limits its contents and blocks together; 0 removes the limit.
+        `quota_size_bytes` limits its contents and blocks together; 0 removes the limit. With `ledger_id`,
+        only that ledger is changed, and none is created: raises NotFound and LedgerReplaced.
         """
         path = self.ledger(name).path
         settings = {"deletion_protection": deletion_protection, "quota_size_bytes": quota_size_bytes}
         body = {setting: value for setting, value in settings.items() if value is not None}
-        answer = await self._transport.call(Request("PUT", path, body=encode_json(body), once=bool(body)))
-        return answer.decode(LedgerInfo)
+        query = None if ledger_id is None else {"ledger_id": ledger_id}
+        request = Request("PUT", path, query, body=encode_json(body), once=bool(body))
+        return (await self._transport.call(request)).decode(LedgerInfo)
 
-    async def delete_ledger(self, name: str) -> None:
+    async def delete_ledger(self, name: str, *, ledger_id: str | None = None) -> None:
         """Delete a ledger with all its history.
 
         A new ledger that took the name meanwhile is not deleted. This client also forgets the ledger's
         checkpoints and key. Raises NotFound, and DeletionProtected while the ledger is protected.
+        Raises LedgerReplaced if it has another id than `ledger_id`.
         """
         ledger = self.ledger(name)
         info = await ledger.info()
         try:
-            await self._transport.call(Request("DELETE", ledger.path, {"ledger_id": info.id}))
+            await self._transport.call(Request("DELETE", ledger.path, {"ledger_id": ledger_id or info.id}))
         except (NotFound, LedgerReplaced) as error:
             if not error.may_have_happened:
                 raise

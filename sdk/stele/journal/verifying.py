@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager
 from dataclasses import replace
 from itertools import islice, zip_longest
@@ -29,6 +29,9 @@ from stele.verify.policy import TrustPolicy as Policy
 
 _BATCH_SIZE_BYTES = 1 << 20
 
+OnBlock = Callable[[bytes], None]
+"""Gets the line of each block after its own checks. The blocks are proved only when verification succeeds."""
+
 
 def present_checkpoint(ledger: BlockingLedger, warn: Warn = log_warning) -> SignedCheckpoint:
     """The newest checkpoint, once it covers all acknowledged writes. Warns if they cannot be sealed."""
@@ -42,16 +45,20 @@ def present_checkpoint(ledger: BlockingLedger, warn: Warn = log_warning) -> Sign
     return ledger.checkpoint()
 
 
-def verify_journal(journal: BlockingLedger, *, observer: Observer = LOGGING, cores: int = 1) -> ExportReport:
+def verify_journal(
+    journal: BlockingLedger, *, observer: Observer = LOGGING, cores: int = 1, on_block: OnBlock | None = None
+) -> ExportReport:
     """Verify all blocks, and erasures that overtake this. Raises VerificationFailed, VerificationError.
 
     With several `cores`, child processes recompute large provable indexes.
     """
     with IndexWorkers(cores) as workers:
-        return _verified(journal, observer, workers)
+        return _verified(journal, observer, workers, on_block)
 
 
-def _verified(journal: BlockingLedger, observer: Observer, workers: IndexWorkers) -> ExportReport:
+def _verified(
+    journal: BlockingLedger, observer: Observer, workers: IndexWorkers, on_block: OnBlock | None
+) -> ExportReport:
     checkpoint = present_checkpoint(journal, observer.warn)  # Raises unless it extends the one remembered.
     key = parse_key(journal.verifier_key())  # Read after it, because the checkpoint may update the policy.
     lines = journal.export(0, checkpoint.size)
@@ -64,6 +71,8 @@ def _verified(journal: BlockingLedger, observer: Observer, workers: IndexWorkers
         verifier.feed(first)
         for number, line in enumerate(lines, start=1):
             verifier.feed(line)
+            if on_block is not None and verifier.unknown is None:
+                on_block(line)
             bar.update(number, completed=number)
     report = verifier.finish()
     if (report.size, report.root) != (checkpoint.size, checkpoint.root):

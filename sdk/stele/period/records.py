@@ -122,6 +122,7 @@ class Series:
     settings: Settings | None = None
     periods: dict[str, Period] = field(default_factory=dict)
     faults: list[str] = field(default_factory=list)
+    record_count: int = 0
     next_key: str = ""
 
     @property
@@ -146,6 +147,7 @@ def series_of(name: str, documents: Iterable[Stored]) -> Series:
             fault = f"is malformed: {error}"
         if fault is not None:
             series.faults.append(f"record {document.key!r} in block {document.seq} of the list {fault}")
+    series.record_count = len(keys)
     series.next_key = next(key for number in count() if (key := f"{number:08}") not in keys)
     return series
 

@@ -1,0 +1,198 @@
+"""stele period …"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack
+from dataclasses import replace
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+from cyclopts import App
+
+from stele.cli.connection import SESSION, Session, Unverified
+from stele.cli.encryption import IdentityFiles, RecipientTexts
+from stele.cli.exits import UsageError, complain
+from stele.cli.offline.checks import check_ledger
+from stele.cli.progress import TERMINAL
+from stele.cli.verification import policy_of, verify_export_file
+from stele.client import BlockingClient, Forbidden, NotFound, TrustPolicy, VerificationFailed
+from stele.client.times import time_text
+from stele.encryption import Identities
+from stele.period.deletion import Archive, deletable_at, obstacle_of
+from stele.period.listing import SeriesList, Step
+from stele.period.names import Unit, check_series_name, list_name
+from stele.period.records import Period, Series
+from stele.period.rotation import rotate
+from stele.period.verifying import Finding, exported_series, proved_series, verify_periods
+
+PERIOD_COLUMNS = ("name", "state", "begun_at", "ended_at", "size_bytes", "deletable_at", "kept_because")
+
+period_app = App(name="period", help="Keep a log in a ledger for each day, month or year.")
+
+
+def _open_for_periods(session: Session) -> BlockingClient:
+    """A client that needs no outside witnesses, because they do not know the origin of a new period."""
+    policy = policy_of(session, session.verifier_key)
+    if policy is None or not policy.logs:
+        return session.open(first_use=True)
+    return session.open_trusting(TrustPolicy.of(policy.of_replicas(policy.logs[0].name)))
+
+
+@period_app.command(name="rotate")
+def rotate_series(
+    series: str,
+    /,
+    *,
+    by: Unit | None = None,
+    keep_days: int | None = None,
+    export_to: Path | None = None,
+    recipient: RecipientTexts = (),
+    session: Session = SESSION,
+) -> None:
+    """Begin the present period, end earlier ones, and delete those whose retention is over.
+
+    Run it from a timer, with the role admin on the cluster. A repeat is always safe.
+
+    Parameters
+    ----------
+    series
+        Its name. The series audit has the ledgers audit-periods and, for example, audit-2027-02.
+    by
+        The length of a period, in UTC. The first run needs it.
+    keep_days
+        Delete a period so many days after its end. The series remembers it, and it can only be raised.
+    export_to
+        A folder to export each period to before its deletion. From then on, deletions need this option.
+    """
+    if recipient and export_to is None:
+        raise UsageError("--recipient is for exports: give --export-to")
+    archive = None if export_to is None else Archive(export_to, recipient)
+    steps: dict[Step, None] = {}
+    try:
+        with _open_for_periods(session) as client:
+            rotate(
+                client,
+                series,
+                unit=by,
+                keep_days=keep_days,
+                archive=archive,
+                observer=TERMINAL,
+                on_step=steps.setdefault,
+            )
+    finally:
+        session.printer().items([step._asdict() for step in steps], Step._fields)
+
+
+@period_app.command(name="list")
+def list_periods(series: str, /, *, unverified: Unverified = False, session: Session = SESSION) -> None:
+    """List the periods of a series, and when each may be deleted.
+
+    Parameters
+    ----------
+    series
+        Its name.
+    """
+    with session.open_unproved("the state of periods", unverified=unverified) as client:
+        listed = SeriesList(client, series).read()
+        items = [_period_item(client, listed, period) for period in listed.periods.values()]
+    for fault in listed.faults:
+        complain(f"warning: {fault}")
+    session.printer().items(items, PERIOD_COLUMNS)
+
+
+def _period_item(client: BlockingClient, series: Series, period: Period) -> dict[str, Any]:
+    last = period.deletion or period.end
+    item: dict[str, Any] = {
+        "name": period.name,
+        "state": period.state,
+        "ledger_id": period.ledger_id,
+        "begun_at": period.begun_at,
+        "ended_at": period.ended_at,
+        "deleted_at": period.deleted_at,
+        "blocks": last and last.size,
+        "size_bytes": None,
+        "deletable_at": None if period.deletion else series.kept_until(period),
+        "kept_because": None,
+        "export": period.deletion and period.deletion.export,
+    }
+    try:
+        item |= _ledger_item(client, series, period)
+    except NotFound:
+        item["state"] = "deleted" if period.deletion else "missing"
+    except Forbidden as error:
+        if period.deletion is None:
+            complain(f"warning: {period.name} is shown as the list has it: {error}")
+    return {name: time_text(value) if isinstance(value, datetime) else value for name, value in item.items()}
+
+
+def _ledger_item(client: BlockingClient, series: Series, period: Period) -> dict[str, Any]:
+    ledger = client.ledger(period.name)
+    info = ledger.info()
+    if info.id != period.ledger_id:
+        return {"state": "deleted" if period.deletion else "replaced"}
+    usage, until = ledger.usage(), deletable_at(series, period, ledger)
+    return {
+        "state": "deleting" if period.deletion else period.state,
+        "blocks": info.size,
+        "size_bytes": usage.content_size_bytes + usage.blocks_size_bytes,
+        "deletable_at": until,
+        "kept_because": until and obstacle_of(info, ledger),
+    }
+
+
+@period_app.command(name="verify")
+def verify_series(
+    series: str,
+    /,
+    *,
+    exports: Path | None = None,
+    list_file: str | None = None,
+    identity: IdentityFiles = (),
+    session: Session = SESSION,
+) -> None:
+    """Verify the list of a series, and each period against it.
+
+    The policy or key is that of the list. Exit code 6: a period is missing, shortened, replaced or altered,
+    or was deleted too early.
+
+    Parameters
+    ----------
+    series
+        Its name.
+    exports
+        The folder with the exports of deleted periods. Without it, they are not checked.
+    list_file
+        An export of the list. The exports are then verified against it, without a cluster.
+    """
+    check_series_name(series)
+    if list_file is not None and exports is None:
+        raise UsageError("--list-file verifies exports: give --exports")
+    identities, name = Identities.read(identity), list_name(series)
+    with ExitStack() as stack:
+        client = None
+        if list_file is None:
+            with session.open(first_use=True) as own:
+                key = session.trusted_key(own, name)
+                proved = proved_series(own.ledger(name), TERMINAL)
+            trusting = session if session.trusts else replace(session, verifier_key=key)
+            client = stack.enter_context(_open_for_periods(trusting))
+        else:
+            policy = policy_of(session, session.verifier_key)
+            if policy is None:
+                raise UsageError("--list-file is checked against --policy or --verifier-key")
+            export = verify_export_file(list_file, policy, identity=identity)
+            check_ledger(export.report.name, name, policy)
+            proved = exported_series(export)
+        findings = list(verify_periods(proved, client, exports, identities, TERMINAL))
+    session.printer().items([finding._asdict() for finding in findings], Finding._fields[:3])
+    for finding in findings:
+        if finding.late_writes or finding.result == "not checked":
+            complain(f"warning: {finding.period}: {finding.result}, {finding.detail}")
+    if failures := [*proved.faults, *_failures(findings)]:
+        raise VerificationFailed("; ".join(failures))
+
+
+def _failures(findings: list[Finding]) -> Iterator[str]:
+    return (f"{finding.period}: {finding.detail}" for finding in findings if finding.result == "FAILED")

@@ -1,0 +1,99 @@
+"""Give a new period the definitions of the previous one. Each step is idempotent."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from stele.client import BlockingClient, BlockingLedger, ConditionFailed, Conflict, TableInfo
+from stele.journal.importing import wait_for_indexes
+from stele.observer import Observer
+from stele.query.syntax.declarations import definitions_of
+from stele.rules.declaration import Declaration
+
+FIRST_TABLE = "events"
+
+
+def define_first(target: BlockingLedger, keep_days: int | None) -> None:
+    """Define the first period. It keeps the tables that an administrator has created in it."""
+    if FIRST_TABLE not in {table.name for table in _active_tables(target)}:
+        target.create_table(FIRST_TABLE, write_once=True)
+    for table in _active_tables(target):
+        _copy_retention(target, target, table.name, keep_days)
+
+
+def copy_definitions(
+    source: BlockingLedger, target: BlockingLedger, keep_days: int | None, observer: Observer
+) -> None:
+    """Copy tables, indexes and rules. Raises Conflict for a table that cannot be copied exactly."""
+    tables = _active_tables(source)
+    # References may form a cycle, so they are added once all tables exist.
+    for table in tables:
+        declaration = table.declaration or Declaration()
+        with suppress(ConditionFailed):  # It exists with another declaration, which is compared below.
+            target.create_table(
+                table.name,
+                definitions_of(replace(declaration, references=())),
+                closed=declaration.closed,
+                write_once=table.write_once_seq is not None,
+            )
+    for table in tables:
+        copy = target.table(table.name)
+        if table.declaration and table.declaration.references and table.declaration != copy.declaration:
+            copy = target.declare_table(table.name, definitions_of(table.declaration))
+        _compare(table, copy, source.name, target.name)
+        for index in table.indexes:
+            if index.state != "failed":
+                options = {"unique": index.unique, "provable": index.provable, "sum": index.sum}
+                target.create_index(table.name, index.name, index.fields, **options)
+    wait_for_indexes(target, observer, only_unique=False)
+    # Rules come last, because they keep a ledger whose preparation has failed from being deleted.
+    for table in tables:
+        _copy_retention(source, target, table.name, keep_days)
+        _copy_approval_rules(source, target, table.name)
+
+
+def copy_grants(client: BlockingClient, source: str, target: str) -> None:
+    """Repeat the grants on a ledger and its tables for another ledger."""
+    for grant in client.grants():
+        if grant.ledger == source:
+            client.add_grant(grant.principal, grant.role, ledger=target, table=grant.table)
+
+
+def _active_tables(ledger: BlockingLedger) -> list[TableInfo]:
+    return [table for table in ledger.tables() if table.state == "active"]
+
+
+def _compare(table: TableInfo, copy: TableInfo, source: str, target: str) -> None:
+    is_writable = table.write_once_seq is None
+    if table.declaration != copy.declaration or is_writable != (copy.write_once_seq is None):
+        raise Conflict(
+            f"table {table.name!r} of {target} differs from that of {source}, which stays open. It has "
+            "changed since an earlier attempt, or has types or defaults of PostgreSQL's dialect: drop it in "
+            f"{target}, create it there with the original statement, and repeat the command"
+        )
+
+
+def _copy_retention(
+    source: BlockingLedger, target: BlockingLedger, table: str, keep_days: int | None
+) -> None:
+    """A table whose documents expire keeps its own retention. Others get at least that of the series."""
+    rules, present = source.retention(table, verify=False), target.retention(table, verify=False)
+    days = max(rules.keep_days or 0, present.keep_days or 0)
+    if rules.erase_after_days is None:
+        days = max(days, keep_days or 0)
+    if (days, rules.erase_after_days) != (present.keep_days or 0, present.erase_after_days):
+        target.set_retention(table, keep_days=days, erase_after_days=rules.erase_after_days)
+
+
+def _copy_approval_rules(source: BlockingLedger, target: BlockingLedger, table: str) -> None:
+    rules = source.approval_rules(table, verify=False).rules
+    if rules and not target.approval_rules(table, verify=False).rules:
+        with suppress(ConditionFailed):  # Another run has set them.
+            target.set_approval_rules(table, rules, since=None)
+    if target.approval_rules(table, verify=False).rules != rules:
+        raise Conflict(
+            f"table {table!r} of {target.name} has other approval rules than that of {source.name}, which "
+            "stays open: make them equal, and repeat the command"
+        )

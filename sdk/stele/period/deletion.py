@@ -1,0 +1,152 @@
+"""Delete periods after their retention."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from stele.client import BlockingClient, BlockingLedger, Conflict, LedgerInfo
+from stele.client.times import time_text
+from stele.encryption import Identities
+from stele.encryption.keys import temporary_keys
+from stele.errors import InputError
+from stele.files import sync_directory
+from stele.journal.exporting import export_journal
+from stele.observer import Observer
+from stele.period.journals import check_export, check_ledger, tally_from
+from stele.period.listing import SeriesList, Step, inventory_of
+from stele.period.records import Deletion, Period, Series
+from stele.verify.export import ExportReport
+
+
+@dataclass(frozen=True)
+class Archive:
+    """The folder for exports, and the public keys for which they are encrypted."""
+
+    folder: Path
+    recipients: Sequence[str] = ()
+
+    def store(self, period: Period, ledger: BlockingLedger, observer: Observer) -> tuple[ExportReport, str]:
+        """Export and verify a period. Returns the report, and the file's name. Raises as `check_export`."""
+        recipients, identities, suffix = [*self.recipients], Identities(), ".ndjson.gz"
+        if recipients:  # A further key, which is never stored, lets this process verify the file.
+            own, identities = temporary_keys()
+            recipients, suffix = [*recipients, *own.names], f"{suffix}.age"
+        try:
+            self.folder.mkdir(parents=True, exist_ok=True)
+            with TemporaryDirectory(dir=self.folder, prefix=f".{_stem(period)}.") as drafts:
+                draft = Path(drafts, f"draft{suffix}")
+                export_journal(ledger, draft, observer=observer, recipients=recipients)
+                report, _ = check_export(period, draft, identities, observer)
+                # With the size in the name, a slow run cannot replace a longer export.
+                name = f"{_stem(period)}.{report.size}{suffix}"
+                os.replace(draft, self.folder / name)
+            for folder in (self.folder, self.folder.resolve().parent):
+                sync_directory(folder)
+        except OSError as error:
+            raise InputError(f"cannot export to {self.folder}: {error.strerror or error}") from error
+        return report, name
+
+    def tidy(self, period: Period) -> None:
+        """Remove drafts and shorter exports of a deleted period, which may have contents erased since."""
+        recorded = None if period.deletion is None else period.deletion.export
+        if recorded is None or not (self.folder / recorded).is_file():
+            return
+        try:
+            for drafts in self.folder.glob(f".{_stem(period)}.*"):
+                shutil.rmtree(drafts)
+            for file in self.folder.glob(f"{_stem(period)}.*"):
+                if re.fullmatch(r"[^.]+\.\w+\.\d+\.ndjson\.gz(\.age)?", file.name) and file.name != recorded:
+                    file.unlink(missing_ok=True)
+        except OSError as error:
+            raise InputError(f"cannot tidy {self.folder}: {error.strerror or error}") from error
+
+
+def _stem(period: Period) -> str:
+    return f"{period.name}.{period.ledger_id[:8]}"
+
+
+def deletable_at(series: Series, period: Period, ledger: BlockingLedger) -> datetime | None:
+    """The end of the longest retention, counted from the period's end or a later write; None for never."""
+    kept_until = series.kept_until(period)
+    if kept_until is None or period.end is None or period.ended_at is None:
+        return None
+    tables = inventory_of(ledger).tables  # Also dropped tables, whose retention lasts.
+    days = [ledger.retention(table.id, verify=False).keep_days or 0 for table in tables if not table.system]
+    later = tally_from(ledger, period.end.size)
+    written_at, changed_at = (
+        max(period.ended_at, at or period.ended_at) for at in (later.written_at, later.changed_at)
+    )
+    # The cluster also counts a table's retention from a change of its rules, such as the release of a hold.
+    return max(kept_until + (written_at - period.ended_at), changed_at + timedelta(days=max(days, default=0)))
+
+
+def obstacle_of(info: LedgerInfo, ledger: BlockingLedger) -> str | None:
+    """What keeps a ledger regardless of its age, if anything."""
+    if info.deletion_protection:
+        return "it has deletion protection"
+    if info.importing or info.move is not None:
+        return "it is being imported or moved"
+    if info.expiry_paused:
+        return "a restore or import may have lost holds: place them again, and run stele retention resume"
+    for table in ledger.tables():
+        if ledger.retention(table.name, verify=False).holds:
+            return f"table {table.name!r} has a hold"
+        if table.state == "active" and ledger.approval_rules(table.name, verify=False).rules:
+            return f"table {table.name!r} has approval rules"
+    return None
+
+
+def delete_period(
+    client: BlockingClient, listed: SeriesList, period: Period, archive: Archive | None, observer: Observer
+) -> Step:
+    """Export, verify and delete an ended period, unless something keeps it. Raises as `Archive.store`."""
+    ledger = client.ledger(period.name)
+    if (reason := _why_kept(listed, period, ledger, archive)) is not None:
+        return _kept(period, reason)
+    if archive is None:
+        report, export = check_ledger(period, ledger, observer)[0], None
+    else:
+        report, export = archive.store(period, ledger, observer)
+    # Verification can take hours.
+    if (reason := _why_kept(listed, period, ledger, archive)) is not None:
+        return _kept(period, reason)
+    record = Deletion(period.name, period.ledger_id, report.size, (report.root or b"").hex(), export)
+    if record != period.deletion:
+        listed.append(record)
+    period = listed.series.periods[period.name]
+    if period.deletion != record or ledger.info().size != record.size:
+        return _kept(period, "it has changed since it was verified, so the next run verifies it again")
+    try:
+        client.delete_ledger(period.name, ledger_id=period.ledger_id)
+    except Conflict as error:
+        return _kept(period, str(error))
+    return Step(period.name, "deleted", "" if export is None else f"exported as {export}")
+
+
+def _why_kept(
+    listed: SeriesList, period: Period, ledger: BlockingLedger, archive: Archive | None
+) -> str | None:
+    settings = listed.settings
+    if (obstacle := obstacle_of(ledger.info(), ledger)) is not None:
+        return obstacle
+    until = deletable_at(listed.series, period, ledger)
+    if until is not None and listed.cluster_time() < until:
+        return f"a later change, or the retention of a table, keeps it until {time_text(until)}"
+    if settings.exports and archive is None:
+        return "the series exports its periods: give --export-to"
+    if settings.encrypts and not (archive and archive.recipients):
+        return "the series encrypts its exports: give --recipient"
+    return None
+
+
+def _kept(period: Period, reason: str) -> Step:
+    return Step(
+        period.name, "kept", reason + (", although its deletion is recorded" if period.deletion else "")
+    )

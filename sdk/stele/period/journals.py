@@ -1,0 +1,124 @@
+"""Check the journal of a period against the list, in its cluster or in an export."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from datetime import datetime
+from itertools import islice
+from pathlib import Path
+
+import msgspec
+
+from stele.client import BlockingLedger, VerificationFailed
+from stele.encryption import Identities
+from stele.format.names import table_name
+from stele.journal.verifying import VerifiedExport, verify_journal
+from stele.observer import Observer
+from stele.period.listing import inventory_of
+from stele.period.records import Period
+from stele.rules.system import is_roots_name
+from stele.rules.table import TableEntry
+from stele.verify import shape
+from stele.verify.export import ExportReport
+from stele.verify.history import CATALOGUE
+from stele.verify.merkle import TreeBuilder, leaf_hash
+
+_decoder = msgspec.json.Decoder(shape.Block)
+
+
+def block_of(line: bytes) -> shape.Block:
+    """Raises Malformed."""
+    return shape.decode(_decoder, line, "block")
+
+
+class Tally:
+    """Reads consecutive blocks, and notes the documents that are written from `from_seq` on.
+
+    `roots` has the journal's root in hex at each of `sizes`, if it is read from its first block.
+    """
+
+    def __init__(self, from_seq: int | None, sizes: Iterable[int] = (), system: Iterable[str] = ()) -> None:
+        self._from_seq, self._sizes, self._system = from_seq, set(sizes), {CATALOGUE, *system}
+        self._tree = TreeBuilder()
+        self.roots: dict[int, str] = {}
+        self.writes = 0
+        self.written_at: datetime | None = None
+        self.changed_at: datetime | None = None
+        """As `written_at`, for revisions of any table, including the catalogue, but not for roots."""
+
+    def read(self, line: bytes) -> None:
+        block = block_of(line)
+        self._tree.append(leaf_hash(shape.canonical(block.header)))
+        if self._tree.size in self._sizes:
+            self.roots[self._tree.size] = self._tree.root().hex()
+        counts = self._from_seq is not None and block.header.seq >= self._from_seq
+        at = datetime.fromisoformat(block.header.at)
+        for revision in block.revisions:
+            if counts and not is_roots_name(table_name(revision.leaf.table)):
+                self.changed_at = at
+            if revision.leaf.table == CATALOGUE and isinstance(revision.data, msgspec.Raw):
+                if msgspec.json.decode(revision.data, type=TableEntry).system:
+                    self._system.add(f"{revision.leaf.key}@{block.header.seq}")
+            elif counts and block.header.kind == "tx" and revision.leaf.table not in self._system:
+                self.writes += 1
+                self.written_at = at
+
+
+def tally_from(ledger: BlockingLedger, from_seq: int, *, until_write: bool = False) -> Tally:
+    """Read the blocks from `from_seq` on, without proof. `until_write`: stop at the first document."""
+    inventory = inventory_of(ledger)
+    tally = Tally(from_seq, system=[table.id for table in inventory.tables if table.system])
+    if from_seq <= inventory.read_seq:
+        for line in islice(ledger.export(from_seq, inventory.read_seq + 1), 1, None):
+            tally.read(line)
+            if until_write and tally.writes:
+                break
+    return tally
+
+
+def check_ledger(period: Period, ledger: BlockingLedger, observer: Observer) -> tuple[ExportReport, Tally]:
+    """Verify a period in its cluster. Raises VerificationFailed and VerificationError."""
+    tally = _tally_of(period)
+    _check_id(period, ledger.name, ledger.info().id)
+    report = verify_journal(ledger, observer=observer, on_block=tally.read)
+    _compare(period, report, tally)
+    return report, tally
+
+
+def check_export(
+    period: Period, path: Path, identities: Identities, observer: Observer
+) -> tuple[ExportReport, Tally]:
+    """Verify a period in a file. Raises as `check_ledger`, and InputError.
+
+    The roots in the list prove the blocks, so the keys that have signed the file do not matter.
+    """
+    export, tally = VerifiedExport(path, None, observer=observer, identities=identities), _tally_of(period)
+    report = export.report
+    if report.first_seq or report.blocks != report.size or report.withheld or report.erasures_beyond:
+        raise VerificationFailed(f"{path} lacks blocks or contents of its ledger")
+    with export.open() as source:
+        for line in islice(export.reread(source), 1, None):
+            tally.read(line)
+    _compare(period, report, tally)
+    return report, tally
+
+
+def _tally_of(period: Period) -> Tally:
+    sizes = [record.size for record in (period.end, period.deletion) if record is not None]
+    return Tally(None if period.end is None else period.end.size, sizes)
+
+
+def _check_id(period: Period, name: str, ledger_id: str) -> None:
+    if (name, ledger_id) != (period.name, period.ledger_id):
+        raise VerificationFailed(
+            f"it was replaced: the list has the id {period.ledger_id}, and this is {name} with {ledger_id}"
+        )
+
+
+def _compare(period: Period, report: ExportReport, tally: Tally) -> None:
+    _check_id(period, report.name, report.ledger)
+    for record in (period.end, period.deletion):
+        if record is not None and report.size < record.size:
+            raise VerificationFailed(f"it was shortened to {report.size} of {record.size} blocks")
+        if record is not None and tally.roots[record.size] != record.root:
+            raise VerificationFailed(f"it was altered: its first {record.size} blocks have another root")

@@ -1,0 +1,103 @@
+"""Create, read and extend the list of a series in its cluster."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import NamedTuple
+from uuid import uuid4
+
+import msgspec
+
+from stele.client import BlockingClient, Conflict, Ledger, NotFound, Put, VerificationFailed
+from stele.client.bridge import blocking
+from stele.period.names import check_series_name, list_name
+from stele.period.records import (
+    RECORDS_TABLE,
+    SUMMARIES_TABLE,
+    Record,
+    Series,
+    Settings,
+    series_of,
+    summary_key,
+)
+
+inventory_of = blocking(Ledger._inventory)
+
+
+class Step(NamedTuple):
+    """What a rotation has done with a ledger: "opened", "ended", "deleted", "kept", "closed", "removed"."""
+
+    ledger: str
+    action: str
+    detail: str = ""
+
+
+class Overtaken(Exception):
+    """Another run has changed the list, so decisions that rest on its former state are void."""
+
+
+class SeriesList:
+    """The list of a series. `series` is its state when it was last read, without proof."""
+
+    def __init__(self, client: BlockingClient, name: str) -> None:
+        check_series_name(name)
+        self._client, self._ledger = client, client.ledger(list_name(name))
+        self.series = Series(name)
+
+    @property
+    def settings(self) -> Settings:
+        """Raises NotFound until the first run has recorded them."""
+        if self.series.settings is None:
+            raise NotFound(f"series {self.series.name!r} has no settings yet: run stele period rotate")
+        return self.series.settings
+
+    def read(self) -> Series:
+        """Raises NotFound if there is no list, and VerificationFailed if records were erased."""
+        documents = self._ledger.scan(RECORDS_TABLE, on_erased=self._refuse_erased)
+        self.series = series_of(self.series.name, documents)
+        return self.series
+
+    def _refuse_erased(self, count: int) -> None:
+        raise VerificationFailed(
+            f"{count} of the records in {self._ledger.name} were erased, so the series cannot go on: see "
+            "stele period verify, and begin another series"
+        )
+
+    def create(self) -> None:
+        """Create the list, or complete it. Raises Conflict if another ledger has its name."""
+        self._client.create_ledger(self._ledger.name)
+        if {table.name for table in self._ledger.tables()} - {RECORDS_TABLE, SUMMARIES_TABLE}:
+            raise Conflict(
+                f"ledger {self._ledger.name!r} has other tables than the list of a series: choose another "
+                "name for the series"
+            )
+        self._client.create_ledger(self._ledger.name, deletion_protection=True)
+        for table in (SUMMARIES_TABLE, RECORDS_TABLE):
+            self._ledger.create_table(table, write_once=True)
+
+    def exists(self) -> bool:
+        """Read the list if it has its tables."""
+        try:
+            self.read()
+        except NotFound:
+            return False
+        return True
+
+    def confirm(self, own_records: int = 0) -> None:
+        """Read the list again. Raises Overtaken if another run has appended a record."""
+        expected = self.series.record_count + own_records
+        if self.read().record_count != expected:
+            raise Overtaken
+
+    def append(self, record: Record) -> None:
+        """Raises Conflict or Overtaken if another run has appended a record since the list was read."""
+        key, data = self.series.next_key, msgspec.to_builtins(record)
+        puts = [Put(RECORDS_TABLE, key, data), Put(SUMMARIES_TABLE, summary_key(key, data), {})]
+        # The default key expires by this machine's clock, which may be wrong.
+        self._ledger.write(puts, idempotency_key=str(uuid4()))
+        self.confirm(own_records=1)
+
+    def cluster_time(self) -> datetime:
+        """The present time by the leader's clock."""
+        at: datetime = inventory_of(self._ledger).at
+        return at

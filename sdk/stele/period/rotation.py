@@ -1,0 +1,276 @@
+"""Begin the present period of a series, end earlier ones, and delete those whose retention is over.
+
+The list decides, and a run makes the ledgers agree with it. A quota cannot be set under a condition, so a
+slow run may close or open the wrong ledger. Each stage therefore ends with a pass in which no other run has
+changed the list.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import datetime
+
+from stele.client import (
+    BlockingClient,
+    Conflict,
+    LedgerInfo,
+    NotFound,
+    SteleError,
+    Unavailable,
+    VerificationFailed,
+)
+from stele.encryption import Recipients
+from stele.errors import InputError, UsageError
+from stele.journal.verifying import present_checkpoint
+from stele.observer import LOGGING, Observer
+from stele.period.copying import copy_definitions, copy_grants, define_first
+from stele.period.deletion import Archive, delete_period
+from stele.period.journals import tally_from
+from stele.period.listing import Overtaken, SeriesList, Step
+from stele.period.names import (
+    CLOSED_QUOTA_SIZE_BYTES,
+    Unit,
+    is_open,
+    is_period_name,
+    period_name,
+    periods_among,
+)
+from stele.period.records import Beginning, End, Period, Settings
+from stele.rules.changes import RETENTION_DAYS_MAX
+from stele.verify.errors import VerificationError
+
+_PASSES_MAX = 20
+_FAILURES = (SteleError, VerificationError, InputError)
+
+
+def rotate(
+    client: BlockingClient,
+    series: str,
+    *,
+    unit: Unit | None = None,
+    keep_days: int | None = None,
+    archive: Archive | None = None,
+    now: datetime | None = None,
+    observer: Observer = LOGGING,
+    on_step: Callable[[Step], None] = lambda _: None,
+) -> str:
+    """Rotate as `stele period rotate` does. Returns the name of the open period.
+
+    `client` needs a trust policy. `now` chooses the period in place of the cluster's time, and has no effect
+    on deletions. Raises UsageError, InputError, SteleError and VerificationError; a repeat is always safe.
+    """
+    listed = SeriesList(client, series)
+    if not client.ledger(series).verifies:
+        raise UsageError("a rotation verifies checkpoints: give the client a trust policy")
+    if keep_days is not None and not 1 <= keep_days <= RETENTION_DAYS_MAX:
+        raise UsageError(f"--keep-days must be from 1 to {RETENTION_DAYS_MAX}")
+    Recipients.parse(archive.recipients if archive else ())  # A wrong key must not wait for the first export.
+    if not listed.exists():
+        if unit is None:
+            raise UsageError(f"there is no series {series!r}: give --by to begin it")
+        listed.create()
+        listed.read()
+    run = _Rotation(client, listed, archive, observer, on_step)
+    run.until_settled(lambda: run.configure(unit, keep_days))
+    run.until_settled(lambda: run.advance(now or listed.cluster_time()))
+    run.until_settled(run.delete_expired)
+    run.until_settled(run.tidy)
+    for fault in listed.series.faults:
+        observer.warn(f"warning: {fault}")
+    return next(reversed(listed.series.periods))
+
+
+class _Rotation:
+    """The stages of one run."""
+
+    def __init__(
+        self,
+        client: BlockingClient,
+        listed: SeriesList,
+        archive: Archive | None,
+        observer: Observer,
+        on_step: Callable[[Step], None],
+    ) -> None:
+        self._client, self._list, self._archive = client, listed, archive
+        self._observer, self._on_step = observer, on_step
+        self._name = listed.series.name
+
+    def until_settled(self, stage: Callable[[], None]) -> None:
+        """Repeat a stage until no other run has changed the list meanwhile."""
+        for _ in range(_PASSES_MAX):
+            with suppress(Overtaken):
+                try:
+                    stage()
+                except _FAILURES:
+                    self._list.confirm()
+                    raise
+                self._list.confirm()
+                return
+        raise Unavailable(f"other runs keep changing series {self._name!r}: repeat the command")
+
+    def configure(self, unit: Unit | None, keep_days: int | None) -> None:
+        former = self._list.series.settings or (None if unit is None else Settings(unit))
+        if former is None:
+            raise UsageError(f"series {self._name!r} has no unit yet: give --by")
+        wanted = Settings(
+            unit or former.unit,
+            keep_days or former.keep_days,
+            former.exports or self._archive is not None,
+            former.encrypts or bool(self._archive and self._archive.recipients),
+        )
+        if not wanted.may_follow(former):
+            retention = "" if former.keep_days is None else f", and keeps them {former.keep_days} days"
+            raise Conflict(
+                f"series {self._name!r} has periods by {former.unit}{retention}. Its unit cannot change, and "
+                "its retention can only be raised"
+            )
+        if wanted != self._list.series.settings:
+            self._list.append(wanted)
+
+    def advance(self, now: datetime) -> None:
+        """Repair what an interrupted run has left, then begin the period of `now`."""
+        settings = self._list.settings
+        self._settle()
+        name, newest = period_name(self._name, settings.unit, now), self._list.series.newest
+        if newest is None or newest.name < name:
+            self._begin(name, settings)
+            self._settle()
+        elif self._ledger_of(newest, self._ledgers()) is None:
+            raise VerificationFailed(f"the open period {newest.name} is missing, or was replaced")
+        elif newest.name != name:
+            self._observer.warn(f"warning: {newest.name} has begun before its time, and stays open")
+
+    def _ledgers(self) -> dict[str, LedgerInfo]:
+        return {info.name: info for info in periods_among(self._name, self._client.ledgers())}
+
+    @staticmethod
+    def _ledger_of(period: Period, ledgers: dict[str, LedgerInfo]) -> LedgerInfo | None:
+        info = ledgers.get(period.name)
+        return info if info is not None and info.id == period.ledger_id else None
+
+    def _has_documents(self, info: LedgerInfo) -> bool:
+        return tally_from(self._client.ledger(info.name), 0, until_write=True).writes > 0
+
+    def _set_quota(self, info: LedgerInfo, quota_size_bytes: int) -> None:
+        self._client.create_ledger(info.name, quota_size_bytes=quota_size_bytes, ledger_id=info.id)
+
+    def _begin(self, name: str, settings: Settings) -> None:
+        ledgers, periods = self._ledgers(), list(self._list.series.periods.values())
+        sources = [(period, info) for period in periods if (info := self._ledger_of(period, ledgers))]
+        if periods and not sources:
+            raise VerificationFailed(f"series {self._name!r} has lost all periods, and so its definitions")
+        info = self._empty_and_closed(name, ledgers.get(name))
+        target = self._client.ledger(name)
+        if sources:
+            previous, source = sources[-1]
+            copy_definitions(self._client.ledger(source.name), target, settings.keep_days, self._observer)
+            copy_grants(self._client, source.name, name)
+            is_protected = source.deletion_protection
+            quota_size_bytes = source.quota_size_bytes if is_open(source) else previous.quota_size_bytes
+        else:
+            define_first(target, settings.keep_days)
+            is_protected, quota_size_bytes = settings.keep_days is None, 0
+        self._client.create_ledger(name, deletion_protection=is_protected, ledger_id=info.id)
+        self._list.append(Beginning(name, info.id, quota_size_bytes))
+
+    def _empty_and_closed(self, name: str, present: LedgerInfo | None) -> LedgerInfo:
+        """Create or adopt a ledger. Raises Conflict if it has documents, and leaves its quota as it was."""
+        if present is None or not self._has_documents(present):
+            info = self._client.create_ledger(name, quota_size_bytes=CLOSED_QUOTA_SIZE_BYTES)
+            has_documents = self._has_documents(info)
+            self._list.confirm()
+            if not has_documents:
+                return info
+            self._set_quota(info, 0 if present is None else present.quota_size_bytes)
+        raise Conflict(
+            f"ledger {name!r} has documents, and series {self._name!r} has not begun it, so the previous "
+            "period stays open: export and delete that ledger, and repeat the command"
+        )
+
+    def _settle(self) -> None:
+        """Open the newest period, then close and end all others."""
+        ledgers = self._ledgers()
+        for period in reversed(list(self._list.series.periods.values())):
+            info = self._ledger_of(period, ledgers)
+            if period.state == "open":
+                if info is None:
+                    return  # Writers may still have an earlier period.
+                if not is_open(info):
+                    self._set_quota(info, period.quota_size_bytes)
+                    self._on_step(Step(period.name, "opened"))
+            elif info is not None:
+                if is_open(info):
+                    self._set_quota(info, CLOSED_QUOTA_SIZE_BYTES)
+                if period.end is None:
+                    self._end(period)
+                elif is_open(info):
+                    self._on_step(Step(period.name, "closed", "it was open after its end"))
+
+    def _end(self, period: Period) -> None:
+        ledger = self._client.ledger(period.name)
+        info = ledger.info()
+        present_checkpoint(ledger, self._observer.warn)
+        voters = sum(member.voter for member in self._client.cluster(of=period.name).members)
+        checkpoint = ledger.checkpoint(cosignatures=voters // 2 + 1)
+        if info.id != period.ledger_id or is_open(info) or checkpoint.size < info.size:
+            raise Unavailable(f"{period.name} is not closed and sealed yet: repeat the command")
+        self._list.append(End(period.name, info.id, checkpoint.size, checkpoint.root.hex(), checkpoint.note))
+        self._on_step(Step(period.name, "ended", f"with {checkpoint.size} blocks"))
+
+    def delete_expired(self) -> None:
+        """Delete what is due. One period that fails does not keep the others."""
+        now, ledgers, failures = self._list.cluster_time(), self._ledgers(), []
+        for name in list(self._list.series.periods):
+            period = self._list.series.periods[name]
+            kept_until = self._list.series.kept_until(period)
+            if kept_until is None or now < kept_until or self._ledger_of(period, ledgers) is None:
+                continue
+            try:
+                self._on_step(delete_period(self._client, self._list, period, self._archive, self._observer))
+            except _FAILURES as error:
+                self._list.confirm()
+                if name in self._ledgers():  # Otherwise another run has deleted it.
+                    self._on_step(Step(name, "kept", str(error)))
+                    failures.append(error)
+        if failures:
+            raise failures[0]
+
+    def tidy(self) -> None:
+        """Remove what deleted periods and interrupted runs have left, and warn of other ledgers."""
+        self._settle()
+        series, ledgers = self._list.series, self._ledgers()
+        gone = {name for name, period in series.periods.items() if period.deletion and name not in ledgers}
+        for grant in self._client.grants() if gone else ():
+            if grant.ledger in gone:  # A later ledger with that name would get the grant.
+                with suppress(NotFound):
+                    self._client.remove_grant(
+                        grant.principal, grant.role, ledger=grant.ledger, table=grant.table
+                    )
+        for period in series.periods.values():
+            if self._ledger_of(period, ledgers) is not None:
+                del ledgers[period.name]
+            elif period.deletion is None:
+                self._observer.warn(f"warning: period {period.name} is missing: run stele period verify")
+            elif self._archive is not None:
+                self._archive.tidy(period)
+        for info in ledgers.values():
+            with suppress(NotFound):  # Another run has removed it.
+                self._remove_if_abandoned(info)
+
+    def _remove_if_abandoned(self, info: LedgerInfo) -> None:
+        """A run that was killed or overtaken can leave a closed ledger without documents."""
+        newest = max(self._list.series.periods)
+        is_past = is_period_name(self._name, self._list.settings.unit, info.name) and info.name < newest
+        if not is_past or is_open(info) or self._has_documents(info):
+            self._observer.warn(
+                f"warning: ledger {info.name} is named like a period, but was not begun as one"
+            )
+            return
+        try:
+            self._client.create_ledger(info.name, deletion_protection=False, ledger_id=info.id)
+            self._client.delete_ledger(info.name, ledger_id=info.id)
+        except Conflict as error:
+            self._on_step(Step(info.name, "kept", f"it was never opened, but {error}"))
+        else:
+            self._on_step(Step(info.name, "removed", "it was never opened, and had no documents"))

@@ -1,0 +1,173 @@
+"""Prove the list of a series, and verify its periods against it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import datetime
+from itertools import islice
+from pathlib import Path
+from typing import Any, Literal, NamedTuple
+
+import msgspec
+
+from stele.client import BlockingClient, BlockingLedger, NotFound, NotTrusted, VerificationFailed
+from stele.encryption import DecryptionFailed, Identities
+from stele.errors import InputError, UsageError
+from stele.format.names import table_name
+from stele.format.wording import plural
+from stele.journal.verifying import VerifiedExport, verify_journal
+from stele.observer import LOGGING, Observer
+from stele.period.journals import Tally, block_of, check_export, check_ledger
+from stele.period.names import LIST_SUFFIX, periods_among
+from stele.period.records import RECORDS_TABLE, SUMMARIES_TABLE, Period, Series, series_of, summary_key
+from stele.verify.errors import NewerFormat, VerificationError
+from stele.verify.export import ExportReport
+
+Result = Literal["verified", "deleted", "not checked", "FAILED"]
+
+
+class Finding(NamedTuple):
+    """The result for one period. `late_writes` counts the documents that were written after its end."""
+
+    period: str
+    result: Result
+    detail: str = ""
+    late_writes: int = 0
+
+
+class _Summarized(NamedTuple):
+    key: str
+    seq: int
+    at: datetime
+    data: Any
+
+
+class _ListReader:
+    """Collects the records from the blocks of a list. It needs only their keys."""
+
+    def __init__(self) -> None:
+        self._records: list[_Summarized] = []
+        self._faults: list[str] = []
+
+    def read(self, line: bytes) -> None:
+        block = block_of(line)
+        seq, at = block.header.seq, datetime.fromisoformat(block.header.at)
+        keys = [each.leaf.key for each in block.revisions if table_name(each.leaf.table) == SUMMARIES_TABLE]
+        summaries = dict(key.partition(" ")[::2] for key in keys)
+        for revision in block.revisions:
+            key = revision.leaf.key
+            if table_name(revision.leaf.table) != RECORDS_TABLE:
+                continue
+            try:
+                data = msgspec.json.decode(summaries.get(key, ""))
+            except msgspec.DecodeError:
+                self._faults.append(f"record {key!r} in block {seq} of the list has no summary")
+                continue
+            self._records.append(_Summarized(key, seq, at, data))
+            if isinstance(revision.erased, int) or revision.leaf.version:
+                self._faults.append(f"record {key!r} in block {seq} of the list was erased or replaced")
+            elif isinstance(revision.data, msgspec.Raw) and (
+                summary_key(key, msgspec.json.decode(revision.data)) != f"{key} {summaries[key]}"
+            ):
+                self._faults.append(f"record {key!r} in block {seq} of the list differs from its summary")
+
+    def series(self, report: ExportReport) -> Series:
+        # A record that a fast clock has dated counts as written at the correction.
+        records = self._records
+        for seq, at in report.corrections:
+            corrected_at = datetime.fromisoformat(at)
+            records = [
+                record._replace(at=min(record.at, corrected_at)) if record.seq < seq else record
+                for record in records
+            ]
+        series = series_of(report.name.removesuffix(LIST_SUFFIX), records)
+        series.faults += self._faults
+        if not series.periods:
+            series.faults.append(f"ledger {report.name} records no period")
+        return series
+
+
+def proved_series(ledger: BlockingLedger, observer: Observer = LOGGING) -> Series:
+    """The series in the whole journal of its list. Raises as `verify_journal`."""
+    reader = _ListReader()
+    return reader.series(verify_journal(ledger, observer=observer, on_block=reader.read))
+
+
+def exported_series(export: VerifiedExport) -> Series:
+    """The series in a verified export of its list."""
+    reader = _ListReader()
+    with export.open() as source:
+        for line in islice(export.reread(source), 1, None):
+            reader.read(line)
+    return reader.series(export.report)
+
+
+def verify_periods(
+    series: Series,
+    client: BlockingClient | None,
+    exports: Path | None = None,
+    identities: Identities | None = None,
+    observer: Observer = LOGGING,
+) -> Iterator[Finding]:
+    """Verify each period of a proved series. Without a `client`, only the recorded exports are checked."""
+    if exports is not None and not exports.is_dir():
+        raise UsageError(f"{exports} is not a folder")
+    ledgers = (
+        {}
+        if client is None
+        else {info.name: info.id for info in periods_among(series.name, client.ledgers())}
+    )
+    for period in series.periods.values():
+        exists = ledgers.get(period.name) == period.ledger_id
+        if exists:
+            del ledgers[period.name]
+        try:
+            if period.deletion is not None and not exists:
+                yield _of_deleted(period, exports, identities or Identities(), observer)
+            elif client is None:
+                yield Finding(period.name, "not checked", "it is a ledger, and no cluster was asked")
+            else:
+                yield _of_ledger(period, client.ledger(period.name), observer)
+        except (NotTrusted, NewerFormat):
+            raise
+        except (VerificationFailed, VerificationError) as error:
+            yield Finding(period.name, "FAILED", str(error))
+    for name in ledgers:
+        observer.warn(f"warning: ledger {name} is named like a period, but the list does not have its id")
+
+
+def _of_ledger(period: Period, ledger: BlockingLedger, observer: Observer) -> Finding:
+    try:
+        report, tally = check_ledger(period, ledger, observer)
+    except NotFound as error:
+        raise VerificationFailed(f"it is missing, and no deletion is recorded: {error}") from error
+    state = "its deletion is recorded, but it exists" if period.deletion else f"it is {period.state}"
+    return _verified(period, report, tally, state)
+
+
+def _of_deleted(period: Period, exports: Path | None, identities: Identities, observer: Observer) -> Finding:
+    deletion = period.deletion
+    if deletion is None or deletion.export is None:
+        return Finding(period.name, "deleted", "after its retention, without an export")
+    if exports is None:
+        return Finding(period.name, "not checked", f"give --exports for {deletion.export}")
+    if deletion.export.endswith(".age") and not identities:
+        raise UsageError(f"{deletion.export} is encrypted: give --identity")
+    try:
+        report, tally = check_export(period, exports / deletion.export, identities, observer)
+    except (InputError, DecryptionFailed) as error:
+        raise VerificationFailed(f"its export cannot be read: {error}") from error
+    if report.size != deletion.size:  # Nothing proves the further blocks.
+        raise VerificationFailed(f"its export has {report.size} blocks, and the list has {deletion.size}")
+    return _verified(period, report, tally, f"in {deletion.export}")
+
+
+def _verified(period: Period, report: ExportReport, tally: Tally, place: str) -> Finding:
+    notes = [place]
+    if tally.writes:
+        notes.append(f"{plural(tally.writes, 'document')} written after its end")
+    if report.withheld:
+        notes.append(f"the contents of {plural(report.withheld, 'revision')} not shown")
+    if report.early_erasures:
+        notes.append(f"{plural(len(report.early_erasures), 'erasure')} too early by the corrected time")
+    return Finding(period.name, "verified", "; ".join(notes), tally.writes)
