@@ -46,6 +46,7 @@ from chaos.trials.keeping import CONTROL, Keeping
 from chaos.trials.lives import Lives
 from chaos.trials.loads import Loads
 from chaos.trials.moves import Moves
+from chaos.trials.periods import Periods
 from chaos.trials.proved_balances import ProvedBalances
 from chaos.trials.qldb_transfers import QldbTransfers
 from chaos.trials.recent_past import RecentPast
@@ -73,6 +74,7 @@ TRIALS: tuple[type[Trial], ...] = (
     Lives,
     Loads,
     Moves,
+    Periods,
     ProvedBalances,
     QldbTransfers,
     RecentPast,

@@ -26,6 +26,7 @@ from chaos.trials.keeping import Keeping
 from chaos.trials.lives import Lives
 from chaos.trials.loads import Loads
 from chaos.trials.moves import Moves
+from chaos.trials.periods import Periods
 from chaos.trials.proved_balances import ProvedBalances
 from chaos.trials.qldb_transfers import QldbTransfers
 from chaos.trials.recent_past import RecentPast
@@ -50,6 +51,7 @@ TRIALS: dict[type[Trial], str] = {
     Lives: "",
     Loads: "",
     Moves: "moved_ledger_takes_writes",
+    Periods: "quota_forgotten",
     ProvedBalances: "tree_drops_signs",
     QldbTransfers: "commit_called_a_conflict",
     RecentPast: "",

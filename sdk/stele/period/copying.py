@@ -45,8 +45,14 @@ def copy_definitions(
         _compare(table, copy, source.name, target.name)
         for index in table.indexes:
             if index.state != "failed":
-                options = {"unique": index.unique, "provable": index.provable, "sum": index.sum}
-                target.create_index(table.name, index.name, index.fields, **options)
+                target.create_index(
+                    table.name,
+                    index.name,
+                    index.fields,
+                    unique=index.unique,
+                    provable=index.provable,
+                    sum=index.sum,
+                )
     wait_for_indexes(target, observer, only_unique=False)
     # Rules come last, because they keep a ledger whose preparation has failed from being deleted.
     for table in tables:

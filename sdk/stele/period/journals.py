@@ -11,7 +11,7 @@ import msgspec
 
 from stele.client import BlockingLedger, VerificationFailed
 from stele.encryption import Identities
-from stele.format.names import table_name
+from stele.format.names import make_table_id, table_name
 from stele.journal.verifying import VerifiedExport, verify_journal
 from stele.observer import Observer
 from stele.period.listing import inventory_of
@@ -58,7 +58,7 @@ class Tally:
                 self.changed_at = at
             if revision.leaf.table == CATALOGUE and isinstance(revision.data, msgspec.Raw):
                 if msgspec.json.decode(revision.data, type=TableEntry).system:
-                    self._system.add(f"{revision.leaf.key}@{block.header.seq}")
+                    self._system.add(make_table_id(revision.leaf.key, block.header.seq))
             elif counts and block.header.kind == "tx" and revision.leaf.table not in self._system:
                 self.writes += 1
                 self.written_at = at

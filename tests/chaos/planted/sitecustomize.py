@@ -230,6 +230,13 @@ def moved_ledger_takes_writes() -> None:
     PERMITTED_IN_MOVE["moved"] = PERMITTED["live"]
 
 
+def quota_forgotten() -> None:
+    """A full ledger takes writes."""
+    for name in ("storage.apply.transact", "node.upkeep.quotas"):
+        module: Any = import_module(name)
+        module.quota_refusal = lambda *_: None
+
+
 def chunks_forgotten() -> None:
     """The erasure of a file leaves its chunks."""
     files: Any = import_module("storage.attachments").StoredFiles
