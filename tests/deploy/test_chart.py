@@ -21,6 +21,7 @@ import yaml  # type: ignore[import-untyped]
 
 from node.api.v1.routes import ROUTES
 from stele.cli import gateways
+from tests.deploy.commands import parsed
 from tests.house.tree import ROOT
 from tests.ports import free_port
 from tests.waiting import eventually
@@ -38,6 +39,16 @@ COMPARE = (
     "sources.lake.compare.tokenSecret=checker",
 )
 POSTGRES = ("postgres.enabled=true", "postgres.policyConfigMap=trust")
+RECEIVER = (
+    "receivers.audit.args={audit,--series}",
+    "receivers.audit.tlsSecret=tls",
+    "receivers.audit.keySecret=keys",
+)
+ROTATION = (
+    "rotations.audit.args={audit,--keep-days,400,--export-to,/exports}",
+    "rotations.audit.tokenSecret=rotator",
+    "rotations.audit.exportClaim=archive",
+)
 
 
 @pytest.fixture(scope="module")
@@ -98,6 +109,30 @@ def render(helm: Path, *settings: str) -> dict[tuple[str, str], dict[str, Any]]:
     command += (word for each in settings for word in ("--set", each))
     shown = subprocess.run(command, capture_output=True, text=True, check=True).stdout
     return {(each["kind"], each["metadata"]["name"]): each for each in yaml.safe_load_all(shown) if each}
+
+
+def arguments_of(pod):
+    """What the pod's command makes of its arguments and variables."""
+    (container,) = pod["spec"]["containers"]
+    variables = {variable["name"]: variable["value"] for variable in container["env"]}
+    return parsed(container["command"] + container["args"], variables)
+
+
+def volume_of(pod, path):
+    """The volume that holds a file of the pod."""
+    mounts = pod["spec"]["containers"][0]["volumeMounts"]
+    (name,) = [mount["name"] for mount in mounts if Path(path).is_relative_to(mount["mountPath"])]
+    return next(volume for volume in pod["spec"]["volumes"] if volume["name"] == name)
+
+
+def selecting(objects, pod):
+    """The kinds and names of the objects that select the pod."""
+    return sorted(
+        place
+        for place, manifest in objects.items()
+        if (selector := manifest["spec"].get("selector"))
+        and selector.get("matchLabels", selector).items() <= pod["metadata"]["labels"].items()
+    )
 
 
 def test_the_chart_has_no_fault_that_helm_knows_of(helm: Path) -> None:
@@ -178,13 +213,7 @@ def test_a_source_is_scraped_apart_from_a_sink_of_the_same_name(helm):
     assert container["command"] + container["args"][:2] == ["stele", "source", "postgres", "shop"]
     assert container["envFrom"] == [{"secretRef": {"name": "db"}}]
     assert {"name": "STELE_SOURCE_METRICS_LISTEN", "value": "0.0.0.0:9400"} in container["env"]
-    selecting = [
-        name
-        for (kind, name), each in found.items()
-        if kind in ("PodMonitor", "PodDisruptionBudget", "StatefulSet")
-        and each["spec"]["selector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
-    ]
-    assert sorted(selecting) == ["bank-source-lake", "bank-sources"]
+    assert selecting(found, pod) == [("PodMonitor", "bank-sources"), ("StatefulSet", "bank-source-lake")]
 
 
 def test_a_comparison_has_its_own_token_and_a_name_that_the_alerts_select(helm):
@@ -212,23 +241,54 @@ def test_the_gateway_has_tls_and_no_token_and_does_not_count_as_a_node(helm):
     found = render(helm, "monitoring.enabled=true", *POSTGRES, "postgres.args={--connections-max,500}")
     pod = found["Deployment", "bank-postgres"]["spec"]["template"]
     (container,) = pod["spec"]["containers"]
-    assert container["command"] + container["args"] == [
-        "stele",
-        "gateway",
-        "postgres",
-        "--connections-max",
-        "500",
-    ]
+    assert container["command"] == ["stele", "gateway", "postgres"]
+    assert arguments_of(pod)["connections_max"] == 500
     variables = {each["name"] for each in container["env"]}
     assert variables >= {"STELE_GATEWAY_TLS_CERTIFICATE_FILE", "STELE_POLICY", "STELE_CA_FILE"}
     assert variables <= set(re.findall(r"STELE_\w+", inspect.getsource(gateways.postgres)))
-    selecting = [
-        kind
-        for (kind, _), each in found.items()
-        if (selector := each["spec"].get("selector"))
-        and selector.get("matchLabels", selector).items() <= pod["metadata"]["labels"].items()
-    ]
-    assert sorted(selecting) == ["Deployment", "PodMonitor", "Service"]
+    assert [kind for kind, _ in selecting(found, pod)] == ["Deployment", "PodMonitor", "Service"]
+
+
+def test_each_receiver_has_its_own_service_with_tls_and_is_scraped(helm):
+    other = ("receivers.web.args={web}", "receivers.web.tlsSecret=web")
+    objects, name = (
+        render(helm, "monitoring.enabled=true", *POSTGRES, *RECEIVER, *other),
+        "bank-receiver-audit",
+    )
+    pod = objects["Deployment", name]["spec"]["template"]
+    assert selecting(objects, pod) == [("Deployment", name), ("PodMonitor", name), ("Service", name)]
+    given = arguments_of(pod)
+    assert (given["ledger"], given["series"]) == ("audit", True)
+    ports = {port["name"]: port["containerPort"] for port in pod["spec"]["containers"][0]["ports"]}
+    (served,) = objects["Service", name]["spec"]["ports"]
+    (scraped,) = objects["PodMonitor", name]["spec"]["podMetricsEndpoints"]
+    assert given["listen"] == f"0.0.0.0:{ports[served['targetPort']]}"
+    assert given["metrics_listen"] == f"0.0.0.0:{ports[scraped['port']]}"
+    job = scraped["relabelings"][0]["replacement"]
+    assert f'job="{job}"' in (ROOT / "deploy" / "monitoring" / "alerts.yml").read_text()
+    for option, secret in (
+        ("tls_certificate_file", "tls"),
+        ("tls_key_file", "tls"),
+        ("key_secret_file", "keys"),
+    ):
+        assert volume_of(pod, given[option])["secret"]["secretName"] == secret
+    with pytest.raises(subprocess.CalledProcessError):
+        render(helm, RECEIVER[0])
+
+
+def test_a_rotation_runs_every_hour_and_keeps_its_exports(helm):
+    objects = render(helm, *ROTATION)
+    job = objects["CronJob", "bank-rotate-audit"]["spec"]
+    assert (job["schedule"], job["timeZone"]) == ("0 * * * *", "Etc/UTC")
+    pod = job["jobTemplate"]["spec"]["template"]
+    given = arguments_of(pod)
+    assert (given["series"], given["keep_days"]) == ("audit", 400)
+    assert volume_of(pod, given["export_to"])["persistentVolumeClaim"] == {"claimName": "archive"}
+    for file in (given["session"].token_file, given["session"].policy):
+        assert volume_of(pod, file)["secret"]["secretName"] == "rotator"
+    assert not selecting(objects, pod)
+    with pytest.raises(subprocess.CalledProcessError):
+        render(helm, *ROTATION[:2])
 
 
 @pytest.mark.skipif(PROMTOOL is None, reason="promtool is not installed")
@@ -255,7 +315,7 @@ def test_prometheus_reaches_a_node_by_the_name_in_its_certificate(helm: Path, tm
 )
 @pytest.mark.timeout(600)
 def test_kubernetes_takes_the_objects_and_restricted_pods(helm: Path, kubectl: list[str]) -> None:
-    found = render(helm, "backup.enabled=true", *SINK, *SOURCE, *COMPARE, *POSTGRES)
+    found = render(helm, "backup.enabled=true", *SINK, *SOURCE, *COMPARE, *POSTGRES, *RECEIVER, *ROTATION)
     specs = {
         name: each["spec"]["template"]["spec"]
         for (kind, name), each in found.items()
@@ -263,8 +323,9 @@ def test_kubernetes_takes_the_objects_and_restricted_pods(helm: Path, kubectl: l
     }
     for spec in specs.values():
         spec["volumes"].append({"name": "data", "emptyDir": {}})  # Of volumeClaimTemplates.
-    specs["postgres"] = found["Deployment", "bank-postgres"]["spec"]["template"]["spec"]
-    for job in ("bank-backup", "bank-source-lake-compare"):
+    for server in ("bank-postgres", "bank-receiver-audit"):
+        specs[server] = found["Deployment", server]["spec"]["template"]["spec"]
+    for job in ("bank-backup", "bank-source-lake-compare", "bank-rotate-audit"):
         specs[job] = found["CronJob", job]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
     pods = [
         {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}

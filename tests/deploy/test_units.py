@@ -151,9 +151,29 @@ def test_a_node_its_backups_a_sink_a_source_and_a_gateway_run_as_units(host: Hos
     host.run("systemctl stop stele-sink@lake")
     assert host.run("systemctl show -P Result stele-sink@lake") == "success"
 
+    keep_logs(host)
     if (folder := postgres.programs()) is not None:
         follow_postgres(host, folder)
         serve_psql(host, folder)
+
+
+def keep_logs(host: Host) -> None:
+    """The timer begins a series, and a receiver writes to it."""
+    files, timer = "/etc/stele/rotate-audit", "/etc/systemd/system/stele-rotate@audit.timer.d"
+    host.run(
+        f"cp -p /etc/stele/admin.token {files}.token; stele policy make books -o {files}.policy; "
+        f"chown stele: {files}.*; "
+        f"printf '%s\\n' STELE_ENDPOINTS=$STELE_ENDPOINTS 'ROTATE=audit --by year' > {files}.env; "
+        "printf '%s\\n' STELE_ENDPOINTS=$STELE_ENDPOINTS 'RECEIVER=audit --series' > "
+        "/etc/stele/receiver-a.env"
+    )
+    assert "UTC" in host.run("systemctl show -P TimersCalendar stele-rotate@audit.timer")
+    host.run(f"mkdir {timer}; printf '{SOON}' > {timer}/soon.conf; systemctl daemon-reload")
+    host.run("systemctl start stele-rotate@audit.timer stele-receiver@a")
+    post = """curl -sf -H "Authorization: Bearer $(cat $STELE_TOKEN_FILE)" --json '{"n": 1}' 127.0.0.1:4318"""
+    eventually(lambda: host.ask(post).returncode == 0, "the receiver stores a record in the new period")
+    host.run("systemctl stop stele-receiver@a")
+    assert host.run("systemctl show -P Result stele-receiver@a") == "success"
 
 
 def serve_psql(host: Host, programs: Path) -> None:

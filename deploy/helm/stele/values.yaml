@@ -48,7 +48,7 @@ sources: {}
 sinkResources:
   requests: {cpu: 100m, memory: 512Mi}
   limits: {memory: 1Gi}
-# For each comparison without `resources`. The digests of all rows go to the ephemeral storage.
+# For each comparison and rotation without `resources`. The digests of all rows go to the ephemeral storage.
 compareResources:
   requests: {cpu: 100m, memory: 512Mi, ephemeral-storage: 10Gi}
   limits: {memory: 1Gi}
@@ -66,6 +66,21 @@ postgres:
   resources:
     requests: {cpu: 100m, memory: 256Mi}
     limits: {memory: 1Gi}
+
+# Processes of `stele gateway logs`, by name, behind the service RELEASE-receiver-NAME at port 4318. They have the image
+# of the sinks. tlsSecret has tls.crt and tls.key. keySecret has the secret for keys as `key-secret`.
+# A receiver also takes replicas (2), image and resources.
+#   audit: {args: [audit, --series], tlsSecret: audit-tls, keySecret: audit-keys}
+receivers: {}
+# For each receiver without `resources`.
+receiverResources:
+  requests: {cpu: 100m, memory: 256Mi}
+  limits: {memory: 1Gi}
+# CronJobs that run `stele period rotate` at each full hour in UTC. The secret has a `token` and a trust `policy`.
+# exportClaim is an existing PersistentVolumeClaim, which is mounted at /exports.
+# A rotation also takes schedule, timeoutSeconds, image and resources.
+#   audit: {args: [audit, --export-to, /exports], tokenSecret: audit-rotate, exportClaim: audit-exports}
+rotations: {}
 
 # Gateway API routes to the named ledgers. The ConfigMap's ca.crt is the nodes' authority.
 gateway: {enabled: false, parentRefs: [], hostname: "", caConfigMap: stele-ca, ledgers: []}

@@ -1,0 +1,24 @@
+"""The commands of the systemd units parse. Unlike test_units.py, this needs no systemd."""
+
+import re
+
+import pytest
+
+from tests.deploy.commands import parsed
+from tests.house.tree import ROOT
+
+
+@pytest.mark.parametrize(
+    ("unit", "variable", "words", "first_parameter"),
+    [
+        ("stele-receiver@", "RECEIVER", "audit --series", "ledger"),
+        ("stele-rotate@", "ROTATE", "audit --by day --export-to /var/lib/stele-exports/audit", "series"),
+        ("stele-sink@", "SINK", "delta audit s3://bucket/audit --series", "ledger"),
+    ],
+)
+def test_a_unit_passes_on_its_arguments(unit, variable, words, first_parameter):
+    text = (ROOT / "deploy" / "systemd" / f"{unit}.service").read_text()
+    (command,) = re.findall("^ExecStart=(.+)", text, re.MULTILINE)
+    settings = " ".join(re.findall("^Environment=(.+)", text, re.MULTILINE)).split()
+    variables = dict(setting.split("=") for setting in settings)
+    assert parsed(command.replace(f"${variable}", words).split(), variables)[first_parameter] == "audit"
