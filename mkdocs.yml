@@ -21,6 +21,7 @@ nav:
       - What and why: README.md
       - start/quick-start.md
       - start/payments.md
+      - start/audit-logs.md
       - start/console.md
       - start/postgres.md
   - Concepts:
@@ -49,12 +50,15 @@ nav:
       - develop/streams.md
       - develop/sinks.md
       - develop/postgres.md
+      - develop/logs.md
+      - develop/periods.md
       - develop/records.md
       - develop/attachments.md
       - develop/approvals.md
       - develop/signatures.md
       - develop/retention.md
       - develop/erasure.md
+      - develop/recipes.md
   - Verify:
       - verify/policies.md
       - verify/receipts.md

@@ -115,6 +115,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} denies more than a request a second"
           action: "An expired token, or somebody who guesses: the log names principals and addresses"
+      - alert: SteleBulkLinesRefused
+        expr: sum by (instance) (increase(stele_bulk_lines_total{result="refused"}[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has refused lines of a bulk load, in responses with status 200"
+          action: "Check that the sender reads the response's body. Log shippers need stele gateway logs (docs/develop/logs.md)"
       - alert: SteleNoBackup
         expr: time() - max by (job) (max_over_time(stele_backup_sent_timestamp_seconds[1d])) > 86400
         for: 1d
@@ -143,6 +149,20 @@ groups:
         annotations:
           summary: "The gateway {{ $labels.instance }} is near its limit of connections"
           action: "Shrink the clients' pools, raise --connections-max, or add a gateway"
+      - alert: SteleReceiverDown
+        expr: up{job="receivers-of-stele"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The receiver of logs {{ $labels.instance }} has stopped"
+          action: "Start it again: senders drop records when their buffers are full"
+      - alert: SteleReceiverFailing
+        expr: sum by (instance, status) (rate(stele_receiver_requests_total{status=~"[45].."}[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The receiver of logs {{ $labels.instance }} keeps answering {{ $labels.status }}"
+          action: "Those records are not stored; docs/develop/logs.md explains each status"
       - alert: SteleSourceBehind
         expr: stele_source_lag_seconds > 300
         for: 5m

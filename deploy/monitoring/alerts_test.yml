@@ -169,6 +169,43 @@ tests:
             exp_annotations:
               summary: "The gateway g for clients of PostgreSQL has stopped"
               action: "Read its log, and start it again"
+  - name: one bulk line is refused
+    interval: 1m
+    input_series:
+      - {series: 'stele_bulk_lines_total{instance="a", result="accepted"}', values: "0+100x30"}
+      - {series: 'stele_bulk_lines_total{instance="a", result="refused"}', values: "0x5 1x25"}
+    alert_rule_test:
+      - {alertname: SteleBulkLinesRefused, eval_time: 5m, exp_alerts: []}
+      - alertname: SteleBulkLinesRefused
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: "a has refused lines of a bulk load, in responses with status 200"
+              action: "Check that the sender reads the response's body. Log shippers need stele gateway logs (docs/develop/logs.md)"
+      - {alertname: SteleBulkLinesRefused, eval_time: 25m, exp_alerts: []}
+  - name: a receiver stops, another keeps failing, and a third sees a change of leader
+    interval: 1m
+    input_series:
+      - {series: 'up{job="receivers-of-stele", instance="r"}', values: "1 1 0x20"}
+      - {series: 'stele_receiver_requests_total{instance="s", status="503"}', values: "0+5x20"}
+      - {series: 'stele_receiver_requests_total{instance="t", status="503"}', values: "0 0 3x20"}
+      - {series: 'stele_receiver_requests_total{instance="t", status="200"}', values: "0+50x20"}
+    alert_rule_test:
+      - alertname: SteleReceiverDown
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: receivers-of-stele, instance: r}
+            exp_annotations:
+              summary: "The receiver of logs r has stopped"
+              action: "Start it again: senders drop records when their buffers are full"
+      - alertname: SteleReceiverFailing
+        eval_time: 13m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: s, status: "503"}
+            exp_annotations:
+              summary: "The receiver of logs s keeps answering 503"
+              action: "Those records are not stored; docs/develop/logs.md explains each status"
   - name: one source fails in every way, and another is well
     interval: 1m
     input_series:

@@ -23,3 +23,7 @@ scrape_configs:
   - job_name: gateways-of-stele
     static_configs:
       - targets: []
+  # The same for `stele gateway logs`.
+  - job_name: receivers-of-stele
+    static_configs:
+      - targets: []

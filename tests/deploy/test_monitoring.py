@@ -13,6 +13,7 @@ import pytest
 
 from node.telemetry import Metrics
 from stele.gateway.metrics import Metrics as GatewayMetrics
+from stele.receiver.metrics import Metrics as ReceiverMetrics
 from stele.runner.last_comparison import LastComparison
 from stele.sink.metrics import Metrics as SinkMetrics
 from stele.source.metrics import Metrics as SourceMetrics
@@ -42,7 +43,7 @@ def test_nodes_have_every_metric_that_is_asked_for(metrics: set[str]) -> None:
     asked = {
         name
         for each in expressions()
-        for name in re.findall(r"\bstele_(?!sink_|source_|gateway_|compare_)\w+", each)
+        for name in re.findall(r"\bstele_(?!sink_|source_|gateway_|receiver_|compare_)\w+", each)
     }
     assert len(asked) > 10
     assert asked <= metrics
@@ -50,7 +51,12 @@ def test_nodes_have_every_metric_that_is_asked_for(metrics: set[str]) -> None:
 
 @pytest.mark.parametrize(
     ("kind", "made"),
-    [("sink", SinkMetrics("books")), ("source", SourceMetrics("books")), ("gateway", GatewayMetrics())],
+    [
+        ("sink", SinkMetrics("books")),
+        ("source", SourceMetrics("books")),
+        ("gateway", GatewayMetrics()),
+        ("receiver", ReceiverMetrics()),
+    ],
 )
 def test_client_processes_have_every_metric_that_is_asked_for(kind, made):
     asked = {name for each in expressions() for name in re.findall(rf"\bstele_{kind}_\w+", each)}

@@ -27,7 +27,7 @@ from tests.waiting import eventually
 
 BLOCK = re.compile(r"^( *)```sh\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
 SHOWN_PORT = 7400
-SHOWN_SERVICE_PORT = 8080
+SHOWN_SERVICE_PORTS = (8080, 4318)
 SHOWN_POSTGRES_PORT = 5432
 SHOWN_GATEWAY_PORT = 5433
 RAFT_PORT_OFFSET = 100
@@ -106,7 +106,9 @@ def follow(document: Path, cluster: Cluster, tmp_path: Path) -> None:
         pytest.skip("needs Debian's package softhsm2")
     if "examples/" in script:
         shutil.copytree(ROOT / "examples", tmp_path / "examples", dirs_exist_ok=True)
-        script = re.sub(rf"\b{SHOWN_SERVICE_PORT}\b", str(free_port()), script)
+    for shown in SHOWN_SERVICE_PORTS:
+        if str(shown) in script:
+            script = re.sub(rf"\b{shown}\b", str(free_port()), script)
     if "exports/dmv" in script:
         write_sample(tmp_path / "exports")
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
