@@ -22,6 +22,7 @@ from stele.receiver import limits
 from stele.receiver.destination import Destination
 from stele.receiver.records import KeyRules
 from stele.receiver.server import Receiver
+from stele.receiver.writing import Writing
 from stele.runner.listening import TlsMissing
 
 pytestmark = pytest.mark.system
@@ -221,6 +222,36 @@ async def test_a_rotation_fails_no_request(cluster, admin):
         await admin.create_ledger(old.name, quota_size_bytes=CLOSED_QUOTA_SIZE_BYTES)
         assert await sender.post(b'{"n":2}') == 200
     assert (await contents(old), await contents(new)) == ([{"n": 1}], [{"n": 2}])
+
+
+async def test_a_period_that_is_not_prepared_refuses_no_sender(cluster, admin):
+    for name in ("trail-2027", "trail-2028"):
+        await admin.create_ledger(name)
+    await admin.ledger("trail-2027").create_table("events", write_once=True)
+    await admin.add_grant("shipper", "auditor")
+    await admin.add_grant("shipper", "writer", ledger="trail-2027")
+    token = await admin.create_token("shipper", datetime.now(UTC) + timedelta(days=1))
+    async with receiving(cluster, "trail", is_series=True) as sender:
+        assert await sender.post(b"{}", token=token) == 200
+
+
+async def test_a_period_that_closes_after_a_duplicate_loses_no_record(cluster, admin, monkeypatch):
+    old, new = admin.ledger("acts-2027"), admin.ledger("acts-2028")
+    await admin.create_ledger(old.name)
+    await old.create_table("events", write_once=True)
+    write_each = Writing._write_each
+
+    async def after_a_rotation(*arguments):
+        await admin.create_ledger(new.name)
+        await new.create_table("events", write_once=True)
+        await admin.create_ledger(old.name, quota_size_bytes=CLOSED_QUOTA_SIZE_BYTES)
+        await write_each(*arguments)
+
+    monkeypatch.setattr(Writing, "_write_each", after_a_rotation)
+    async with receiving(cluster, "acts", is_series=True) as sender:
+        assert await sender.post(lines({"id": 1})) == 200
+        assert await sender.post(lines({"id": 1}, {"id": 2})) == 200
+    assert {"id": 2} in await contents(new)
 
 
 async def test_otlp_responses(sender, ledger):

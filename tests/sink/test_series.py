@@ -12,6 +12,7 @@ import pytest
 from deltalake import DeltaTable
 
 from stele.client import Client, TrustPolicy
+from stele.period.records import RECORDS_TABLE
 from stele.sink.delta.series import SeriesSink
 from stele.sink.errors import PeriodMissed
 from tests.house.tree import ROOT
@@ -161,6 +162,13 @@ def test_only_a_period_that_was_deleted_behind_the_sink_is_an_error(log, lake, c
     shutil.rmtree(lake / whole.name)
     sink(log, lake, "--series")
     assert files_with(lake / newest.name, "bert")
+
+
+def test_an_erased_record_of_the_list_hides_no_period(log, lake):
+    next_period(log, "ann")
+    next_period(log, "bert")
+    log.client.ledger(f"{log.name}-periods").erase(RECORDS_TABLE, "00000001", "all", reason="by mistake")
+    sink(log, lake, "--series", code=6)
 
 
 def test_a_replaced_period_is_not_copied(log, lake):
