@@ -10,6 +10,8 @@ import msgspec
 
 from node.ledger.own_ledgers import ACCESS_LEDGER, SYSTEM_LEDGER
 from node.problems import Problem
+from stele.format.names import table_name
+from stele.period.names import LIST_SUFFIX, RECORDS_TABLE, SUMMARIES_TABLE
 from stele.wire.access import Role as Role
 
 Permission = Literal[
@@ -48,6 +50,13 @@ ROLES: Mapping[Role, frozenset[Permission]] = {
 
 _OF_SYSTEM_LEDGER = frozenset(("verify", "audit", "read"))
 """Permissions of every principal on $system, whose signed statements tell which keys to trust."""
+
+
+def _needed(permission: Permission, ledger: str | None, table: str | None) -> Permission:
+    """Only administrators change the list of a series, because its records decide on deletions."""
+    if permission not in ("write", "erase") or not (table and ledger and ledger.endswith(LIST_SUFFIX)):
+        return permission
+    return "define" if table_name(table) in (RECORDS_TABLE, SUMMARIES_TABLE) else permission
 
 
 class Grant(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -99,6 +108,7 @@ class Principal:
             return True
         if ledger == ACCESS_LEDGER and permission == "read":
             permission = "grant"  # Its document keys would show auditors who may do what.
+        permission = _needed(permission, ledger, table)
         partly = partly or permission == "verify"
         for grant in self.grants:
             if permission in ROLES[grant.role] and (
@@ -163,6 +173,7 @@ def require(
     """
     if principal.may(permission, ledger, table, partly=partly):
         return
+    permission = _needed(permission, ledger, table)
     where = "the cluster" if ledger is None else f"ledger {ledger!r}"
     if table is not None:
         where = f"table {table!r} of {where}"

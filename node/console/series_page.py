@@ -19,8 +19,8 @@ from node.background import on_thread
 from node.console.own_api import OwnApi, Refused
 from node.console.pages import HTML, ROOT, page, show
 from node.problems import Problem
-from stele.period.names import LIST_SUFFIX, is_open, list_name, periods_among
-from stele.period.records import RECORDS_TABLE, Period, Series, series_of
+from stele.period.names import LIST_SUFFIX, RECORDS_TABLE, is_open, list_name, periods_among
+from stele.period.records import Period, Series, series_of
 from stele.wire.ledgers import LedgerInfo, LedgerList
 
 CONSOLE_RECORD_PAGES_MAX = 50

@@ -14,8 +14,8 @@ from stele.client.queries.postgres import Statement
 from stele.journal.exporting import export_journal
 from stele.period.deletion import Archive, obstacle_of
 from stele.period.listing import SeriesList
-from stele.period.names import period_name
-from stele.period.records import RECORDS_TABLE, Deletion, Settings
+from stele.period.names import RECORDS_TABLE, period_name
+from stele.period.records import Deletion, Settings
 from stele.period.verifying import proved_series, verify_periods
 from tests.node.guarded import Guarded
 from tests.period.conftest import Calendar, Log, connect

@@ -14,7 +14,8 @@ from stele.journal.exporting import export_journal
 from stele.observer import LOGGING
 from stele.period.deletion import Archive
 from stele.period.journals import check_export, check_ledger
-from stele.period.records import RECORDS_TABLE, Beginning, Deletion, End, Settings
+from stele.period.names import RECORDS_TABLE
+from stele.period.records import Beginning, Deletion, End, Settings
 from stele.period.verifying import proved_series, verify_periods
 from stele.verify.checkpoint import parse_checkpoint
 from stele.verify.policy import TrustPolicy

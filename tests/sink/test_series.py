@@ -12,7 +12,7 @@ import pytest
 from deltalake import DeltaTable
 
 from stele.client import Client, TrustPolicy
-from stele.period.records import RECORDS_TABLE
+from stele.period.names import RECORDS_TABLE
 from stele.sink.delta.series import SeriesSink
 from stele.sink.errors import PeriodMissed
 from tests.house.tree import ROOT

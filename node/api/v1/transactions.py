@@ -25,6 +25,7 @@ from node.stamps import Stamps
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key, check_table_name
 from stele.format.times import format_time
+from stele.period.names import LIST_SUFFIX
 from stele.wire import transactions as wire
 from storage.approval_requests import ApprovalRequest, missing, table_of
 from storage.commands import Condition, Operation, SignedOperation, Transact, Updating
@@ -85,7 +86,8 @@ async def post_transaction(
 def check_tables(call: Call, transactions: Sequence[schemas.TransactionBody]) -> None:
     """Raise Problem (forbidden) unless the sender may send these transactions."""
     (ledger,) = call.names
-    if call.principal.may("write", ledger) and call.principal.may("read", ledger):
+    may_be_list = ledger.endswith(LIST_SUFFIX)  # Its tables need more than a role on the whole ledger.
+    if not may_be_list and call.principal.may("write", ledger) and call.principal.may("read", ledger):
         return
     operations = [each for wanted in transactions for each in wanted.operations]
     for table in {each.table for each in operations}:

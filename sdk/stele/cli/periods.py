@@ -23,7 +23,7 @@ from stele.encryption import Identities
 from stele.period.deletion import Archive, deletable_at, obstacle_of
 from stele.period.listing import SeriesList, Step
 from stele.period.names import Unit, check_series_name, list_name
-from stele.period.records import Period, Series
+from stele.period.records import Deletion, Period, Series
 from stele.period.rotation import rotate
 from stele.period.verifying import Finding, exported_series, proved_series, verify_periods
 
@@ -171,11 +171,11 @@ def verify_series(
         raise UsageError("--list-file verifies exports: give --exports")
     identities, name = Identities.read(identity), list_name(series)
     with ExitStack() as stack:
-        client = None
+        client = own = None
         if list_file is None:
-            with session.open(first_use=True) as own:
-                key = session.trusted_key(own, name)
-                proved = proved_series(own.ledger(name), TERMINAL)
+            own = stack.enter_context(session.open(first_use=True))
+            key = session.trusted_key(own, name)
+            proved = proved_series(own.ledger(name), TERMINAL)
             trusting = session if session.trusts else replace(session, verifier_key=key)
             client = stack.enter_context(_open_for_periods(trusting))
         else:
@@ -186,12 +186,22 @@ def verify_series(
             check_ledger(export.report.name, name, policy)
             proved = exported_series(export)
         findings = list(verify_periods(proved, client, exports, identities, TERMINAL))
+        while own is not None and any(_failures(findings)):
+            # Verification can take hours, and a rotation may have deleted a period meanwhile.
+            former, proved = proved, proved_series(own.ledger(name), TERMINAL)
+            if _deletions(proved) == _deletions(former):
+                break
+            findings = list(verify_periods(proved, client, exports, identities, TERMINAL))
     session.printer().items([finding._asdict() for finding in findings], Finding._fields[:3])
     for finding in findings:
         if finding.late_writes or finding.result == "not checked":
             complain(f"warning: {finding.period}: {finding.result}, {finding.detail}")
     if failures := [*proved.faults, *_failures(findings)]:
         raise VerificationFailed("; ".join(failures))
+
+
+def _deletions(series: Series) -> list[Deletion]:
+    return [period.deletion for period in series.periods.values() if period.deletion]
 
 
 def _failures(findings: list[Finding]) -> Iterator[str]:

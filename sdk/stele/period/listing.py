@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import datetime
+from functools import partial
 from typing import NamedTuple
 from uuid import uuid4
 
@@ -10,16 +11,8 @@ import msgspec
 
 from stele.client import BlockingClient, Conflict, Ledger, NotFound, Put, VerificationFailed
 from stele.client.bridge import blocking
-from stele.period.names import check_series_name, list_name
-from stele.period.records import (
-    RECORDS_TABLE,
-    SUMMARIES_TABLE,
-    Record,
-    Series,
-    Settings,
-    series_of,
-    summary_key,
-)
+from stele.period.names import RECORDS_TABLE, SUMMARIES_TABLE, check_series_name, list_name
+from stele.period.records import Record, Series, Settings, series_of, summary_key
 
 inventory_of = blocking(Ledger._inventory)
 
@@ -34,6 +27,14 @@ class Step(NamedTuple):
 
 class Overtaken(Exception):
     """Another run has changed the list, so decisions that rest on its former state are void."""
+
+
+def refuse_erased(ledger: str, count: int) -> None:
+    """Raise VerificationFailed, because a list without some of its records can hide a period."""
+    raise VerificationFailed(
+        f"{count} of the records in {ledger} were erased, so the series cannot go on: see "
+        "stele period verify, and begin another series"
+    )
 
 
 class SeriesList:
@@ -53,15 +54,9 @@ class SeriesList:
 
     def read(self) -> Series:
         """Raises NotFound if there is no list, and VerificationFailed if records were erased."""
-        documents = self._ledger.scan(RECORDS_TABLE, on_erased=self._refuse_erased)
+        documents = self._ledger.scan(RECORDS_TABLE, on_erased=partial(refuse_erased, self._ledger.name))
         self.series = series_of(self.series.name, documents)
         return self.series
-
-    def _refuse_erased(self, count: int) -> None:
-        raise VerificationFailed(
-            f"{count} of the records in {self._ledger.name} were erased, so the series cannot go on: see "
-            "stele period verify, and begin another series"
-        )
 
     def create(self) -> None:
         """Create the list, or complete it. Raises Conflict if another ledger has its name."""

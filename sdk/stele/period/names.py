@@ -16,6 +16,9 @@ if TYPE_CHECKING:
 CLOSED_QUOTA_SIZE_BYTES = 1
 """A ledger with this quota refuses documents. Setting a quota adds no block."""
 LIST_SUFFIX = "-periods"
+RECORDS_TABLE = "period_records"
+SUMMARIES_TABLE = "period_summaries"
+"""Repeats each record in a key of the same block, because the role auditor sees keys and no contents."""
 
 Unit = Literal["day", "month", "year"]
 

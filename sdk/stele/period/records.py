@@ -18,10 +18,6 @@ from stele.period.names import Unit, is_period_name
 from stele.rules.changes import RETENTION_DAYS_MAX
 from stele.verify.limits import CLOCKS_DIFFER_MAX
 
-RECORDS_TABLE = "records"
-SUMMARIES_TABLE = "summaries"
-"""Repeats each record in a key of the same block, because the role auditor sees keys and no contents."""
-
 State = Literal["open", "closing", "ended", "deleted"]
 _FileName = Annotated[str, msgspec.Meta(pattern=r"^\w[\w.-]*$")]
 

@@ -18,8 +18,8 @@ from stele.format.wording import plural
 from stele.journal.verifying import VerifiedExport, verify_journal
 from stele.observer import LOGGING, Observer
 from stele.period.journals import Tally, block_of, check_export, check_ledger
-from stele.period.names import LIST_SUFFIX, periods_among
-from stele.period.records import RECORDS_TABLE, SUMMARIES_TABLE, Period, Series, series_of, summary_key
+from stele.period.names import LIST_SUFFIX, RECORDS_TABLE, SUMMARIES_TABLE, periods_among
+from stele.period.records import Period, Series, series_of, summary_key
 from stele.verify.errors import NewerFormat, VerificationError
 from stele.verify.export import ExportReport
 

@@ -57,8 +57,14 @@ class Destination:
             names = [period.name for period in reversed(periods) if is_open(period)]
         sender = await client.whoami()
         for name in names:
-            self._check_role(sender, name)
             ledger = client.ledger(name)
+            try:
+                self._check_role(sender, name)
+            except Refusal:
+                # A period gets its tables before its grants, and senders drop their records after a 403.
+                if self._is_series and self.table not in {table.name for table in await ledger.tables()}:
+                    continue
+                raise
             if (table := await self._table_in(ledger)) is None:
                 continue
             # In another table, a repeated record would take the place of an erased one.

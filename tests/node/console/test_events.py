@@ -124,7 +124,7 @@ def series(node):
     records += [Deletion(names[0], listed[names[0]], 1, "00", "first.export"), {"kind": HOSTILE}]
     write(node, "PUT", "audit-periods")
     documents = {f"{number:08}": msgspec.to_builtins(record) for number, record in enumerate(records)}
-    fill(node, "audit-periods", "records", documents)
+    fill(node, "audit-periods", "period_records", documents)
     fill(node, names[5], "events", {TIMED[1]: {}})
     write(node, "PUT", names[4], {"quota_size_bytes": 1})
     states = ["deleted", "missing", "replaced", "shortened", "ended", "open", "not in the list"]
@@ -182,8 +182,8 @@ def test_ledgers_that_are_only_named_like_a_series_stay_in_sight(node):
 
 def test_an_erased_record_of_the_list_is_a_fault(node):
     write(node, "PUT", "gaps-periods")
-    fill(node, "gaps-periods", "records", {"0": msgspec.to_builtins(Settings("day"))})
+    fill(node, "gaps-periods", "period_records", {"0": msgspec.to_builtins(Settings("day"))})
     assert "data-fault" not in get(node, "/console/series/gaps")
-    erasure = {"table": "records", "key": "0", "versions": "all", "reason": "asked for"}
+    erasure = {"table": "period_records", "key": "0", "versions": "all", "reason": "asked for"}
     write(node, "POST", "gaps-periods/erasures", erasure)
     assert "data-fault" in get(node, "/console/series/gaps")

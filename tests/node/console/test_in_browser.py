@@ -101,11 +101,11 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServedNode]:
 def write_series(node: ServedNode) -> None:
     period, listed = "/v1/ledgers/audit-2026-01", "/v1/ledgers/audit-periods"
     ledger_id = node.ask("PUT", period).json["id"]
-    for path in (listed, f"{listed}/tables/records", f"{period}/tables/events"):
+    for path in (listed, f"{listed}/tables/period_records", f"{period}/tables/events"):
         assert node.ask("PUT", path).status == 201
     records = (Settings("month", keep_days=400), Beginning("audit-2026-01", ledger_id))
     for number, record in enumerate(records):
-        node.ask("PUT", f"{listed}/tables/records/documents/{number}", msgspec.to_builtins(record))
+        node.ask("PUT", f"{listed}/tables/period_records/documents/{number}", msgspec.to_builtins(record))
     events = (
         {"severity": "WARN", "body": {"user": "ada"}, "attributes": {"ip": "192.0.2.1", "try": 3}},
         {"message": "<script>document.title='taken'</script>" * 20},

@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Iterable
+from functools import partial
 
 from stele.client import Client, Conflict, Forbidden, NotFound, Unavailable, VerificationFailed
-from stele.period.names import is_open, list_name, periods_among
-from stele.period.records import RECORDS_TABLE, Series, series_of
+from stele.period.listing import refuse_erased
+from stele.period.names import RECORDS_TABLE, is_open, list_name, periods_among
+from stele.period.records import Series, series_of
 from stele.runner.retries import retrying
 from stele.sink.consumer import Sink
 from stele.sink.delta.destination import DeltaDestination
@@ -145,6 +147,7 @@ class SeriesSink:
             shown = next((ledger for ledger in ledgers if ledger.name == name), None)
             if shown is not None and shown == self._list:
                 return ledgers
-            documents = [document async for document in self._client.ledger(name).scan(RECORDS_TABLE)]
+            scan = self._client.ledger(name).scan(RECORDS_TABLE, on_erased=partial(refuse_erased, name))
+            documents = [document async for document in scan]
             self._series, self._list = series_of(self._series.name, documents), shown
         raise Unavailable(f"ledger {name!r} has changed during each of {_LIST_READS_MAX} reads")
