@@ -137,28 +137,42 @@ def test_killed_in_its_first_run(log, tmp_path, reads, stride):
         pytest.param(2, False, [0], id="creates a deleted period"),
         pytest.param(1, False, [10], id="opens an ended period"),
         *[
-            pytest.param(days, True, range(1_000), id=f"each request, {days} days", marks=pytest.mark.slow)
-            for days in (0, 1, 3)
+            pytest.param(
+                days,
+                True,
+                range(first, 1_000, 3),
+                id=f"every third moment, {days} days",
+                marks=pytest.mark.slow,
+            )
+            for first, days in enumerate((0, 1, 3))
         ],
     ],
 )
 def test_a_slow_run_wakes_after_other_runs(log, tmp_path, days, reads, moments):
-    archive, writer = Archive(tmp_path), Writer(log)
-    log.rotate(1, keep_days=1, archive=archive)
+    series = log.name
+    for moment in moments:
+        log.name = f"{series}x{moment}"
+        if not overtaken(log, Archive(tmp_path / log.name), moment, days, reads=reads):
+            break
+
+
+def overtaken(log, archive, moment, days, *, reads):
+    writer = Writer(log)
+    for _ in range(3 if reads else 1):
+        log.rotate(1, keep_days=1, archive=archive)
 
     def others():
         for day in range(days + 1):
             log.rotate(min(day, 1), archive=archive)
             assert writer.write()
 
-    for moment in moments:
-        log.calendar.skip()
-        with ThreadPoolExecutor(1) as pool:  # The slow run's loop stands still meanwhile.
-            if not interrupted(log, archive, moment, lambda: pool.submit(others).result(), reads=reads):
-                break
-        assert writer.write(), moment
-        check_repaired(log, archive, writer)
+    log.calendar.skip()
+    with ThreadPoolExecutor(1) as pool:  # The slow run's loop stands still meanwhile.
+        has_come = interrupted(log, archive, moment, lambda: pool.submit(others).result(), reads=reads)
+    assert writer.write(), moment
+    check_repaired(log, archive, writer)
     check_nothing_lost(log, archive, writer)
+    return has_come
 
 
 @pytest.mark.parametrize("rounds", [2, pytest.param(40, marks=pytest.mark.slow)])

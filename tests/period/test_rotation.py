@@ -128,6 +128,32 @@ def test_a_foreign_ledger_is_left_alone(log):
     foreign.put("t", "k", {})
 
 
+def test_a_ledger_with_documents_is_adopted_on_request(log):
+    old = log.rotate(keep_days=5)
+    early = log.client.ledger(period_name(log.name, "day", log.calendar.now() + timedelta(days=1)))
+    log.client.create_ledger(early.name)
+    early.create_table("events", write_once=True)
+    early.put("events", "k", {})
+    assert log.rotate(1, adopts=True) == early.name
+    assert log.actions()[old] == "ended"
+    assert (early.get("events", "k").data, early.retention("events").keep_days) == ({}, 5)
+
+
+def test_a_series_without_tables_gets_the_first_table_again(log):
+    log.client.ledger(log.rotate()).drop_table("events")
+    log.client.ledger(log.rotate(1)).put("events", "k", {})
+
+
+def test_a_grant_that_only_the_new_period_has_is_reported(log, caplog):
+    log.client.add_grant("ada", "reader", ledger=log.rotate())
+    name = period_name(log.name, "day", log.calendar.now() + timedelta(days=1))
+    for principal in ("ada", "revoked"):
+        log.client.add_grant(principal, "reader", ledger=name)
+    log.rotate(1)
+    assert "revoked" in caplog.text
+    assert "ada" not in caplog.text
+
+
 def test_the_clock_of_the_host_deletes_nothing(log):
     first = log.rotate(keep_days=1)
     log.rotate(1)

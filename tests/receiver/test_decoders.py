@@ -241,7 +241,7 @@ def keys_of(request):
 
 
 def test_the_identity_of_otlp_records():
-    timed, untimed = request_with(8192, observed_time_unix_nano=TIME_NS)[0], request_with()[0]
+    timed, untimed = request_with(8192, observed_time_unix_nano=TIME_NS + 7)[0], request_with()[0]
     keys = keys_of(timed)
     assert keys == keys_of(timed) == sorted(set(keys))
     assert parse_time(keys[0][:27]) * 1000 == TIME_NS
@@ -249,6 +249,28 @@ def test_the_identity_of_otlp_records():
     uid = [{"key": "log.record.uid", "value": {"string_value": "1"}}]
     assert len({*keys_of(request_with(attributes=uid)[0]), *keys_of(request_with(2, attributes=uid)[0])}) == 1
     assert keys_of(request_with(attributes=uid)[0]) != keys_of(request_with(attributes=uid, flags=1)[0])
+
+
+def test_equal_requests_within_a_millisecond_are_separate_events():
+    for count in (1, 3):
+        request, first = request_with(count, time_unix_nano=TIME_NS, observed_time_unix_nano=TIME_NS)
+        assert not set(keys_of(request)) & set(keys_of(request))
+        assert keys_of(request)[0].startswith(TIME)
+    first.time_unix_nano -= 1_000_000
+    assert keys_of(request) == keys_of(request)
+
+
+def test_records_in_unknown_fields_are_not_acknowledged():
+    assert not [
+        *otlp_records(Json(), b'{"resourceLogs":[{"resource":{},"scopeLogs":[{"scope":{}}]}]}', RULES)
+    ]
+    for encoding, body in [
+        (Json, b'{"resourceLogs":[{"instrumentationLibraryLogs":[{"logRecords":[{}]}]}]}'),
+        (Json, b'{"resourceLogs":[{"scopeLogs":[{"logs":[{}]}]}]}'),
+        (Protobuf, b"\n\x05\xc2\x3e\x02\x12\0"),
+    ]:
+        with pytest.raises(Malformed):
+            otlp_records(encoding(), body, RULES)
 
 
 def test_an_undecodable_otlp_record_is_kept_as_a_request_of_its_own():

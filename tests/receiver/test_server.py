@@ -224,6 +224,21 @@ async def test_a_rotation_fails_no_request(cluster, admin):
     assert (await contents(old), await contents(new)) == ([{"n": 1}], [{"n": 2}])
 
 
+async def test_a_future_period_gets_no_records_while_the_present_one_is_open(cluster, admin):
+    present, future = admin.ledger("early-2020"), admin.ledger("early-2999")
+    for period in (present, future):
+        await admin.create_ledger(period.name)
+        await period.create_table("events", write_once=True)
+    async with receiving(cluster, "early", is_series=True) as sender:
+        assert await sender.post(b'{"n":1}') == 200
+    assert (await contents(present), await contents(future)) == ([{"n": 1}], [])
+
+
+async def test_gzip_needs_no_header(sender, ledger):
+    assert await sender.post(gzip.compress(b'{"n":1}\n{"n":2}')) == 200
+    assert await contents(ledger) == [{"n": 1}, {"n": 2}]
+
+
 async def test_a_period_that_is_not_prepared_refuses_no_sender(cluster, admin):
     for name in ("trail-2027", "trail-2028"):
         await admin.create_ledger(name)
@@ -258,7 +273,7 @@ async def test_otlp_responses(sender, ledger):
     request = LogsData()
     scope = request.resource_logs.add().scope_logs.add()
     for _ in range(limits.CHUNK_RECORDS_MAX + 1):
-        scope.log_records.add(time_unix_nano=18 * 10**17)
+        scope.log_records.add(time_unix_nano=18 * 10**17 + 7)
     body = request.SerializeToString()
     assert await sender.post(body, "/v1/logs", PROTOBUF) == 200
     assert await sender.post(gzip.compress(body), "/v1/logs", PROTOBUF | {"Content-Encoding": "gzip"}) == 200

@@ -11,7 +11,7 @@ from typing import Any
 
 from cyclopts import App
 
-from stele.cli.connection import SESSION, Session, Unverified
+from stele.cli.connection import SESSION, Flag, Session, Unverified
 from stele.cli.encryption import IdentityFiles, RecipientTexts
 from stele.cli.exits import UsageError, complain
 from stele.cli.offline.checks import check_ledger
@@ -49,6 +49,7 @@ def rotate_series(
     keep_days: int | None = None,
     export_to: Path | None = None,
     recipient: RecipientTexts = (),
+    adopt: Flag = False,
     session: Session = SESSION,
 ) -> None:
     """Begin the present period, end earlier ones, and delete those whose retention is over.
@@ -65,6 +66,8 @@ def rotate_series(
         Delete a period so many days after its end. The series remembers it, and it can only be raised.
     export_to
         A folder to export each period to before its deletion. From then on, deletions need this option.
+    adopt
+        Accept a ledger that has the present period's name and documents. It is deleted like any period.
     """
     if recipient and export_to is None:
         raise UsageError("--recipient is for exports: give --export-to")
@@ -78,6 +81,7 @@ def rotate_series(
                 unit=by,
                 keep_days=keep_days,
                 archive=archive,
+                adopts=adopt,
                 observer=TERMINAL,
                 on_step=steps.setdefault,
             )

@@ -28,6 +28,8 @@ def copy_definitions(
 ) -> None:
     """Copy tables, indexes and rules. Raises Conflict for a table that cannot be copied exactly."""
     tables = _active_tables(source)
+    if not tables:
+        define_first(target, keep_days)
     # References may form a cycle, so they are added once all tables exist.
     for table in tables:
         declaration = table.declaration or Declaration()
@@ -60,11 +62,16 @@ def copy_definitions(
         _copy_approval_rules(source, target, table.name)
 
 
-def copy_grants(client: BlockingClient, source: str, target: str) -> None:
-    """Repeat the grants on a ledger and its tables for another ledger."""
-    for grant in client.grants():
+def copy_grants(client: BlockingClient, source: str, target: str, observer: Observer) -> None:
+    """Repeat the grants on a ledger and its tables for another ledger, and warn of its further grants."""
+    grants = client.grants()
+    copied = {(grant.principal, grant.role, grant.table) for grant in grants if grant.ledger == source}
+    for grant in grants:
         if grant.ledger == source:
             client.add_grant(grant.principal, grant.role, ledger=target, table=grant.table)
+        elif grant.ledger == target and (grant.principal, grant.role, grant.table) not in copied:
+            # An interrupted run may have copied it before it was revoked.
+            observer.warn(f"warning: {grant.principal} is {grant.role} on {target}, but not on {source}")
 
 
 def _active_tables(ledger: BlockingLedger) -> list[TableInfo]:

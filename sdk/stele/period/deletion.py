@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -23,6 +23,9 @@ from stele.period.journals import check_export, check_ledger, tally_from
 from stele.period.listing import SeriesList, Step, inventory_of
 from stele.period.records import Deletion, Period, Series
 from stele.verify.export import ExportReport
+
+_DRAFTS = re.compile(r"\.(?P<stem>[^.]+\.\w+)\..*")
+_EXPORT = re.compile(r"(?P<stem>[^.]+\.\w+)\.\d+\.ndjson\.gz(\.age)?")
 
 
 @dataclass(frozen=True)
@@ -53,17 +56,20 @@ class Archive:
             raise InputError(f"cannot export to {self.folder}: {error.strerror or error}") from error
         return report, name
 
-    def tidy(self, period: Period) -> None:
-        """Remove drafts and shorter exports of a deleted period, which may have contents erased since."""
-        recorded = None if period.deletion is None else period.deletion.export
-        if recorded is None or not (self.folder / recorded).is_file():
-            return
+    def tidy(self, deleted: Iterable[Period]) -> None:
+        """Remove drafts and shorter exports of deleted periods, which may have contents erased since."""
         try:
-            for drafts in self.folder.glob(f".{_stem(period)}.*"):
-                shutil.rmtree(drafts)
-            for file in self.folder.glob(f"{_stem(period)}.*"):
-                if re.fullmatch(r"[^.]+\.\w+\.\d+\.ndjson\.gz(\.age)?", file.name) and file.name != recorded:
-                    file.unlink(missing_ok=True)
+            names = set(os.listdir(self.folder)) if self.folder.exists() else set()
+            recorded = {
+                _stem(period): period.deletion.export
+                for period in deleted
+                if period.deletion and period.deletion.export in names
+            }
+            for name in names - set(recorded.values()):
+                if (draft := _DRAFTS.fullmatch(name)) and draft["stem"] in recorded:
+                    shutil.rmtree(self.folder / name)
+                elif (export := _EXPORT.fullmatch(name)) and export["stem"] in recorded:
+                    (self.folder / name).unlink(missing_ok=True)
         except OSError as error:
             raise InputError(f"cannot tidy {self.folder}: {error.strerror or error}") from error
 

@@ -66,3 +66,13 @@ def periods_among(series: str, ledgers: Iterable[LedgerInfo]) -> list[LedgerInfo
 def is_open(ledger: LedgerInfo) -> bool:
     """False while a period is being prepared, and after its end."""
     return ledger.quota_size_bytes != CLOSED_QUOTA_SIZE_BYTES
+
+
+def writable_periods(series: str, ledgers: Iterable[LedgerInfo], now: datetime) -> list[str]:
+    """The open periods in the order in which a writer tries them: the newest first, and future ones last.
+
+    A future period may have been created by hand, or the writer's clock may be slow.
+    """
+    names = [ledger.name for ledger in periods_among(series, ledgers) if is_open(ledger)]
+    today = period_name(series, "day", now)
+    return [name for name in reversed(names) if name <= today] + [name for name in names if name > today]

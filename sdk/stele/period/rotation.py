@@ -51,6 +51,7 @@ def rotate(
     unit: Unit | None = None,
     keep_days: int | None = None,
     archive: Archive | None = None,
+    adopts: bool = False,
     now: datetime | None = None,
     observer: Observer = LOGGING,
     on_step: Callable[[Step], None] = lambda _: None,
@@ -73,7 +74,7 @@ def rotate(
         listed.read()
     run = _Rotation(client, listed, archive, observer, on_step)
     run.until_settled(lambda: run.configure(unit, keep_days))
-    run.until_settled(lambda: run.advance(now or listed.cluster_time()))
+    run.until_settled(lambda: run.advance(now or listed.cluster_time(), adopts=adopts))
     run.until_settled(run.delete_expired)
     run.until_settled(run.tidy)
     for fault in listed.series.faults:
@@ -128,13 +129,13 @@ class _Rotation:
         if wanted != self._list.series.settings:
             self._list.append(wanted)
 
-    def advance(self, now: datetime) -> None:
+    def advance(self, now: datetime, *, adopts: bool) -> None:
         """Repair what an interrupted run has left, then begin the period of `now`."""
         settings = self._list.settings
         self._settle()
         name, newest = period_name(self._name, settings.unit, now), self._list.series.newest
         if newest is None or newest.name < name:
-            self._begin(name, settings)
+            self._begin(name, settings, adopts=adopts)
             self._settle()
         elif self._ledger_of(newest, self._ledgers()) is None:
             raise VerificationFailed(f"the open period {newest.name} is missing, or was replaced")
@@ -155,17 +156,18 @@ class _Rotation:
     def _set_quota(self, info: LedgerInfo, quota_size_bytes: int) -> None:
         self._client.create_ledger(info.name, quota_size_bytes=quota_size_bytes, ledger_id=info.id)
 
-    def _begin(self, name: str, settings: Settings) -> None:
+    def _begin(self, name: str, settings: Settings, *, adopts: bool) -> None:
         ledgers, periods = self._ledgers(), list(self._list.series.periods.values())
         sources = [(period, info) for period in periods if (info := self._ledger_of(period, ledgers))]
         if periods and not sources:
             raise VerificationFailed(f"series {self._name!r} has lost all periods, and so its definitions")
-        info = self._empty_and_closed(name, ledgers.get(name))
+        present = ledgers.get(name)
+        info = present if adopts and present else self._empty_and_closed(name, present)
         target = self._client.ledger(name)
         if sources:
             previous, source = sources[-1]
             copy_definitions(self._client.ledger(source.name), target, settings.keep_days, self._observer)
-            copy_grants(self._client, source.name, name)
+            copy_grants(self._client, source.name, name, self._observer)
             is_protected = source.deletion_protection
             quota_size_bytes = source.quota_size_bytes if is_open(source) else previous.quota_size_bytes
         else:
@@ -185,7 +187,7 @@ class _Rotation:
             self._set_quota(info, 0 if present is None else present.quota_size_bytes)
         raise Conflict(
             f"ledger {name!r} has documents, and series {self._name!r} has not begun it, so the previous "
-            "period stays open: export and delete that ledger, and repeat the command"
+            "period stays open: give --adopt to make that ledger a period, or export and delete it"
         )
 
     def _settle(self) -> None:
@@ -247,13 +249,16 @@ class _Rotation:
                     self._client.remove_grant(
                         grant.principal, grant.role, ledger=grant.ledger, table=grant.table
                     )
+        deleted = []
         for period in series.periods.values():
             if self._ledger_of(period, ledgers) is not None:
                 del ledgers[period.name]
             elif period.deletion is None:
                 self._observer.warn(f"warning: period {period.name} is missing: run stele period verify")
-            elif self._archive is not None:
-                self._archive.tidy(period)
+            else:
+                deleted.append(period)
+        if self._archive is not None:
+            self._archive.tidy(deleted)
         for info in ledgers.values():
             with suppress(NotFound):  # Another run has removed it.
                 self._remove_if_abandoned(info)

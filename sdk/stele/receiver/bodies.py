@@ -16,6 +16,7 @@ from stele.receiver import limits
 from stele.receiver.errors import Malformed, Refusal, TooLarge, TryLater
 
 _GZIP_WINDOW_BITS = zlib.MAX_WBITS | 16
+_GZIP_START = b"\x1f\x8b"
 
 
 class Gunzip:
@@ -65,6 +66,8 @@ class Bodies:
                     await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
                 async for received in request.content.iter_chunked(limits.READ_SIZE_BYTES):
                     _check_size(request.content.total_bytes)
+                    if not (gunzip or held_bytes) and received.startswith(_GZIP_START):
+                        gunzip = Gunzip()  # A compressed file, sent as it is.
                     for piece in gunzip.pieces(received) if gunzip else (received,):
                         _check_size(held_bytes + len(piece))
                         if self.waiting_bytes + len(piece) > limits.WAITING_SIZE_BYTES_MAX:

@@ -5,11 +5,12 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from contextvars import ContextVar
+from datetime import UTC, datetime
 from http import HTTPStatus
 
 from stele.client import Client, Forbidden, Invalid, Ledger, NotFound
 from stele.client.transport.credentials import TokenSource, checked_token
-from stele.period.names import is_open, periods_among
+from stele.period.names import writable_periods
 from stele.receiver import limits
 from stele.receiver.errors import Refusal, TryLater
 from stele.wire.access import Whoami
@@ -53,8 +54,7 @@ class Destination:
     async def _look_up(self, client: Client) -> Ledger:
         names = [self._name]
         if self._is_series:
-            periods = periods_among(self._name, await client.ledgers())
-            names = [period.name for period in reversed(periods) if is_open(period)]
+            names = writable_periods(self._name, await client.ledgers(), datetime.now(UTC))
         sender = await client.whoami()
         for name in names:
             ledger = client.ledger(name)

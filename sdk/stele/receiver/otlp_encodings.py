@@ -32,6 +32,9 @@ _CHILD_NAMES = (
     (b'"scopeLogs"', b'"scope_logs"'),
     (b'"logRecords"', b'"log_records"'),
 )
+_HEAD_NUMBERS = (1, 3)
+_HEAD_NAMES = (b'"resource"', b'"scope"', b'"schemaUrl"', b'"schema_url"')
+"""The other fields of a resource or scope."""
 _TIME_NUMBERS = (1, 11)
 # The first byte of the tag of a nested message, also of a tag that is longer than it needs to be.
 _MESSAGE_TAGS = bytes(number << 3 | _DELIMITED | more for number in range(1, 7) for more in (0, 0x80))
@@ -53,12 +56,16 @@ class Encoding:
 
     def __init__(self) -> None:
         self._fields = self._records = 0
+        self._has_unknown_fields = False
 
     def split(self, body: bytes) -> list[Group]:
         """The resources, whose children are scopes, whose children are encoded records. Raises Refusal."""
         request = self._request(body)
-        if request.head and not request.children:
-            raise Malformed("the body is not an ExportLogsServiceRequest; send plain JSON to the path /")
+        if (request.head or self._has_unknown_fields) and not request.children:
+            raise Malformed(
+                "the body has unknown fields and no records of OTLP 1: upgrade the sender, or send plain "
+                "JSON to the path /"
+            )
         repeated_bytes = sum(
             (len(resource.head) + len(scope.head)) * len(scope.children)
             for resource in request.children
@@ -109,6 +116,7 @@ class Protobuf(Encoding):
             self._count(is_record=has_records and tag == child_tag)
             if tag != child_tag:
                 head += message[start:end]
+                self._has_unknown_fields |= tag >> 3 not in _HEAD_NUMBERS
             elif has_records:
                 children.append(bytes(message[value_start:end]))
             elif (child := self._group(message[value_start:end], level + 1)).children:
@@ -192,6 +200,7 @@ class Json(Encoding):
             self._count(is_record=False)
             if name not in _CHILD_NAMES[level]:
                 members.append(name + b":" + scanner.value())
+                self._has_unknown_fields |= name not in _HEAD_NAMES
             elif scanner.peek() == b"[":
                 for _ in scanner.elements():
                     self._count(is_record=has_records)

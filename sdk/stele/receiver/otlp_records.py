@@ -29,11 +29,13 @@ from stele.receiver.records import (
 )
 
 _NOT_FINITE = {"nan": "NaN", "inf": "Infinity", "-inf": "-Infinity"}
+_MILLISECOND_NS = 1_000_000
 
 
 def otlp_records(encoding: Encoding, body: bytes, rules: KeyRules) -> Iterator[Record]:
     """Split the body at once, and decode each record when it is needed. Raises Refusal."""
     resources, digest, arrived = encoding.split(body), rules.digest(body), Arrival()
+    spans_time = _spans_time(encoding, resources)
 
     def record(
         position: int, resource: Group, scope: Group, shared: dict[str, Any] | None, encoded: bytes
@@ -43,22 +45,31 @@ def otlp_records(encoding: Encoding, body: bytes, rules: KeyRules) -> Iterator[R
         document = None if message is None or shared is None else _encoded(fields | shared)
         source = document or encoding.request_of(resource, scope, encoded)
         if message is None:
-            time = time_of(encoding.time_ns(encoded))
+            times_ns = [encoding.time_ns(encoded)]
         else:
-            time = time_of(message.time_unix_nano) or time_of(message.observed_time_unix_nano)
+            times_ns = [message.time_unix_nano, message.observed_time_unix_nano]
+        time = next(filter(None, map(time_of, times_ns)), None)
         attributes = fields.get("attributes")
         if field_of(attributes, UID_FIELD) or rules.has_id(attributes) or rules.has_id(fields):
             key = rules.key_by_content(time, source)
-        elif time is None:
-            # Without times, separate batches can be equal.
-            key = key_by_position(arrived.time, arrived.batch_id, position)
-        else:
+        elif time is not None and (spans_time or any(time_ns % _MILLISECOND_NS for time_ns in times_ns)):
             key = key_by_position(time, digest, position)
+        else:
+            # Separate requests can be equal: JavaScript's clock gives many events the same millisecond.
+            key = key_by_position(time or arrived.time, arrived.batch_id, position)
         return record_of(key, document, source)
 
     return (
         record(position, *parts) for position, parts in enumerate(_with_shared_fields(encoding, resources))
     )
+
+
+def _spans_time(encoding: Encoding, resources: list[Group]) -> bool:
+    """Whether the first and the last record have different times."""
+    if not resources:
+        return False
+    first, last = resources[0].children[0].children[0], resources[-1].children[-1].children[-1]
+    return encoding.time_ns(first) != encoding.time_ns(last)
 
 
 def _with_shared_fields(
