@@ -158,6 +158,7 @@ def test_a_slow_run_wakes_after_other_runs(log, tmp_path, days, reads, moments):
 
 def overtaken(log, archive, moment, days, *, reads):
     writer = Writer(log)
+    archive.folder.mkdir()
     for _ in range(3 if reads else 1):
         log.rotate(1, keep_days=1, archive=archive)
 
