@@ -32,8 +32,8 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from consensus.wire.tls import CredentialFiles, member_uri
 from node.access.http_tls import principal_uri
-from stele.files import write_private
-from stele.pem import plain_pem
+from stele.common.files import write_private
+from stele.key_files.pem import plain_pem
 
 AUTHORITY_VALID_DAYS = 3_650
 

@@ -5,8 +5,6 @@ Beyond a bound there is back-pressure or a typed error, never memory growth.
 
 from __future__ import annotations
 
-from stele.format.deprecation import moved
-
 # --- one HTTP request -------------------------------------------------------------------------
 
 DOCUMENT_SIZE_BYTES_MAX = 1 << 20
@@ -243,20 +241,3 @@ QLDB_PAGE_SIZE_BYTES = 1 << 20
 
 QLDB_UNREAD_SIZE_BYTES_MAX = 32 << 20
 """Unfetched rows of one transaction; also the largest answer of a statement."""
-
-
-_HOMES_OF_MOVED_BOUNDS = """
-access.deletions api.edge.answers api.edge.bodies api.edge.canonicalizer api.edge.connection
-api.edge.forward api.edge.gate api.edge.parameters api.edge.problems api.edge.server api.edge.tls_site
-api.edge.unread api.v1.approvals api.v1.backups api.v1.bulk api.v1.bulk_lines api.v1.change_events
-api.v1.cluster_view api.v1.documents api.v1.journal api.v1.keys api.v1.streams api.v1.timestamps app
-certificates cli.certificate_commands cli.init_command config console.contents console.ledger_pages
-console.own_api console.pages console.query_page demo.drill_desk demo.supervisor fatal ledger.committer
-ledger.past ledger.reads ledger.sealing ledger.sessions own_node qldb.reads qldb.session_api qldb.sessions
-qldb.strand query.reading query.statistics service.proofs service.query_workers service.statements
-service.writer stderr_queue tracing trust.cosigning trust.disputes trust.signing trust.timestamping
-trust.witnessing upkeep.backdating upkeep.clocks upkeep.erasing upkeep.retention_expiry upkeep.membership
-upkeep.certificate_expiry upkeep.request_expiry upkeep.open_files upkeep.quotas upkeep.resources
-upkeep.scrubbing
-"""
-moved(__name__, *(f"node.{each}" for each in _HOMES_OF_MOVED_BOUNDS.split()))

@@ -19,7 +19,7 @@ from node.api.edge.answers import Response
 from node.api.edge.server import RequestHandler
 from node.config import ConfigInvalid
 from node.telemetry import Observe
-from stele.extras import install_advice
+from stele.common.extras import install_advice
 
 LAST_SPANS_TIMEOUT_S = 2.0
 """How long a stopping node waits for the collector of traces."""

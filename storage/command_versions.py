@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import re
 
-from stele.format.deprecation import moved
 from stele.rules.system import is_counters_name
 from storage.commands import (
     BuildIndex,
@@ -162,6 +161,3 @@ def _version_of_fields(command: Command) -> int:
 
 def _is_later(condition: Condition) -> bool:
     return bool(condition.index is not None or condition.low or condition.high)
-
-
-moved(__name__, "storage.legacy")

@@ -24,7 +24,7 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
-from stele.files import owned_by_other
+from stele.common.files import owned_by_other
 from storage import limits
 from storage.errors import (
     DiskSpaceShort,

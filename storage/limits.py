@@ -1,6 +1,5 @@
 """Every bound of the storage package, with its unit in its name."""
 
-from stele.format.deprecation import moved
 from stele.rules import index_layout
 from stele.rules.changes import RETENTION_DAYS_MAX
 
@@ -210,8 +209,6 @@ most."""
 UNSEALED_KEYS_KEPT_MAX = 65_536
 """Unsealed keys kept in memory. Beyond that, the next seal reads revisions from the journal again. It is
 never reached while seals are made."""
-
-moved(__name__, "stele.rules.changes")
 
 UPDATED_SIZE_BYTES_MAX = 4 << 20
 """The documents that one transaction updates, before the update."""

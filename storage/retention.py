@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from stele.format.deprecation import moved
 from stele.format.hold import Hold
 from stele.format.signed_write import Approvals
 from stele.rules.erasure import DAY_US
@@ -60,6 +59,3 @@ def ledger_kept_until_us(row: LedgerRow, last_at_us: int) -> int:
         last_at_us = min(last_at_us, row.shared_end.at_us)  # Later blocks add no contents.
     # An imported journal may have set its time back by thousands of years, and again.
     return min(max(last_at_us, row.corrected_from) + row.keep_days * DAY_US, limits.KEPT_UNTIL_US_MAX)
-
-
-moved(__name__, "storage.legacy")

@@ -22,7 +22,7 @@ from bench.large_ledger.events import DEFINITIONS, LEDGER, TABLE, Event, events,
 from bench.large_ledger.figures import LOAD_MEMORY, Figures
 from bench.large_ledger.nodes import Code, Node
 from stele.client import Ledger
-from stele.private_keys import encode_private_key
+from stele.key_files.private_keys import encode_private_key
 
 _LOG_KEY, _LOAD = "log-key.pem", "load.json"
 

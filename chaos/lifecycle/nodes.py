@@ -32,7 +32,7 @@ from node.cli import main as server
 from stele.cli import main as command_line
 from stele.client import BlockingClient, TrustPolicy
 from stele.format.api_token import key_id_of, token_hash
-from stele.private_keys import encode_private_key
+from stele.key_files.private_keys import encode_private_key
 
 TIMEOUT_S = 30.0
 _POLL_S = 0.05

@@ -11,8 +11,8 @@ from chaos.lifecycle import checks, expiry, steps
 from chaos.lifecycle.nodes import stele
 from chaos.lifecycle.world import LEDGER, Backup, Consumer, Copy, Impossible, Proof, World
 from stele.client import TrustPolicy
+from stele.common.observer import Meter, Observer
 from stele.journal import Until, VerifiedExport, export_journal, import_export, move_ledger
-from stele.observer import Meter, Observer
 
 
 def rotate_keys(world: World) -> None:

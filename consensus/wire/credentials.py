@@ -13,9 +13,9 @@ from typing import Generic, TypeVar
 from cryptography import x509
 
 from consensus.errors import CredentialsInvalid
-from stele.files import NotPrivate, read_private
-from stele.pem import openssl_file, plain_pem
-from stele.text import NotText
+from stele.common.files import NotPrivate, read_private
+from stele.common.text import NotText
+from stele.key_files.pem import openssl_file, plain_pem
 
 logger = logging.getLogger(__name__)
 

@@ -22,7 +22,7 @@ from node.config import Config, ConfigInvalid, is_provider_url
 from node.problems import Problem
 from stele.client.errors import Invalid
 from stele.client.transport.proxies import reason_of, service_session
-from stele.files import NotPrivate, read_private
+from stele.common.files import NotPrivate, read_private
 
 REQUEST_TIMEOUT_S = 5.0
 RESPONSE_SIZE_BYTES_MAX = 512 << 10

@@ -26,10 +26,10 @@ from node.ledger.own_ledgers import SYSTEM_LEDGER
 from stele.backup.repository import Backup, BackupInvalid, Repository, RepositoryFailed
 from stele.backup.restore import NotWritten, restore
 from stele.cli.encryption import IdentityFiles
+from stele.common.text import NotText, restored
 from stele.encryption import EncryptionError, Identities
 from stele.format.visible import make_visible
 from stele.format.wording import plural
-from stele.text import NotText, restored
 from stele.verify.errors import NewerFormat, VerificationError
 from stele.verify.limits import POLICY_SIZE_BYTES_MAX
 from stele.verify.policy import TrustPolicy

@@ -18,11 +18,11 @@ from node.access.first_token import first_token_of
 from node.cli.exits import EXIT_FAILED, EXIT_OK, EXIT_USAGE, fail
 from node.config import ConfigInvalid, Peer, address, check_data_path, check_identifier, is_loopback
 from node.trust.keys.signing_keys import create_log_key
-from stele.files import NotPrivate, read_private, write_private, write_whole
+from stele.common.files import NotPrivate, read_private, write_private, write_whole
+from stele.common.text import decode
 from stele.format.api_token import new_token
 from stele.hardware import HardwareKey, HardwareKeyError, is_key_uri
-from stele.private_keys import encode_private_key
-from stele.text import decode
+from stele.key_files.private_keys import encode_private_key
 
 KEY_FILE_SIZE_BYTES_MAX = 64 << 10
 

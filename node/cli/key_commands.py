@@ -14,7 +14,7 @@ from node.trust.keys import key_rotation
 from node.trust.keys.key_rotation import KeyRotationFailed
 from node.trust.keys.signing_keys import SigningKeyInvalid
 from stele.hardware import HardwareKey, HardwareKeyError, KeyRefused, KeyUri, keys_in
-from stele.private_keys import encode_private_key
+from stele.key_files.private_keys import encode_private_key
 
 Uri = Annotated[str | None, Parameter(help="The new key, created in hardware with steled keys create.")]
 

@@ -13,8 +13,8 @@ import msgspec
 
 from node.ledger.own_ledgers import SYSTEM_LEDGER
 from stele.format.block import parse_header
-from stele.spilled_puts import SpilledPuts
-from stele.spilled_rows import SpilledRows
+from stele.journal.spilled_puts import SpilledPuts
+from stele.journal.spilled_rows import SpilledRows
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint, parse_checkpoint_text
 from stele.verify.errors import Mismatch, NewerFormat, Unsigned, VerificationError
 from stele.verify.export import ExportVerifier

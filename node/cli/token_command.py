@@ -17,7 +17,7 @@ from node.config import Config
 from node.own_node import NotDone
 from node.trust.keys.key_rotation import KeyRotationFailed
 from node.trust.keys.signing_keys import SigningKeyInvalid
-from stele.files import token_in, write_private
+from stele.common.files import token_in, write_private
 from stele.hardware import HardwareKeyError
 
 token_app = App(name="token", config=SOURCES)

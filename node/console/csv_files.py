@@ -19,9 +19,9 @@ from node.config import Config
 from node.console.own_api import OwnApi
 from node.console.pages import ROOT, download_headers, page
 from node.problems import Problem
-from stele.cells import csv_line
 from stele.client.models import QueryRows
 from stele.client.results.rows import decode_exactly, rows_of
+from stele.common.cells import csv_line
 from stele.rules.value_types import with_types
 
 CONSOLE_CSV_COLUMNS_MAX = 1_000

@@ -16,7 +16,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from node.demo.supervisor import DEMO_STOP_TIMEOUT_S, KILLED_FROM_OUTSIDE, die_with
-from stele.child_process import module_command, module_environment
+from stele.common.child_process import module_command, module_environment
 
 
 def is_installed() -> bool:

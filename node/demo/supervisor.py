@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node import limits
-from stele.child_process import module_command, module_environment
+from stele.common.child_process import module_command, module_environment
 
 DEMO_RESTART_DELAY_S = 0.2
 DEMO_RESTART_DELAY_S_MAX = 30.0

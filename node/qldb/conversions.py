@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import msgspec
 
 from node import limits
-from node.query.messages import Ask
+from node.query.messages import StatementRequest
 from node.query.qldb_records import Conversion
 from node.query.reading import Page, Wanted
 from node.service.query_workers import QueryWorkers
@@ -33,7 +33,7 @@ class Conversions:
         async def read_page(wanted: Wanted) -> Page:
             raise TypeError("a conversion needs no documents")
 
-        ask = Ask("", [], [], conversion=msgspec.msgpack.encode(conversion))
+        ask = StatementRequest("", [], [], conversion=msgspec.msgpack.encode(conversion))
         return (await self.workers.whole(ask, read_page)).lines
 
 

@@ -17,7 +17,7 @@ from node.qldb.reads import DriverReads
 from node.qldb.sessions import Definition, Open, Redaction
 from node.qldb.strand import Strands
 from node.query.ion_codec import row_of
-from node.query.messages import Answer, Ask
+from node.query.messages import Answer, StatementRequest
 from node.query.qldb_blocks import MakeInformation, Written, parameter
 from node.service.schema_changes import changed_table, check_name, command_of
 from node.service.sender import Sender
@@ -121,7 +121,9 @@ class DriverStatements:
         if redaction is not None and redaction.groups().count(None) == len(parameters):
             return [await self._redact(sender, transaction.view, open_, redaction, parameters)], 1
         size_bytes_max = limits.QLDB_UNREAD_SIZE_BYTES_MAX
-        ask = Ask(text, list(parameters), [], None, size_bytes_max, codec="ion", transaction=open_.text)
+        ask = StatementRequest(
+            text, list(parameters), [], None, size_bytes_max, codec="ion", transaction=open_.text
+        )
 
         async def read() -> Answer:
             reads = DriverReads(sender, self.views, transaction.view, transaction, strands=self.strands)

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from node import limits
 from node.query.canonical_rows import canonical_pieces, check_repeatable
 from node.query.codec import Codec, CodecName, codec
-from node.query.messages import Answer, Ask, Lacks, Postgres, Read, Refusal, Rows, Write
+from node.query.messages import Answer, Lacks, Postgres, Read, Refusal, Rows, StatementRequest, Write
 from node.query.pages import ReadAhead
 from node.query.postgres import Described, check_repeatable_postgres, prepare_postgres, with_sqlstate
 from node.query.reading import IndexMissing, Page, ReadPages, Tables, Wanted, declaration_of
@@ -74,7 +74,7 @@ REFUSED = (QueryError, ConstraintViolated, IndexMissing, MemoryError, RecursionE
 """The errors of a statement that `refusal_of` explains."""
 
 
-def refusal_of(error: Exception, ask: Ask) -> Refusal:
+def refusal_of(error: Exception, ask: StatementRequest) -> Refusal:
     refusal = _refusal_of(error)
     return refusal if ask.postgres is None else with_sqlstate(refusal, error)
 
@@ -111,7 +111,7 @@ def schemas_of(tables: Iterable[Table]) -> tuple[Table, ...]:
     )
 
 
-def former_declarations(ask: Ask, sources: Sources, read_pages: ReadPages) -> Former:
+def former_declarations(ask: StatementRequest, sources: Sources, read_pages: ReadPages) -> Former:
     """The declarations of a statement's past sources, at the moments that `ask` gives. Raises REFUSED."""
     parameters = codec_named(ask.codec).parameters(deepcopy(ask.parameters), ask.types)
     row = (Run({}, parameters, _context(ask)),)
@@ -142,7 +142,7 @@ def sources_of(
     return past_sources(statement, names, codec_named(codec_name).literals, dropped=dropped)
 
 
-def _context(ask: Ask) -> RunContext:
+def _context(ask: StatementRequest) -> RunContext:
     return RunContext(
         ask.transaction, None if ask.now is None else Timestamp.at(ask.now), ask.user, ask.ledger
     )
@@ -176,7 +176,7 @@ def prepare(
 
 
 def execute(
-    ask: Ask,
+    ask: StatementRequest,
     prepared: Prepared,
     tables: Sequence[Table],
     values: Codec,
@@ -278,7 +278,7 @@ def execute(
         send(Read(_observed(planned.readings, readers)))
 
 
-def _lag_warnings(ask: Ask, sources: Iterable[Past], read_pages: ReadPages) -> list[str]:
+def _lag_warnings(ask: StatementRequest, sources: Iterable[Past], read_pages: ReadPages) -> list[str]:
     """The warnings for times at which mirrored tables may lack commits of their source."""
     is_mirrored = any(each.is_beside_source for each in ask.tables)
     found: set[str] = set()
@@ -318,7 +318,7 @@ class _PageFull(_TooLarge):
 class _Lines:
     """Encodes the rows of one answer as in `Rows`, without their line feeds."""
 
-    def __init__(self, ask: Ask, values: Codec) -> None:
+    def __init__(self, ask: StatementRequest, values: Codec) -> None:
         self._values = values
         self._types: Types = None
         # Only declarations give types, and looking for them takes time. The past may have had declarations.
@@ -338,7 +338,7 @@ class _Lines:
 class _Found:
     """Batches rows for the node."""
 
-    def __init__(self, ask: Ask, values: Codec, send: Send, head: bytes) -> None:
+    def __init__(self, ask: StatementRequest, values: Codec, send: Send, head: bytes) -> None:
         """`head` precedes the first rows."""
         self._head = head
         self._rows_max = inf if ask.rows_max is None else ask.rows_max
@@ -391,7 +391,9 @@ class _Found:
         return lines
 
 
-def _changed(changes: Iterator[Change], ask: Ask, values: Codec, lists_deletes: bool) -> Answer | Refusal:
+def _changed(
+    changes: Iterator[Change], ask: StatementRequest, values: Codec, lists_deletes: bool
+) -> Answer | Refusal:
     writes: list[Write] = []
     lines: list[bytes] = []
     unnamed: list[int] = []

@@ -18,7 +18,7 @@ from msgspec import msgpack
 from node.query.codec import Codec, CodecName
 from node.query.cost_limits import TooCostly, ValueBudget, cheap_names
 from node.query.execution import REFUSED, Prepared, codec_named, execute, prepare, refusal_of, schemas_of
-from node.query.messages import Answer, Ask, Lacks, Postgres, Read, Refusal, Rows
+from node.query.messages import Answer, Lacks, Postgres, Read, Refusal, Rows, StatementRequest
 from node.query.reading import Page, Wanted
 from stele.query.syntax.schema import Table
 from stele.query.values.model import Literals, Value
@@ -60,11 +60,11 @@ class InNode:
         self._planning_paid_s = 0.0
         """The time at which the planning so far is within PLANNING_SHARE."""
 
-    def admit(self, ask: Ask, names: frozenset[str]) -> None:
+    def admit(self, ask: StatementRequest, names: frozenset[str]) -> None:
         """Note a worker's `cheap_names`. The node plans the statement only if it comes again."""
         _keep(self._names, (ask.statement, ask.codec, ask.postgres), names, STATEMENTS_KEPT)
 
-    def attempt(self, ask: Ask, read_page: _ReadPage) -> Attempt | None:
+    def attempt(self, ask: StatementRequest, read_page: _ReadPage) -> Attempt | None:
         """Prepare to run a statement in the node; None if it needs a worker."""
         names = self._names.get((ask.statement, ask.codec, ask.postgres))
         if names is None:
@@ -79,7 +79,7 @@ class InNode:
         prepared = self._prepared(ask, schemas_of(tables))
         return None if prepared is None else Attempt(ask, prepared, tables, read_page)
 
-    def _prepared(self, ask: Ask, schemas: tuple[Table, ...]) -> Prepared | None:
+    def _prepared(self, ask: StatementRequest, schemas: tuple[Table, ...]) -> Prepared | None:
         key = ask.statement, schemas, ask.codec, ask.strict, ask.postgres
         if key in self._plans:
             self._plans.move_to_end(key)
@@ -150,7 +150,9 @@ async def _raised(error: Exception) -> Page:
 class Attempt:
     """One statement in the node. After `run`, `sent` has what a worker would send before its answer."""
 
-    def __init__(self, ask: Ask, prepared: Prepared, tables: Sequence[Table], read_page: _ReadPage) -> None:
+    def __init__(
+        self, ask: StatementRequest, prepared: Prepared, tables: Sequence[Table], read_page: _ReadPage
+    ) -> None:
         self.sent: list[Lacks | Rows | Read] = []
         self._ask = ask
         self._prepared = prepared

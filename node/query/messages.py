@@ -32,7 +32,7 @@ class Postgres(msgspec.Struct, frozen=True):
         return dialect_members(self.parameter_types, self.time_zone)
 
 
-class Ask(msgspec.Struct, frozen=True, tag=True):
+class StatementRequest(msgspec.Struct, frozen=True, tag=True):
     """Node to worker: run a statement on these tables.
 
     `rows_max` and `size_bytes_max` limit the answer; None means no limit. `writes_max` and

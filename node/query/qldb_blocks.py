@@ -19,7 +19,6 @@ import msgspec
 from amazon.ion.simple_types import IonPyDict
 
 from stele.format.canonical import canonicalize
-from stele.format.deprecation import moved
 from stele.qldb import tree
 from stele.qldb.commit_digest import statement_digest
 from stele.qldb.declared import typed
@@ -290,5 +289,3 @@ class MakeInformation(msgspec.Struct, frozen=True, tag=True):
 
 
 decode_revision = msgspec.msgpack.Decoder(Revision).decode
-
-moved(__name__, "node.query.qldb_records")

@@ -17,7 +17,6 @@ from node.query.pages import ReadPages as ReadPages
 from node.query.pages import Wanted as Wanted
 from node.query.table_reader import Link, TableReader, is_key
 from stele.format import index_keys
-from stele.format.deprecation import moved
 from stele.query.errors import QueryError
 from stele.query.execute.run import Table as Documents
 from stele.query.plan.index_entries import declared_in, entries_in
@@ -78,7 +77,7 @@ class Tables(dict[str | Past, Documents]):
         """`missing_indexes` maps a table to the statement that creates its missing index.
 
         Scanning more than `scanned_max` documents of such a table calls `warn`, or else raises IndexMissing.
-        `prefers_speed` as in Ask.
+        `prefers_speed` as in StatementRequest.
         """
         super().__init__()
         self._ask = read_pages
@@ -255,6 +254,3 @@ class _Indexes:
     def watch(self, index: str, wanted: Sequence[Range]) -> None:
         if entries := entries_in(wanted, self.declared(index), INDEX_VALUES_SIZE_BYTES_MAX):
             self._ask([Wanted(self._table.name, index=index, watched=tuple(entries))])
-
-
-moved(__name__, "node.query.pages", "node.query.table_reader")

@@ -38,9 +38,8 @@ from node.query.execution import (
     schemas_of,
     sources_of,
 )
-from node.query.messages import HEAD, Answer, Ask, Given, Postgres, Refusal, Wants, framed
+from node.query.messages import HEAD, Answer, Given, Postgres, Refusal, StatementRequest, Wants, framed
 from node.query.reading import Page, Wanted
-from stele.format.deprecation import moved
 from stele.query.syntax.schema import Table
 from stele.query.syntax.tokens import may_read_past
 
@@ -60,7 +59,7 @@ PAGES_AHEAD_MAX = 4
 GARBAGE_THRESHOLD_OBJECTS = 50_000
 """More objects than a page has, so that the collector rarely sees those of a scan."""
 
-_decode_request = msgspec.msgpack.Decoder(Ask | Given).decode
+_decode_request = msgspec.msgpack.Decoder(StatementRequest | Given).decode
 
 
 def _read(source: BinaryIO) -> Any:
@@ -139,7 +138,7 @@ def _converted(conversion: bytes) -> Answer | Refusal:
         return Refusal("query-too-large", "the conversion exceeds its memory limit")
 
 
-def _answered(ask: Ask, node: _Node) -> Answer | Refusal:
+def _answered(ask: StatementRequest, node: _Node) -> Answer | Refusal:
     try:
         return _converted(ask.conversion) if ask.conversion else _run(ask, node)
     except (EOFError, BrokenPipeError):
@@ -150,7 +149,7 @@ def _answered(ask: Ask, node: _Node) -> Answer | Refusal:
         return Refusal("internal-error", "the query failed unexpectedly: the node's log has the cause")
 
 
-def _run(ask: Ask, node: _Node) -> Answer | Refusal:
+def _run(ask: StatementRequest, node: _Node) -> Answer | Refusal:
     is_kept = len(ask.statement) <= STATEMENT_KEPT_LENGTH_MAX
     planned, sources = (_planned, _sources) if is_kept else (_planned.__wrapped__, sources_of)
     schemas = _shared(schemas_of(ask.tables))
@@ -196,8 +195,6 @@ def _planned(
     prepared = prepare(statement, tables, codec_name, strict, postgres, former)
     return prepared, cheap_names(statement, prepared.plan)
 
-
-moved(__name__, "node.query.messages", "node.query.execution")
 
 if __name__ == "__main__":
     # Ignore signals to the process group: the node ends this process by closing the pipe.

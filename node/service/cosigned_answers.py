@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from node import limits
 from node.ledger.past import NotPast, TimeAhead
 from node.problems import TYPE_PREFIX, Problem
-from node.query.messages import Ask
+from node.query.messages import StatementRequest
 from node.service.answer_results import HeldResult, HeldResults, ResultDigest
 from node.service.proofs import AsksCosignatures, Proofs
 from node.service.sender import Sender
@@ -65,7 +65,7 @@ TABLES_SIZE_BYTES_MAX = 512 << 10
 class Question(NamedTuple):
     """A query of block `read_seq` under the checkpoint of `size` blocks, which `as_of` may have selected."""
 
-    ask: Ask
+    ask: StatementRequest
     size: int
     read_seq: int
     as_of: str | None
@@ -194,7 +194,7 @@ class CosignedAnswers:
         reading: Reading,
         demand: AsksCosignatures,
         quorum: CosignerQuorum | None,
-        ask: Ask,
+        ask: StatementRequest,
         ask_replica: AskReplica,
         held: HeldResult,
     ) -> list[bytes]:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from node import limits
 from node.problems import Problem
-from node.query.messages import Ask
+from node.query.messages import StatementRequest
 from stele.wire.query_time import LONGEST, TIMEOUT
 
 
@@ -36,13 +36,13 @@ class QueryLimits:
             detail = f"{self._setting} allows a query {self._longest_s:g} s at most, not {timeout_s:g}"
             raise Problem("invalid-parameter", detail, field=TIMEOUT)
 
-    def timeout_s(self, ask: Ask) -> float:
+    def timeout_s(self, ask: StatementRequest) -> float:
         """The time that a statement gets."""
         if ask.timeout_s == LONGEST and not ask.writes_max:
             return self._longest_s
         return ask.timeout_s or limits.QUERY_TIMEOUT_S
 
-    def advice(self, ask: Ask) -> str:
+    def advice(self, ask: StatementRequest) -> str:
         """The end of the error for a statement whose time is over: how to ask for more."""
         if ask.codec == "ion" or ask.conversion:
             return ""

@@ -17,13 +17,13 @@ from node.query.in_node import InNode
 from node.query.messages import (
     HEAD,
     Answer,
-    Ask,
     FromProcess,
     Given,
     Lacks,
     Read,
     Refusal,
     Rows,
+    StatementRequest,
     Wants,
     decode_answer,
     framed,
@@ -31,7 +31,7 @@ from node.query.messages import (
 from node.query.reading import Page, Wanted
 from node.query.statistics import QueryStatistics
 from node.service.query_limits import QueryLimits
-from stele.child_process import module_command, module_environment
+from stele.common.child_process import module_command, module_environment
 from stele.wire.postgres import PAGE_RULE, QUERY_CANCELED
 
 QUERIES_LONG_MAX = 2
@@ -113,13 +113,13 @@ class QueryWorkers:
     _idle: list[asyncio.subprocess.Process] = field(default_factory=list, init=False)
     _running: list[_Running] = field(default_factory=list, init=False)
 
-    async def answer(self, ask: Ask, read_page: ReadPage, take: TakeRows) -> Answer:
+    async def answer(self, ask: StatementRequest, read_page: ReadPage, take: TakeRows) -> Answer:
         """As `run`, and pass the last rows to `take`, too."""
         found = await self.run(ask, read_page, take)
         await take(found.lines)
         return found
 
-    async def run(self, ask: Ask, read_page: ReadPage, take: TakeRows) -> Answer:
+    async def run(self, ask: StatementRequest, read_page: ReadPage, take: TakeRows) -> Answer:
         """Run a statement, and pass its rows to `take`, except the last ones, which are in the answer.
 
         Time in `take` counts towards the query's timeout. The answer has the changes that the statement
@@ -147,7 +147,7 @@ class QueryWorkers:
             )
         return found
 
-    async def whole(self, ask: Ask, read_page: ReadPage) -> Answer:
+    async def whole(self, ask: StatementRequest, read_page: ReadPage) -> Answer:
         """As `answer`, with all rows in the answer's `lines`."""
         pieces: list[bytes] = []
 
@@ -157,7 +157,9 @@ class QueryWorkers:
         found = await self.answer(ask, read_page, take)
         return replace(found, lines=b"".join(pieces))
 
-    async def _in_worker(self, ask: Ask, read_page: ReadPage, take: TakeRows) -> Answer | Refusal:
+    async def _in_worker(
+        self, ask: StatementRequest, read_page: ReadPage, take: TakeRows
+    ) -> Answer | Refusal:
         await self._begin()
         running = _Running(self.allowed.timeout_s(ask))
         try:
@@ -169,7 +171,7 @@ class QueryWorkers:
             self._in_node.admit(ask, found.cheap_names)
         return found
 
-    async def _note(self, message: Lacks | Rows | Read, ask: Ask, take: TakeRows) -> None:
+    async def _note(self, message: Lacks | Rows | Read, ask: StatementRequest, take: TakeRows) -> None:
         """Pass on the rows or statistics of a running statement."""
         if isinstance(message, Rows):
             await take(message.lines)
@@ -233,7 +235,7 @@ class QueryWorkers:
         return await _start()
 
     async def _answer(
-        self, running: _Running, ask: Ask, read_page: ReadPage, take: TakeRows
+        self, running: _Running, ask: StatementRequest, read_page: ReadPage, take: TakeRows
     ) -> Answer | Refusal:
         process = running.process = await self._take_process()
         is_idle = False
@@ -284,14 +286,14 @@ class QueryWorkers:
         self,
         running: _Running,
         process: asyncio.subprocess.Process,
-        ask: Ask,
+        ask: StatementRequest,
         read_page: ReadPage,
         take: TakeRows,
     ) -> Answer | Refusal:
         requests, answers = process.stdin, process.stdout
         if requests is None or answers is None:
             raise TypeError("the process has no pipes")
-        message: Ask | Given = ask
+        message: StatementRequest | Given = ask
         while True:
             # No drain: a worker that reads ahead sends rows before it takes the pages, and would block.
             requests.write(framed(message))

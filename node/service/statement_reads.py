@@ -16,7 +16,7 @@ from node.access.roles import require
 from node.ledger.past import NotPast, TimeAhead
 from node.ledger.transaction import Transaction
 from node.problems import Problem
-from node.query.messages import Ask
+from node.query.messages import StatementRequest
 from node.query.pages import Page, Wanted, history_after
 from node.query.revisions import MEMBERS
 from node.service.counters import Counters
@@ -119,7 +119,7 @@ class StatementReads:
                 survey = self.transaction.with_writes(wanted.table, index, survey)
         return Page([], contents=survey.contents)
 
-    def pages_for(self, ask: Ask) -> ReadPage:
+    def pages_for(self, ask: StatementRequest) -> ReadPage:
         """`page`, which also notes the documents for the log of reads."""
         notes = self.sender.read_notes
         if notes is None:

@@ -18,7 +18,7 @@ from node.access.roles import Principal
 from node.ledger.committer import Submit
 from node.ledger.transaction import Transaction
 from node.problems import Problem, idempotency_key_refused
-from node.query.messages import Answer, Ask, Write
+from node.query.messages import Answer, StatementRequest, Write
 from node.service.counters import Counters
 from node.service.declaring import Declaring
 from node.service.query_progress import Report, reporting
@@ -38,7 +38,6 @@ from node.service.writer import (
     refusal,
 )
 from stele.format.canonical import canonicalize
-from stele.format.deprecation import moved
 from stele.format.names import table_name
 from stele.query.plan.past import Past
 from stele.query.syntax.parser import parse
@@ -117,7 +116,7 @@ class Runs:
 
 @dataclass
 class Statements:
-    """Runs statements. Adds the tables and limits to each `Ask`."""
+    """Runs statements. Adds the tables and limits to each `StatementRequest`."""
 
     views: Views
     writer: Writer
@@ -127,7 +126,9 @@ class Statements:
     def __post_init__(self) -> None:
         self._counters = Counters(self.writer)
 
-    async def query(self, sender: Sender, view: View, ask: Ask, *, names_reads: bool = False) -> Done:
+    async def query(
+        self, sender: Sender, view: View, ask: StatementRequest, *, names_reads: bool = False
+    ) -> Done:
         """Run a query, and return all rows at once. Raises Problem, and what reading raises."""
         reads = StatementReads(sender, self.views, view)
         with reads.tables() as tables:
@@ -145,12 +146,12 @@ class Statements:
         keys = None if named is None else {table: [*read] for table, read in named.keys.items()}
         return Done(found.lines, view.seq, reads=keys, warnings=found.warnings, erased=erased, tag=found.tag)
 
-    async def describe(self, sender: Sender, view: View, ask: Ask) -> bytes:
+    async def describe(self, sender: Sender, view: View, ask: StatementRequest) -> bytes:
         """The JSON of a Description of a statement in PostgreSQL's dialect. Raises Problem."""
         return (await self.query(sender, view, replace(ask, describes=True))).lines
 
     async def canonical(
-        self, reads: StatementReads, ask: Ask, take: TakeRows
+        self, reads: StatementReads, ask: StatementRequest, take: TakeRows
     ) -> tuple[Done, Sequence[Past] | None]:
         """As `query`, but pass the result of a cosigned answer to `take`. Also returns what it has read.
 
@@ -172,7 +173,7 @@ class Statements:
         self,
         sender: Sender,
         view: View,
-        ask: Ask,
+        ask: StatementRequest,
         take: TakeRows,
         transaction: Transaction | None = None,
         report: Report | None = None,
@@ -208,13 +209,13 @@ class Statements:
             _record(transaction, ask, found)
         return Done(last, view.seq, warnings=found.warnings, erased=erased, tag=found.tag)
 
-    def _in_transaction(self, transaction: Transaction, ask: Ask) -> Ask:
+    def _in_transaction(self, transaction: Transaction, ask: StatementRequest) -> StatementRequest:
         if ask.postgres is None:
             return ask
         transaction.postgres_now_us = transaction.postgres_now_us or self.writer.stamps.now_us()
         return replace(ask, now=transaction.postgres_now_us)
 
-    async def run_in(self, sender: Sender, transaction: Transaction, ask: Ask) -> Done:
+    async def run_in(self, sender: Sender, transaction: Transaction, ask: StatementRequest) -> Done:
         """Run a statement in an open transaction.
 
         Raises Problem, and what the transaction raises. A failed statement has written nothing, unless the
@@ -231,7 +232,7 @@ class Statements:
         erased = await StatementReads(sender, self.views, transaction.view, transaction).erased(found.sources)
         return Done(found.lines, transaction.read_seq, warnings=found.warnings, erased=erased, tag=found.tag)
 
-    async def evaluate(self, reads: StatementReads, tables: list[Table], ask: Ask) -> Answer:
+    async def evaluate(self, reads: StatementReads, tables: list[Table], ask: StatementRequest) -> Answer:
         """The rows and changes of a statement. The caller checks the sender again, and makes the changes."""
         ask = replace(
             ask,
@@ -248,7 +249,7 @@ class Statements:
             _check_keys_free(reads.transaction, found.writes)
         return found
 
-    async def _run(self, sender: Sender, transaction: Transaction, ask: Ask) -> Answer:
+    async def _run(self, sender: Sender, transaction: Transaction, ask: StatementRequest) -> Answer:
         async def read() -> Answer:
             reads = StatementReads(sender, self.views, transaction.view, transaction, self._counters)
             with reads.tables() as tables:
@@ -265,7 +266,7 @@ class Statements:
             _record(transaction, ask, found)
         return found
 
-    async def commit(self, sender: Sender, ask: Ask, wanted: Commit) -> Done:
+    async def commit(self, sender: Sender, ask: StatementRequest, wanted: Commit) -> Done:
         """Run a statement, and commit its writes as one block.
 
         If a conflicting write was committed meanwhile, the statement is rerun, a few times at most. Raises
@@ -344,7 +345,7 @@ class Statements:
         tables = [each for each in runs.tables_to_lock if by.may("write", ledger, each)]
         return committer.locked(ledger, tables) if tables else nullcontext(committer.submit)
 
-    async def _repeated(self, sender: Sender, ledger: str, first: Committed, ask: Ask) -> Done:
+    async def _repeated(self, sender: Sender, ledger: str, first: Committed, ask: StatementRequest) -> Done:
         """The answer to a repeated request: the keys that its block has written.
 
         Raises Problem for a statement with RETURNING.
@@ -359,7 +360,7 @@ class Statements:
         rows = [row_of("documentId", each.key) for each in journal.own_leaves(journal.block(first.seq))]
         return Done(b"".join(rows), first.seq, repeated=True)
 
-    async def _replayed(self, sender: Sender, ledger: str, first: Committed, ask: Ask) -> Done:
+    async def _replayed(self, sender: Sender, ledger: str, first: Committed, ask: StatementRequest) -> Done:
         """The answer to a repeated request in PostgreSQL's dialect.
 
         The block gives its tag. For the rows of RETURNING, it runs again on the state before that block, and
@@ -418,7 +419,7 @@ def _check_write_once(transaction: Transaction, writes: Iterable[Write]) -> None
         raise Problem(error.code, str(error), table=each.table) from error
 
 
-def _record(transaction: Transaction, ask: Ask, found: Answer) -> None:
+def _record(transaction: Transaction, ask: StatementRequest, found: Answer) -> None:
     """Add a statement to those that the journal gets."""
     members = {} if ask.types is None else {"types": ask.types}
     members |= {} if ask.postgres is None else ask.postgres.members()
@@ -431,8 +432,5 @@ def _without_totals(table: Table) -> Table:
     return replace(table, indexes=indexes, is_counted=False)
 
 
-def _in_one_page(ask: Ask) -> Ask:
+def _in_one_page(ask: StatementRequest) -> StatementRequest:
     return replace(ask, rows_max=limits.QUERY_ROWS_MAX, size_bytes_max=limits.PAGE_SIZE_BYTES_MAX)
-
-
-moved(__name__, "node.service.schema_changes")

@@ -38,10 +38,10 @@ from node.trust.witnessing import Witnessing
 from stele.client.errors import Invalid
 from stele.client.transport.proxies import reason_of, service_session
 from stele.client.transport.route import without_password
+from stele.common.text import NotText
 from stele.format.canonical import canonicalize
 from stele.format.names import OWN_LEDGERS
-from stele.pem import plain_pem
-from stele.text import NotText
+from stele.key_files.pem import plain_pem
 from stele.verify.checkpoint import parse_checkpoint_text
 from stele.verify.errors import InvalidTimestamp, MalformedNote
 from stele.verify.note import parse_signature_line

@@ -21,7 +21,7 @@ from node.trust.checkpoints import Checkpoints, LogKeyMissing
 from stele.client.errors import SteleError, Unavailable, WitnessAhead
 from stele.client.transport.proxies import service_session
 from stele.client.trust.witnesses import ask_witness
-from stele.text import NotText, restored
+from stele.common.text import NotText, restored
 from stele.verify.checkpoint import Checkpoint
 from stele.verify.errors import VerificationError
 from stele.verify.limits import POLICY_SIZE_BYTES_MAX

@@ -20,7 +20,6 @@ from node.stamps import Stamps
 from node.upkeep.attachment_cleanup import paced
 from node.upkeep.expiry_batches import BATCH_DOCUMENTS_MAX, ExpiryBatches
 from node.upkeep.expiry_pause import ExpiryPause
-from stele.format.deprecation import moved
 from stele.format.names import table_number
 from stele.format.times import format_time
 from stele.rules.erasure import DAY_US
@@ -229,6 +228,3 @@ class RetentionExpiry:
 async def _rest(began_s: float, share: float) -> None:
     """Pause, so that the work since `began_s` takes this share of the time."""
     await asyncio.sleep(min((time.perf_counter() - began_s) * (1 / share - 1), EXPIRY_POLL_S))
-
-
-moved(__name__, "node.upkeep.expiry_batches")

@@ -1,29 +1,5 @@
-"""How long operations report notices and progress to their caller."""
+"""Moved to `stele.common.observer`."""
 
-import logging
-from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
-from typing import NamedTuple
+from stele.format.deprecation import moved
 
-Warn = Callable[[str], None]
-log_warning: Warn = logging.getLogger("stele").warning
-
-
-class Meter:
-    """The progress of one step. This base class ignores it."""
-
-    def update(self, done: int, *, completed: float | None = None) -> None:
-        """Set the number of items done, and the part of the step's total, if known."""
-
-
-class Observer(NamedTuple):
-    """`warn` gets each notice, and `progress(title, unit, total=…)` surrounds each step."""
-
-    warn: Warn = log_warning
-    progress: Callable[..., AbstractContextManager[Meter]] = lambda *_, **__: nullcontext(Meter())
-
-    def __repr__(self) -> str:
-        return "Observer(…)"
-
-
-LOGGING = Observer()
+moved(__name__, "stele.common.observer")

@@ -1,29 +1,5 @@
-"""A verifier's trees of provable indexes, in temporary files."""
+"""Moved to `stele.journal.spilled_rows`."""
 
-from __future__ import annotations
+from stele.format.deprecation import moved
 
-from collections.abc import Mapping
-
-from stele.temporary_database import file_errors, temporary_database
-
-_WHAT = "the tree of a provable index"
-
-
-class SpilledRows:
-    """A `stele.verify.index_replay.Rows` in bounded memory. All methods raise OSError."""
-
-    def __init__(self) -> None:
-        with file_errors(_WHAT):
-            self._database = temporary_database(self, "CREATE TABLE rows (key PRIMARY KEY, row)")
-
-    def get(self, key: str) -> bytes | None:
-        with file_errors(_WHAT):
-            found = self._database.execute("SELECT row FROM rows WHERE key = ?", (key,)).fetchone()
-        return None if found is None else bytes(found[0])
-
-    def update(self, rows: Mapping[str, bytes | None]) -> None:
-        deleted = [(key,) for key, row in rows.items() if row is None]
-        written = sorted(each for each in rows.items() if each[1] is not None)
-        with file_errors(_WHAT):
-            self._database.executemany("DELETE FROM rows WHERE key = ?", deleted)
-            self._database.executemany("INSERT OR REPLACE INTO rows VALUES (?, ?)", written)
+moved(__name__, "stele.journal.spilled_rows")

@@ -8,7 +8,6 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from stele.format.deprecation import moved
 from stele.format.errors import InvalidName
 from stele.format.index_keys import KeyTooLarge, encode
 from stele.format.names import check_index_name
@@ -144,6 +143,3 @@ def check(name: str, fields: tuple[str, ...]) -> None:
         raise IndexInvalid("fields", f"an index has 1 to {limits.INDEX_FIELDS_MAX} fields, not {len(fields)}")
     if len(set(map(parse_field, fields))) < len(fields):
         raise IndexInvalid("fields", "an index cannot have the same field twice")
-
-
-moved(__name__, "stele.rules.index_layout")

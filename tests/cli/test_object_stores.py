@@ -16,7 +16,7 @@ import obstore
 import pytest
 from obstore.store import from_url
 
-from stele.object_store import open_store, open_writer, read_pieces
+from stele.common.object_store import open_store, open_writer, read_pieces
 from tests.cli.conftest import Stele
 from tests.ports import free_port
 from tests.releases import PREVIOUS, unpack

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from stele.files import write_private
+from stele.common.files import write_private
 from tests.cli.conftest import Stele, start
 
 pytestmark = pytest.mark.system

@@ -17,8 +17,8 @@ from node import certificates
 from node.certificates import Validity, credential_files, new_authority, new_member
 from node.trust.timestamping import read_authorities
 from stele.cli.connection import Connection
-from stele.files import write_private
-from stele.private_keys import encode_private_key, read_private_keys
+from stele.common.files import write_private
+from stele.key_files.private_keys import encode_private_key, read_private_keys
 
 DAY = Validity.days(1)
 PAST = Validity(datetime.now(UTC) - timedelta(days=9), datetime.now(UTC) - timedelta(days=1))

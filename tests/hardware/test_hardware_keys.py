@@ -20,7 +20,12 @@ from stele.hardware import (
     keys_in,
     token,
 )
-from stele.private_keys import PrivateKeyInvalid, encode_private_key, load_or_create_key, read_private_keys
+from stele.key_files.private_keys import (
+    PrivateKeyInvalid,
+    encode_private_key,
+    load_or_create_key,
+    read_private_keys,
+)
 from stele.verify.note import VerifierKey, open_note
 from tests.hardware.softhsm import PIN, SoftHsm, lossy_module
 from tests.waiting import eventually

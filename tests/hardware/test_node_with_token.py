@@ -21,9 +21,9 @@ from node.trust.keys.key_rotation import (
 from node.trust.keys.signing_keys import SigningKeyInvalid, create_log_key, load_log_keys, next_key_file
 from node.upkeep.recovery import recover
 from stele.client import BlockingClient
-from stele.files import write_private
+from stele.common.files import write_private
 from stele.hardware import HardwareKey, token
-from stele.private_keys import encode_private_key
+from stele.key_files.private_keys import encode_private_key
 from tests.hardware.softhsm import PIN, SoftHsm
 from tests.node.guarded import Guarded
 from tests.node.qldb.driver import Driver

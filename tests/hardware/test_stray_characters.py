@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from stele.private_keys import PrivateKeyInvalid, load_or_create_key
+from stele.key_files.private_keys import PrivateKeyInvalid, load_or_create_key
 
 
 @pytest.mark.parametrize("stray", [" ", "\t", '"', " '"])

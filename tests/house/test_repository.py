@@ -101,6 +101,8 @@ def test_the_sdk_ships_one_package(source: Path, tmp_path: Path) -> None:
     assert {name.split("/")[0] for name in content} == {"stele"}
     assert "stele/py.typed" in content
     assert {name.split("/")[1] for name in content if name.count("/") > 1} == {
+        "common",
+        "key_files",
         "encryption",
         "format",
         "gateway",

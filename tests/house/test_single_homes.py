@@ -3,7 +3,7 @@
 import re
 import tomllib
 
-from stele.extras import install_advice
+from stele.common.extras import install_advice
 from tests.house.tree import ROOT, relative, repository_files
 
 PRODUCT = ("node/", "sdk/stele/", "storage/", "consensus/")
@@ -37,7 +37,9 @@ def test_only_service_session_creates_clients_for_outside_services():
 
 
 def test_only_install_advice_says_how_to_install():
-    assert list(matches(r"pip3? install|stele-\w+\[|\./sdk\b|install the extra")) == ["sdk/stele/extras.py"]
+    assert list(matches(r"pip3? install|stele-\w+\[|\./sdk\b|install the extra")) == [
+        "sdk/stele/common/extras.py"
+    ]
 
 
 def test_advice_names_extras_that_exist():

@@ -22,12 +22,12 @@ from stele.client import (
     NotFound,
     TrustPolicy,
 )
-from stele.errors import InputError
+from stele.common.errors import InputError
+from stele.common.observer import LOGGING, Observer
 from stele.format.note import SigningKey
 from stele.format.signed_write import ApprovalRule
 from stele.journal import Until, VerifiedExport, export_journal, import_export, importing, verify_journal
 from stele.journal.early_end import EarlyEnd
-from stele.observer import LOGGING, Observer
 from storage.check import fsck
 from storage.engine import Engine
 from storage.retention import DAY_US

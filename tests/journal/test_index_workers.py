@@ -6,8 +6,8 @@ import sys
 
 import pytest
 
-from stele import index_workers
-from stele.errors import InputError
+from stele.common.errors import InputError
+from stele.journal import index_workers
 from stele.journal.verifying import VerifiedExport
 from stele.verify.chain import Chain
 from stele.verify.errors import VerificationError

@@ -24,8 +24,8 @@ from stele.client import (
     SplitView,
     TrustPolicy,
 )
+from stele.common.observer import Observer
 from stele.journal import VerifiedExport, export_journal, import_export, verify_journal
-from stele.observer import Observer
 from stele.rules.system import ATTACHMENTS_TABLE
 from stele.wire.journal import Departure
 from storage.check import fsck

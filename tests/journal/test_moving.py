@@ -25,10 +25,10 @@ from stele.client import (
     UniqueViolation,
     VerificationFailed,
 )
+from stele.common.observer import Observer
 from stele.format.note import SigningKey
 from stele.format.signed_write import ApprovalRule
 from stele.journal import abort_move, move_ledger, moving, verify_journal
-from stele.observer import Observer
 from storage.apply import machine
 from storage.check import fsck
 from tests.node.served import ServedNode

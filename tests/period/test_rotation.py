@@ -9,8 +9,8 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from stele.client import Conflict
+from stele.common.errors import UsageError
 from stele.encryption import Identities
-from stele.errors import UsageError
 from stele.format.note import SigningKey
 from stele.format.signed_write import ApprovalRule
 from stele.period.deletion import Archive

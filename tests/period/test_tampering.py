@@ -9,9 +9,9 @@ import msgspec
 import pytest
 
 from stele.client import Put, VerificationFailed
+from stele.common.observer import LOGGING
 from stele.encryption import Identities
 from stele.journal.exporting import export_journal
-from stele.observer import LOGGING
 from stele.period.deletion import Archive
 from stele.period.journals import check_export, check_ledger
 from stele.period.names import RECORDS_TABLE

@@ -15,7 +15,7 @@ import pytest
 
 from node import limits
 from node.query import execution, table_reader
-from node.query.messages import Answer, Ask, Postgres, Rows
+from node.query.messages import Answer, Postgres, Rows, StatementRequest
 from node.service.revision_texts import RevisionTexts
 from node.service.statement_reads import StatementReads
 from stele.query.execute import grouping, sorting
@@ -47,7 +47,7 @@ def ask(driver, text, *, postgres=False, strict=False, requests=None):
         return pages
 
     with reads.tables() as tables:
-        asked = Ask(text, [], tables, postgres=dialect, strict=strict, now=1, prefers_speed=True)
+        asked = StatementRequest(text, [], tables, postgres=dialect, strict=strict, now=1, prefers_speed=True)
         try:
             sources = execution.sources_of(text, tables, "json", dialect)
             former = execution.former_declarations(asked, sources, read)

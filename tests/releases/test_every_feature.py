@@ -19,7 +19,7 @@ from chaos.lab import shim
 from chaos.lab.access import FIRST_TOKEN, TOKEN
 from chaos.lab.clock import Clock
 from stele.client import BlockingClient, ConstraintViolation
-from stele.files import write_private
+from stele.common.files import write_private
 from storage.check import fsck
 from tests import commands
 from tests.cluster.members import Members

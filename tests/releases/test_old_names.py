@@ -90,11 +90,13 @@ def test_a_newer_store_ends_the_node_with_a_code_that_systemd_does_not_restart(t
 @pytest.mark.parametrize(
     ("old", "new"),
     [
-        ("stele.query.parser:parse", "stele.query.syntax.parser:parse"),
-        ("stele.client.access:LedgerAccess", "stele.client.session:LedgerSession"),
-        ("stele.client.models:Hold", "stele.client:Hold"),
-        ("node.api.v1.schemas:Ledger", "stele.client:LedgerInfo"),
-        ("node.limits:BODY_TIMEOUT_S", "node.api.edge.bodies:BODY_TIMEOUT_S"),
+        ("stele.observer:Observer", "stele.common.observer:Observer"),
+        ("stele.text:restored", "stele.common.text:restored"),
+        ("stele.private_keys:load_or_create_key", "stele.key_files.private_keys:load_or_create_key"),
+        ("stele.spilled_puts:SpilledPuts", "stele.journal.spilled_puts:SpilledPuts"),
+        ("stele.spilled_rows:SpilledRows", "stele.journal.spilled_rows:SpilledRows"),
+        ("stele.index_workers:IndexWorkers", "stele.journal.index_workers:IndexWorkers"),
+        ("stele.verify.catalogue:Index", "stele.rules.table:IndexDefinition"),
     ],
 )
 def test_a_moved_name_is_found_and_warns(old, new):

@@ -14,7 +14,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from prometheus_client.parser import text_string_to_metric_families
 from standardwebhooks.webhooks import Webhook
 
-from stele.files import write_private
+from stele.common.files import write_private
 from tests.commands import stele
 from tests.ports import free_port
 from tests.sink.lake import running

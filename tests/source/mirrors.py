@@ -9,7 +9,7 @@ from contextlib import closing, contextmanager, suppress
 import pytest
 
 from stele.client import BlockingClient, Client, SteleError, TrustPolicy
-from stele.observer import Observer
+from stele.common.observer import Observer
 from stele.source.errors import NotReady
 from stele.source.options import Options
 from stele.source.postgres import Source

@@ -10,10 +10,10 @@ from stele.format.canonical import canonicalize
 from stele.format.index_keys import encode
 from stele.format.index_tree import built, root_of, tag_of
 from stele.format.merkle import leaf_hash
+from stele.journal.spilled_rows import SpilledRows
 from stele.journal.verifying import VerifiedExport
 from stele.rules.declaration import Declaration, Field
 from stele.rules.table import IndexDefinition, TableEntry
-from stele.spilled_rows import SpilledRows
 from stele.verify import index_replay
 from stele.verify.chain import Chain
 from stele.verify.errors import VerificationError

@@ -9,8 +9,8 @@ from contextlib import nullcontext
 import pytest
 
 from stele.format.times import format_time
+from stele.journal.spilled_puts import SpilledPuts
 from stele.report.findings import Period, examine
-from stele.spilled_puts import SpilledPuts
 from stele.verify.chain import Chain
 from stele.verify.corrections import EndedRetentions
 from stele.verify.errors import BrokenChain, Unapproved

@@ -18,7 +18,7 @@ from stele.client.trust.witnesses import ask_witness, has_cosigned
 from stele.format import merkle
 from stele.format.cosignature import Cosigner
 from stele.format.note import SigningKey, sign_note
-from stele.private_keys import PrivateKeyInvalid, load_or_create_key
+from stele.key_files.private_keys import PrivateKeyInvalid, load_or_create_key
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint
 from stele.verify.note import VerifierKey, open_note
 from stele.verify.policy import TrustPolicy, Witness

@@ -19,7 +19,7 @@ from node.api.edge.long_numbers import Declared
 from node.api.edge.route import Call
 from node.background import on_thread
 from node.problems import Problem
-from stele.child_process import module_command, module_environment
+from stele.common.child_process import module_command, module_environment
 
 CANONICAL_MEDIUM_SIZE_BYTES_MAX = 256 << 10
 """Larger JSON is canonicalized by a separate process, so that smaller bodies do not wait for it."""

@@ -32,7 +32,6 @@ from node.upkeep.disk_space import DiskReserveReached
 from node.upkeep.membership import ChangeInProgress
 from node.upkeep.quotas import QuotaExceeded
 from node.upkeep.upgrading import UpgradeIncomplete
-from stele.format.deprecation import moved
 from stele.format.times import format_time
 from storage.errors import (
     BlockUnknown,
@@ -107,6 +106,3 @@ def problem_of(error: Exception) -> Problem | None:
     if isinstance(error, ConsensusError):
         return Problem("no-leader", str(error))
     return None
-
-
-moved(__name__, "node.service.writer")

@@ -14,9 +14,7 @@ from node.api.edge.parameters import NUMBER_MAX
 from node.api.edge.problems import CONTENT_TYPE
 from node.api.edge.route import IDEMPOTENCY_KEY, IF_MATCH, JSON, Content, Route
 from node.problems import CATALOGUE, ProblemDocument
-from stele import wire
 from stele.format.api_token import KEY_ID_PATTERN
-from stele.format.deprecation import moved
 from stele.format.tiles import TILE_LEVEL_MAX
 from stele.wire.members import IS_REQUIRED
 
@@ -195,12 +193,6 @@ def build_document(routes: Sequence[Route], *, version: str) -> dict[str, Any]:
             },
         },
     }
-
-
-def moved_to_wire(module: str) -> None:
-    """Let a module still provide its responses, under the names of their schemas."""
-    homes = (f"stele.wire.{each}" for each in wire.SUBJECTS)
-    moved(module, *homes, **{schema: name for name, schema in SCHEMA_NAMES.items()})
 
 
 def _published(components: dict[str, Any]) -> dict[str, Any]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from aiohttp import web
 
 from node.problems import Problem
-from stele.format.deprecation import moved
 
 RETRY_AFTER_S = 1
 
@@ -43,6 +42,3 @@ def problem_response(problem: Problem, request_id: str) -> web.Response:
     if "Connection" in problem.headers:
         response.force_close()  # The rest of the request body is not read, so the connection must close.
     return response
-
-
-moved(__name__, "node.problems")

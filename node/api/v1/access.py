@@ -15,7 +15,6 @@ from node.access.roles import PRINCIPAL, RESERVED, Grant, is_provided
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.gate import Gate, bearer_token
-from node.api.edge.openapi import moved_to_wire
 from node.api.edge.parameters import Query
 from node.api.edge.route import FORWARDED, Call, Routes
 from node.api.v1.schemas import Moment, Name, Strict
@@ -234,6 +233,3 @@ def _grant(principal: str, grant: Grant) -> GrantInfo:
     return GrantInfo(
         principal=principal, role=grant.role, ledger=grant.ledger or None, table=grant.table or None
     )
-
-
-moved_to_wire(__name__)

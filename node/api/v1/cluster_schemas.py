@@ -7,7 +7,6 @@ from typing import Annotated
 from msgspec import UNSET, Meta, UnsetType
 
 from consensus.limits import ADDRESS_LENGTH_MAX, NODE_ID_LENGTH_MAX
-from node.api.edge.openapi import moved_to_wire
 from node.api.v1.schemas import Strict
 
 # The part of the rule that JSON Schema can express. node/config.py checks the rest, with better messages.
@@ -39,6 +38,3 @@ class NewMember(Strict, kw_only=True, frozen=True):
 
 class Transfer(Strict, kw_only=True, frozen=True):
     target: Annotated[str, Meta(min_length=1, max_length=NODE_ID_LENGTH_MAX)] | UnsetType = UNSET
-
-
-moved_to_wire(__name__)

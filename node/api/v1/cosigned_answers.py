@@ -33,7 +33,7 @@ from node.api.edge.sender import HttpSender
 from node.api.v1.queries import ask_of, parse_statement
 from node.api.v1.schemas import QueryBody
 from node.problems import TYPE_PREFIX, Problem
-from node.query.messages import Ask
+from node.query.messages import StatementRequest
 from node.service.cosigned_answers import CosignedAnswers, Question
 from node.trust.quorum import CosignerQuorum, QuorumInvalid
 from stele.format.errors import InvalidTime
@@ -140,7 +140,7 @@ async def post_cosigned_query(
         return WholeAnswer(b"".join(pieces), 200, {"Content-Type": JSON})
 
 
-def _large(ask: Ask) -> Ask:
+def _large(ask: StatementRequest) -> StatementRequest:
     rows_max, size_bytes_max = limits.COSIGNED_ROWS_MAX, limits.COSIGNED_SIZE_BYTES_MAX
     return msgspec.structs.replace(ask, rows_max=rows_max, size_bytes_max=size_bytes_max)
 

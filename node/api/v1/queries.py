@@ -26,11 +26,10 @@ from node.api.v1.schemas import QueryBody, SignedDocument, StatementBody
 from node.background import on_thread
 from node.config import Config
 from node.problems import Problem
-from node.query.messages import Ask, Postgres
+from node.query.messages import Postgres, StatementRequest
 from node.service.statements import Commit, Statements
 from node.service.views import Views
 from node.service.writer import Signatures
-from stele.format.deprecation import moved
 from stele.format.errors import CanonicalError
 from stele.format.names import OWN_LEDGERS
 from stele.format.times import parse_time
@@ -223,12 +222,12 @@ def writes(body: QueryBody) -> bool:
     return (postgres_tokens.may_change if body.dialect == DIALECT else may_change)(body.statement)
 
 
-def ask_of(call: Call, body: QueryBody, timeout_s: float | None = None) -> Ask:
+def ask_of(call: Call, body: QueryBody, timeout_s: float | None = None) -> StatementRequest:
     postgres = (
         Postgres(body.parameter_types, body.time_zone or DEFAULT_ZONE) if body.dialect == DIALECT else None
     )
     stated = unquote(call.request.headers.get(USER_HEADER, "")).replace("\0", "")
-    return Ask(
+    return StatementRequest(
         body.statement,
         list(body.parameters),
         [],
@@ -255,6 +254,3 @@ def _check_present(call: Call, query: ViewQuery) -> None:
     for name in ("as_of_seq", "as_of"):
         if getattr(query, name) is not msgspec.UNSET:
             raise Problem("invalid-parameter", "a statement cannot write to the past", field=name)
-
-
-moved(__name__, "node.service.statement_reads")

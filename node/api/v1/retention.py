@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
-from node.api.edge.openapi import moved_to_wire
 from node.api.edge.parameters import AnyTableId, LedgerQuery, ReadQuery, table_of
 from node.api.edge.route import Call, Routes
 from node.api.edge.sender import origin_of
@@ -255,6 +254,3 @@ def _described(rules: TableRules, hold: Hold) -> wire.Hold:
 
 def _release_text(rules: TableRules, hold: Hold) -> str:
     return release_text(rules.ledger_id.hex(), hold.table_id or rules.table_id, hold.id, rules.copy_id)
-
-
-moved_to_wire(__name__)

@@ -11,7 +11,6 @@ from typing import Annotated, Any, Literal
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
-from node.api.edge.openapi import moved_to_wire
 from node.api.edge.parameters import NUMBER_MAX
 from node.limits import ERASURE_REASON_LENGTH_MAX, ERASURE_VERSIONS_MAX, QUERY_SIZE_BYTES_MAX
 from node.problems import ProblemDocument
@@ -526,6 +525,3 @@ class ClusterKeys(cluster.ClusterKeys, kw_only=True, frozen=True):
 
     ledger: Literal["$system"] = "$system"
     statements: list[KeyStatement]
-
-
-moved_to_wire(__name__)

@@ -20,7 +20,6 @@ from node.api.edge.bodies import Bodies, document_too_large
 from node.api.edge.context import CONTEXT, sent_context
 from node.api.edge.failures import problem_of
 from node.api.edge.gate import Gate
-from node.api.edge.openapi import moved_to_wire
 from node.api.edge.parameters import LedgerQuery, Limit
 from node.api.edge.preconditions import idempotency_key, request_digest
 from node.api.edge.route import IDEMPOTENCY_KEY, NDJSON, REPLAYED, Call, Content, Header, Routes
@@ -588,6 +587,3 @@ def _committed(call: Call, store: Store, seq: int) -> bytes:
         for leaf in journal.own_leaves(block)
     ]
     return encode({"tx": commit.tx.hex(), "revisions": revisions, "seq": seq, "at": format_time(commit.at)})
-
-
-moved_to_wire(__name__)

@@ -55,7 +55,7 @@ class Bucket:
         # Imported on demand: few nodes need it.
         from obstore.exceptions import BaseError
 
-        from stele.object_store import explain, open_store
+        from stele.common.object_store import explain, open_store
 
         try:
             if self._store is None:

@@ -19,7 +19,7 @@ from node.qldb.jobs.exporting import export, put_started
 from node.qldb.jobs.model import Export, Job, Stream, microseconds
 from node.qldb.jobs.run import POLL_S, RETRY_S_MAX, JobServices, Run, Stopped
 from node.qldb.jobs.streaming import stream
-from stele.extras import install_advice
+from stele.common.extras import install_advice
 
 CLIENT_AHEAD_US_MAX = 5_000_000
 """How far a client's "now" may be ahead of the leader's. The job waits until then."""

@@ -12,9 +12,9 @@ from pathlib import Path
 
 from node.config import Config
 from node.trust.keys.signing_keys import CosignerKeys, SigningKeyInvalid, next_key_file
-from stele.files import write_private
+from stele.common.files import write_private
 from stele.hardware import HardwareKey, HardwareKeyError, KeyUri, is_key_uri
-from stele.private_keys import PrivateKey, PrivateKeyInvalid, encode_private_key, read_private_keys
+from stele.key_files.private_keys import PrivateKey, PrivateKeyInvalid, encode_private_key, read_private_keys
 from stele.verify.key_history import KeyHistory
 
 

@@ -17,11 +17,11 @@ from node.own_node import NotDone, ask_own_node, repeated
 from node.trust.hardware import is_failing
 from node.trust.keys.own_keys import LogKeys
 from node.trust.keys.signing_keys import CosignerKeys, former_key_file, load_log_keys, next_key_file
-from stele.files import write_private
+from stele.common.files import write_private
 from stele.format.key_statement import ROUTINE, retire_replica_text, set_log_text, set_replica_text
 from stele.format.note import SigningKey, sign_note
 from stele.hardware import HardwareKey, HardwareKeyError
-from stele.private_keys import encode_private_key
+from stele.key_files.private_keys import encode_private_key
 from stele.verify.errors import VerificationError
 from stele.verify.key_history import KeyHistory
 

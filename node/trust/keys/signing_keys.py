@@ -7,10 +7,10 @@ from pathlib import Path
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.asymmetric.mldsa import MLDSA44PrivateKey
 
-from stele.files import write_private
+from stele.common.files import write_private
 from stele.format.cosignature import Cosigner
 from stele.format.note import SigningKey
-from stele.private_keys import PrivateKey, PrivateKeyInvalid, encode_private_key, read_private_keys
+from stele.key_files.private_keys import PrivateKey, PrivateKeyInvalid, encode_private_key, read_private_keys
 
 
 class SigningKeyInvalid(ValueError):

@@ -15,8 +15,8 @@ from typing import Literal
 from stele.audit.journal_copy import Incoming, JournalCopy
 from stele.client import Ledger, Rollback, SignedCheckpoint, VerificationFailed
 from stele.client.errors import NotFound
-from stele.spilled_puts import SpilledPuts
-from stele.spilled_rows import SpilledRows
+from stele.journal.spilled_puts import SpilledPuts
+from stele.journal.spilled_rows import SpilledRows
 from stele.verify.chain import Chain
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint
 from stele.verify.errors import Incomplete, Mismatch, UnknownForm, Unsigned, VerificationError

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import msgspec
 
-from stele.files import open_private, write_private
+from stele.common.files import open_private, write_private
 from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
 
 

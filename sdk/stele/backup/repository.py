@@ -19,7 +19,7 @@ from obstore.exceptions import AlreadyExistsError, BaseError
 from obstore.store import LocalStore, ObjectStore
 
 from stele.backup.directory import StoredFile, delete_file, list_files, open_folder, replace_file
-from stele.object_store import explain, open_store, open_writer, read_pieces
+from stele.common.object_store import explain, open_store, open_writer, read_pieces
 
 if TYPE_CHECKING:
     from obstore import WritableFile

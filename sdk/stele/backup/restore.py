@@ -13,9 +13,9 @@ from pathlib import Path
 from stele.backup.directory import new_file, open_folder
 from stele.backup.mark import RESTORE_MARK
 from stele.backup.repository import Backup, BackupFile, BackupInvalid, Repository
+from stele.common.files import owned_by_other
 from stele.encryption import DecryptionFailed, Identities, IdentityNeeded
 from stele.encryption.streams import decrypted
-from stele.files import owned_by_other
 
 _STORE = "store"
 _PART = "restoring"

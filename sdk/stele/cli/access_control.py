@@ -16,7 +16,7 @@ from stele.cli.connection import CONNECTION, SESSION, Connection, Session
 from stele.cli.exits import UsageError, complain
 from stele.cli.output import item_of
 from stele.client import BlockingClient, NotFound, SteleError
-from stele.files import token_in, write_private
+from stele.common.files import token_in, write_private
 from stele.wire.access import GrantInfo, Role
 
 TOKEN_COLUMNS = ("id", "principal", "expires_at", "revoked")

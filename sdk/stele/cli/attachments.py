@@ -19,7 +19,7 @@ from stele.cli.progress import Bar, progress_bar
 from stele.cli.uncertain_files import list_uncertain
 from stele.client import File as AttachedFile
 from stele.client.files.attachments import OnProgress
-from stele.files import destination
+from stele.common.files import destination
 from stele.load.sources import STANDARD_INPUT
 
 COLUMNS = ("name", "size_bytes", "media_type", "version", "at", "id")

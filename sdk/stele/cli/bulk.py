@@ -17,7 +17,7 @@ from stele.client import Acknowledgement, BulkReport, IdempotencyKeyReused, Ledg
 from stele.client.bridge import blocking
 from stele.client.bulk.lines import Line
 from stele.client.session import idempotency_key_of
-from stele.errors import InputError
+from stele.common.errors import InputError
 from stele.format.visible import make_visible
 from stele.format.wording import plural
 from stele.load.options import DEFAULTS, LoadOptions

@@ -11,7 +11,6 @@ from typing import Annotated
 
 from cyclopts import Parameter, validators
 
-from stele.cells import cell_text
 from stele.cli.connection import SESSION, Flag, Session, Unverified, read_policy
 from stele.cli.exits import UsageError, complain
 from stele.cli.key_hints import key_hint
@@ -26,7 +25,8 @@ from stele.cli.queries import (
 from stele.cli.query_progress import QueryProgress
 from stele.client import BlockingLedger, verify_query_receipt
 from stele.client.queries.changes import COLUMNS, ChangeFilter, bound_of, quoted
-from stele.files import write_whole
+from stele.common.cells import cell_text
+from stele.common.files import write_whole
 from stele.rules.contexts import SOURCE_TABLE
 from stele.rules.system import SYSTEM_TABLES
 

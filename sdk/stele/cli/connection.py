@@ -21,8 +21,8 @@ from stele.client import BlockingClient, CheckpointFile, Client, TrustPolicy
 from stele.client.limits import TIMEOUT_S_DEFAULT
 from stele.client.transport.route import is_downgrade
 from stele.client.trust.memory import state_path
-from stele.pem import openssl_file
-from stele.text import NotText
+from stele.common.text import NotText
+from stele.key_files.pem import openssl_file
 from stele.verify.errors import VerificationError
 from stele.verify.note import ED25519, VerifierKey
 from stele.verify.policy import TrustPolicy as Policy

@@ -7,8 +7,8 @@ import enum
 import re
 import sys
 
-from stele.errors import InputError as InputError
-from stele.errors import UsageError as UsageError
+from stele.common.errors import InputError as InputError
+from stele.common.errors import UsageError as UsageError
 from stele.format.visible import make_visible
 
 _SECRET_KEY = re.compile("(?<=AGE-SECRET-KEY-)[A-Z0-9-]+", re.IGNORECASE)

@@ -18,8 +18,8 @@ from stele.client import (
     VerificationFailed,
 )
 from stele.client.trust.memory import state_path
+from stele.common.files import write_private
 from stele.encryption import DecryptionFailed
-from stele.files import write_private
 from stele.hardware import HardwareKeyError, TokenUnavailable
 from stele.source.errors import Gap
 from stele.verify.errors import VerificationError

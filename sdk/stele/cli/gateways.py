@@ -20,14 +20,14 @@ from stele.client import Client
 from stele.client.limits import TIMEOUT_S_DEFAULT
 from stele.client.transport.credentials import TokenSource
 from stele.client.trust.memory import InProcessMemory
+from stele.common.text import NotText
 from stele.format.errors import InvalidName
 from stele.format.names import check_ledger_name, check_table_name
 from stele.gateway.limits import CONNECTIONS_MAX_DEFAULT
-from stele.pem import openssl_file
+from stele.key_files.pem import openssl_file
 from stele.receiver import limits as receiver_limits
 from stele.receiver.records import TIME_FIELDS, UID_FIELD, KeyRules
 from stele.runner.listening import TlsMissing
-from stele.text import NotText
 
 if TYPE_CHECKING:
     from stele.gateway.server import Gateway

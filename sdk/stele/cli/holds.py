@@ -14,7 +14,7 @@ from stele.cli.exits import Exit, UsageError, complain
 from stele.cli.ledgers import warn_if_importing
 from stele.cli.signing_keys import signing_key
 from stele.client import BlockingLedger, Hold
-from stele.files import destination
+from stele.common.files import destination
 from stele.format.names import table_name
 from stele.format.wording import plural
 from stele.load.sources import read_exact

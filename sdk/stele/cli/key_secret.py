@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from stele.cli.exits import InputError
-from stele.files import NotPrivate, read_private
+from stele.common.files import NotPrivate, read_private
 
 _SECRET_SIZE_BYTES_MIN = 16
 _SECRET_SIZE_BYTES_MAX = 4096

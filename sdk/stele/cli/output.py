@@ -16,8 +16,8 @@ from typing import Any, Literal
 
 import msgspec
 
-from stele.cells import cell_text, csv_line, exact_json, is_formula, typed_text
 from stele.cli.exits import complain
+from stele.common.cells import cell_text, csv_line, exact_json, is_formula, typed_text
 from stele.format.visible import escape, make_visible
 from stele.format.wording import plural
 

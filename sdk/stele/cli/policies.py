@@ -16,7 +16,7 @@ from stele.client.errors import SteleError, Unavailable
 from stele.client.limits import FOLLOW_KEYS_PAUSE_S, FOLLOW_KEYS_TIMEOUT_S
 from stele.client.trust.key_changes import ledger_of
 from stele.client.trust.policy import parse_key
-from stele.files import destination
+from stele.common.files import destination
 from stele.verify.errors import Unsigned
 from stele.verify.limits import POLICY_SIZE_BYTES_MAX
 from stele.verify.origin import Origin

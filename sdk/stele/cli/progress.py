@@ -23,7 +23,7 @@ from rich.progress import (
 from rich.text import Text
 
 from stele.cli.exits import complain
-from stele.observer import Meter, Observer
+from stele.common.observer import Meter, Observer
 
 UPDATE_S = 0.1
 

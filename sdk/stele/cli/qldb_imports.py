@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from stele.extras import install_advice
+from stele.common.extras import install_advice
 
 try:
     from stele.qldb.errors import QldbFormatError

@@ -22,7 +22,7 @@ from stele.cli.queries import (
 )
 from stele.cli.source_time import NOW, SourceMoment, tables_in
 from stele.client.queries.changes import quoted
-from stele.files import destination, write_whole
+from stele.common.files import destination, write_whole
 from stele.load.sources import read_whole
 from stele.verify.limits import RECEIPT_SIZE_BYTES_MAX
 from stele.verify.receipt import parse_receipt

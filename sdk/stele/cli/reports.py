@@ -31,7 +31,8 @@ from stele.client import (
 from stele.client.journal.blocks import may_read
 from stele.client.times import time_text
 from stele.client.trust.policy import parse_key
-from stele.files import write_whole
+from stele.common.files import write_whole
+from stele.common.text import restored
 from stele.format.note import sign_note
 from stele.format.wording import plural
 from stele.journal.verifying import present_checkpoint
@@ -39,7 +40,6 @@ from stele.load.sources import read_exact
 from stele.report.findings import JournalReport, Period, Report, examine, now
 from stele.report.page import page
 from stele.report.timestamps import Coverage
-from stele.text import restored
 from stele.verify.corrections import Corrections
 from stele.verify.errors import Incomplete, Mismatch
 from stele.verify.note import VerifierKey, open_note

@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any
 
 from stele.cli.exits import InputError, UsageError
-from stele.extras import install_advice
+from stele.common.extras import install_advice
 
 if TYPE_CHECKING:
     from stele.runner.metrics import ServedMetrics

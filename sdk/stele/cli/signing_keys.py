@@ -11,7 +11,7 @@ from cyclopts import Parameter
 from stele.cli.exits import InputError, UsageError
 from stele.client import SigningKey
 from stele.format.errors import InvalidNote
-from stele.private_keys import PrivateKeyInvalid, load_or_create_key
+from stele.key_files.private_keys import PrivateKeyInvalid, load_or_create_key
 
 
 @Parameter(name="*")

@@ -15,10 +15,10 @@ from stele.cli.connection import CONNECTION, SESSION, Connection, Flag, Session,
 from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.running import needing_extra, run_until_stopped
 from stele.client import TrustPolicy
-from stele.files import NotPrivate, read_private
+from stele.common.files import NotPrivate, read_private
+from stele.common.text import NotText, restored
 from stele.sink.destination import Destination
 from stele.sink.position_file import PositionFile
-from stele.text import NotText, restored
 
 sink_app = App(name="sink", help="Copy changes to Delta Lake, Kafka or a webhook as they are committed.")
 

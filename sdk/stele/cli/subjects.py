@@ -23,7 +23,7 @@ from stele.client import BlockingLedger, Conflict, ErasurePlan, Invalid, PlanApp
 from stele.client.erasure.lost_holds import LostHold
 from stele.client.erasure.plans import PlanOutdated
 from stele.client.erasure.subjects import to_approve
-from stele.files import is_special, write_private, write_whole
+from stele.common.files import is_special, write_private, write_whole
 from stele.format.wording import plural
 
 T = TypeVar("T")

@@ -7,8 +7,8 @@ from pathlib import Path
 from stele.cli.exits import InputError, complain
 from stele.client import Invalid
 from stele.client.transport.credentials import checked_token
-from stele.files import NotPrivate, read_private
-from stele.text import NotText, restored
+from stele.common.files import NotPrivate, read_private
+from stele.common.text import NotText, restored
 
 _SIZE_BYTES_MAX = 32 << 10
 

@@ -12,10 +12,10 @@ from stele.cli.exits import InputError, UsageError, complain
 from stele.client import SteleError, Unavailable
 from stele.client.transport.proxies import service_session
 from stele.client.trust.witnesses import ask_witness, has_cosigned
-from stele.files import destination
+from stele.common.files import destination
 from stele.format.cosignature import Cosigner
 from stele.format.errors import InvalidNote
-from stele.private_keys import PrivateKeyInvalid, load_or_create_key
+from stele.key_files.private_keys import PrivateKeyInvalid, load_or_create_key
 from stele.verify.checkpoint import parse_checkpoint
 from stele.verify.errors import Unsigned
 from stele.verify.policy import TrustPolicy

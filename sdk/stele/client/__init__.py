@@ -72,7 +72,6 @@ from stele.client.queries.receipts import QueryReceiptReport, verify_query_recei
 from stele.client.results.rows import QueryWarning, Rows
 from stele.client.trust.memory import CheckpointFile, CheckpointMemory, InProcessMemory
 from stele.client.trust.policy import SignedCheckpoint, TrustPolicy
-from stele.format.deprecation import moved
 from stele.format.note import SigningKey
 from stele.format.signed_write import ApprovalRule
 from stele.format.structures import work_out_structures
@@ -191,5 +190,3 @@ __all__ = [
 ]
 
 work_out_structures("stele")
-moved("stele.client.access", "stele.client.session", LedgerAccess="LedgerSession")
-moved("stele.client.queries.needed_tables", "stele.complete.needed_tables")

@@ -15,8 +15,6 @@ from typing import Any, Literal, NamedTuple, Protocol, Self
 
 import msgspec
 
-from stele import wire
-from stele.format.deprecation import moved
 from stele.wire.approvals import Approval as Approval
 from stele.wire.approvals import ApprovalList as ApprovalList
 from stele.wire.approvals import RulesAnswer
@@ -243,6 +241,3 @@ class TimestampList(msgspec.Struct, frozen=True):
 class BlockPage(msgspec.Struct, frozen=True):
     blocks: list[msgspec.Raw]
     next: int | None = None
-
-
-moved(__name__, *(f"stele.wire.{each}" for each in wire.SUBJECTS))

@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from stele.child_process import module_command, module_environment
+from stele.common.child_process import module_command, module_environment
 from stele.complete import recomputing
 from stele.complete.parts import Part, entries_of
 from stele.complete.recomputing import Case, Outcome

@@ -71,10 +71,10 @@ def check_repeatable(statement: str) -> None:
 
 def recompute(case: Case) -> Outcome:
     """Evaluate the statement, without a bound on time or memory."""
-    today = _evaluated(case, is_unbound=False)
+    today = _evaluated(case, uses_v1_rules=False)
     if case.version > 1:
         return today
-    former = _evaluated(case, is_unbound=True)
+    former = _evaluated(case, uses_v1_rules=True)
     if former.refusal is not None:
         return former
     if today.has_gaps:
@@ -101,10 +101,10 @@ def _as_floats(value: Any) -> Any:
     return float(str(value)) if is_number else value
 
 
-def _evaluated(case: Case, *, is_unbound: bool) -> Outcome:
+def _evaluated(case: Case, *, uses_v1_rules: bool) -> Outcome:
     trial = None
     try:
-        trial = _trial(case, is_unbound=is_unbound)
+        trial = _trial(case, uses_v1_rules=uses_v1_rules)
         rows, size_bytes = [], 0
         for each in trial.rows():
             rows.append((text := json_of(each), types_of(each)))
@@ -122,7 +122,7 @@ def _evaluated(case: Case, *, is_unbound: bool) -> Outcome:
     return Outcome(rows, trial.context.warnings, is_ordered=is_ordered, has_inner_field=trial.has_inner_field)
 
 
-def _trial(case: Case, *, is_unbound: bool) -> Trial:
+def _trial(case: Case, *, uses_v1_rules: bool) -> Trial:
     tables = outline_of(case.statement).tables
     check_repeatable(case.statement)
     if {*tables} != case.entries.keys():
@@ -131,7 +131,7 @@ def _trial(case: Case, *, is_unbound: bool) -> Trial:
     unusable = {(entry.name, index.name) for entry in entries for index in entry.indexes}
     unusable -= {(each.table, each.index) for each in case.parts}
     statement = statement_of(
-        case.statement, entries, frozenset(unusable), strict=False, is_unbound=is_unbound
+        case.statement, entries, frozenset(unusable), strict=False, uses_v1_rules=uses_v1_rules
     )
     body = msgspec.json.decode(exact_request(case.parameters))
     statement.plan.check_parameters(len(body["parameters"]))

@@ -52,7 +52,7 @@ class Statement:
         unusable: frozenset[IndexName],
         *,
         strict: bool,
-        is_unbound: bool = False,
+        uses_v1_rules: bool = False,
     ) -> None:
         """Raises QueryError."""
         self.entries = {each.name: each for each in entries}
@@ -60,7 +60,7 @@ class Statement:
             name: [each for each in entry.indexes if each.provable and (name, each.name) not in unusable]
             for name, entry in self.entries.items()
         }
-        self._plan = partial(plan, text, strict=strict, is_unbound=is_unbound)
+        self._plan = partial(plan, text, strict=strict, uses_v1_rules=uses_v1_rules)
         self.plan = self._planned(self.indexes)
         readings = self.plan.readings
         self.in_key_order = {each.table for each in readings if each.access.order and not each.access.index}

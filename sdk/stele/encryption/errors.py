@@ -1,6 +1,6 @@
 """Errors of encryption and decryption. No message contains a key that the user gave."""
 
-from stele.errors import InputError
+from stele.common.errors import InputError
 
 
 class EncryptionError(InputError):

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from importlib import import_module
 from typing import Any
 
+from stele.common.extras import install_advice
 from stele.encryption.errors import EncryptionUnavailable, KeyInvalid
-from stele.extras import install_advice
 
 RECIPIENTS_MAX = 100
 _IDENTITY_FILE_SIZE_BYTES_MAX = 1 << 20

@@ -3,7 +3,3 @@
 All functions are pure. Verification is in `stele.verify`, which shares only canonical JSON, names and
 times with this package.
 """
-
-from stele.format.deprecation import moved
-
-moved("stele.format.system_tables", "stele.rules.system")

@@ -192,8 +192,8 @@ def _discard(words: Words) -> Command:
         if session.transactions.in_block or session.transactions.has_begun:
             raise Refusal(IN_TRANSACTION, "DISCARD ALL cannot run inside a transaction block")
         session.settings.reset_all()
-        session.held.close_statements()
-        await session.held.close_portals()
+        session.registry.close_statements()
+        await session.registry.close_portals()
         await session.transactions.end(commit=True)
         return Batch(tag="DISCARD ALL")
 
@@ -203,12 +203,12 @@ def _discard(words: Words) -> Command:
 def _deallocate(words: Words) -> Command:
     words.accept("prepare")
     if words.accept("all"):
-        return _doing("DEALLOCATE ALL", lambda session: session.held.close_statements())
+        return _doing("DEALLOCATE ALL", lambda session: session.registry.close_statements())
     name = words.name()
 
     def deallocate(session: Session) -> None:
-        session.held.statement(name)
-        session.held.close_statement(name)
+        session.registry.statement(name)
+        session.registry.close_statement(name)
 
     return _doing("DEALLOCATE", deallocate)
 
@@ -218,10 +218,10 @@ def _close(words: Words) -> Command:
 
     async def run(session: Session, _: Row) -> Batch:
         if name is None:
-            await session.held.close_portals()
+            await session.registry.close_portals()
             return Batch(tag="CLOSE CURSOR ALL")
-        session.held.portal(name)
-        await session.held.close_portal(name)
+        session.registry.portal(name)
+        await session.registry.close_portal(name)
         return Batch(tag="CLOSE CURSOR")
 
     return Command(run)

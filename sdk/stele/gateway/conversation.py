@@ -48,7 +48,12 @@ class Conversation:
     """
 
     def __init__(self, channel: Channel, session: Session, catalogue: Catalogue, metrics: Metrics) -> None:
-        self._channel, self._session, self._held, self._metrics = channel, session, session.held, metrics
+        self._channel, self._session, self._registry, self._metrics = (
+            channel,
+            session,
+            session.registry,
+            metrics,
+        )
         self._executor = Executor(session, catalogue)
         self._transfer = Transfer(channel, session, self._executor, metrics, self._interruptible)
         self._offset = 0
@@ -61,7 +66,7 @@ class Conversation:
         await self._ready()
         while True:
             content: bytes | Refusal = b""  # Frees the last message during the wait.
-            self._held.memory.release(channel)
+            self._registry.memory.release(channel)
             kind, content = await self._receive()
             if kind == "X":
                 return
@@ -105,7 +110,7 @@ class Conversation:
             return kind, await channel.receive_copy_data()
         size_bytes = await channel.next_size_bytes()
         try:
-            self._held.memory.hold(
+            self._registry.memory.hold(
                 channel, _MESSAGE_COPIES * size_bytes, must_fit=size_bytes > SMALL_SIZE_BYTES
             )
         except Refusal as refusal:
@@ -139,9 +144,9 @@ class Conversation:
                 await self._execute(name, rows_max)
             case pg.Close(target, name):
                 if target == "S":
-                    self._held.close_statement(name)
+                    self._registry.close_statement(name)
                 else:
-                    await self._held.close_portal(name)
+                    await self._registry.close_portal(name)
                 self._channel.send(pg.CloseComplete())
             case pg.Sync():
                 await self._end_implicit()
@@ -165,8 +170,8 @@ class Conversation:
         return prepared
 
     async def _query(self, text: str) -> None:
-        self._held.close_statement("")
-        await self._held.close_portal("")
+        self._registry.close_statement("")
+        await self._registry.close_portal("")
         statements = split(text)
         if not statements:
             await self._end_implicit()
@@ -183,14 +188,14 @@ class Conversation:
             try:
                 tag = await self._send_rows(portal, 0, is_last=is_last, is_simple=True)
             finally:
-                await self._held.discard(portal)
+                await self._registry.discard(portal)
             if is_last:  # A failed commit replaces the tag.
                 await self._end_implicit()
             self._channel.send(pg.CommandComplete(tag or ""))
 
     async def _parse(self, message: pg.Parse) -> None:
         if not message.statement:
-            self._held.close_statement("")
+            self._registry.close_statement("")
         statements = split(message.query)
         if len(statements) > 1:
             raise Refusal(SYNTAX_ERROR, "cannot insert multiple commands into a prepared statement")
@@ -199,11 +204,11 @@ class Conversation:
         if prepared.columns is None and (message.statement or await self._channel.next_kind() != "B"):
             async with self._interruptible():
                 await self._executor.describe(prepared)
-        self._held.add_statement(message.statement, prepared)
+        self._registry.add_statement(message.statement, prepared)
         self._channel.send(pg.ParseComplete())
 
     async def _bind(self, message: pg.Bind) -> None:
-        prepared = self._held.statement(message.statement)
+        prepared = self._registry.statement(message.statement)
         self._offset, oids, values = prepared.offset, prepared.parameter_oids, message.param_values
         self._executor.check_runnable(prepared)
         if len(values) != len(oids):
@@ -222,12 +227,12 @@ class Conversation:
         texts = binary.bounded(map(_parameter, values, formats, oids))
         portal = Portal(prepared, [*texts], message.result_formats)
         if not message.portal:
-            await self._held.close_portal("")
-        self._held.add_portal(message.portal, portal)
+            await self._registry.close_portal("")
+        self._registry.add_portal(message.portal, portal)
         self._channel.send(pg.BindComplete())
 
     async def _describe_statement(self, name: str) -> None:
-        prepared = self._held.statement(name)
+        prepared = self._registry.statement(name)
         self._offset = prepared.offset
         if prepared.columns is None:
             async with self._interruptible():
@@ -236,7 +241,7 @@ class Conversation:
         self._send_description(prepared.columns or (), ())
 
     async def _describe_portal(self, name: str) -> None:
-        portal = self._held.portal(name)
+        portal = self._registry.portal(name)
         is_known = portal.columns is not None or portal.statement.columns is not None
         if not is_known and await self._channel.next_kind() == "E":
             self._described = portal
@@ -265,7 +270,7 @@ class Conversation:
 
     async def _execute(self, name: str, rows_max: int) -> None:
         described, self._described = self._described, None
-        portal = self._held.portal(name)
+        portal = self._registry.portal(name)
         portal.owes_description = described is portal
         if described is not None and described is not portal:
             await self._send_portal_description(described)
@@ -280,7 +285,7 @@ class Conversation:
         try:
             tag = await self._send_rows(portal, rows_max, is_last=is_last)
         except EXPECTED:
-            await self._held.close_portal(name)
+            await self._registry.close_portal(name)
             raise
         self._channel.send(pg.PortalSuspended() if tag is None else pg.CommandComplete(tag))
 

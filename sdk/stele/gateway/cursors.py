@@ -71,19 +71,19 @@ class Cursors:
 
     async def declare(self, declare: Declare, parameters: Row, *, is_alone: bool) -> None:
         """Run the query, and read ahead, so that a slow client does not keep a node's worker."""
-        held = self.session.held
+        registry = self.session.registry
         if is_alone and not declare.is_held:
             self.session.transactions.check_in_block("DECLARE CURSOR")
         if may_change(declare.query.text):
             raise Refusal(SYNTAX_ERROR, "a cursor needs a query that does not write")
         cursor = Portal(declare.query, parameters, scope="held" if declare.is_held else "cursor")
-        held.add_portal(declare.name, cursor)
-        async with held.closing_on_failure(declare.name):
+        registry.add_portal(declare.name, cursor)
+        async with registry.closing_on_failure(declare.name):
             await self.fill(cursor, is_last=is_alone)
-            await read_ahead(cursor, held.memory, must_end=declare.is_held and not is_alone)
+            await read_ahead(cursor, registry.memory, must_end=declare.is_held and not is_alone)
 
     def named(self, name: str) -> Portal:
-        cursor = self.session.held.portal(name)
+        cursor = self.session.registry.portal(name)
         if cursor.scope == "portal" and not cursor.statement.is_query:
             raise Refusal("55000", f'portal "{name}" does not belong to a query')
         return cursor
@@ -92,12 +92,12 @@ class Cursors:
         cursor, count = self.named(fetch.name), 0
         if cursor.scope == "session" and cursor.sent and cursor.read_seq is not None:
             # Its rows may be days old. The node also refuses a reader who has lost the right.
-            async with self.session.held.closing_on_failure(fetch.name):
+            async with self.session.registry.closing_on_failure(fetch.name):
                 if await self.session.statements.erased(cursor.sent, cursor.read_seq) > cursor.erased:
                     raise Refusal("55000", f'cursor "{fetch.name}" may have erased rows: declare it again')
         while True:
             if not cursor.rows and cursor.tag is None:
-                async with self.session.held.closing_on_failure(fetch.name):
+                async with self.session.registry.closing_on_failure(fetch.name):
                     await self.fill(cursor, is_last=False)
             wanted = len(cursor.rows) if fetch.rows_max is None else fetch.rows_max - count
             rows = [cursor.rows.popleft() for _ in range(min(wanted, len(cursor.rows)))]

@@ -133,7 +133,7 @@ class Executor:
         if prepared.command is not None:
             return await prepared.command(portal.parameters)
         if portal.ahead:
-            batch = cursors.take_ahead(portal, self._session.held.memory)
+            batch = cursors.take_ahead(portal, self._session.registry.memory)
         else:
             portal.batches = portal.batches or self._run(portal, is_last=is_last)
             batch = await anext(portal.batches)
@@ -146,7 +146,7 @@ class Executor:
         """As `fetch`, but keep the batch in the portal."""
         batch = await self.fetch(portal, is_last=is_last)
         size_bytes = memory_bytes_of(batch.rows)
-        self._session.held.memory.hold(portal.rows, size_bytes, must_fit=not portal.is_committed)
+        self._session.registry.memory.hold(portal.rows, size_bytes, must_fit=not portal.is_committed)
         portal.columns = batch.columns if portal.columns is None else portal.columns
         portal.rows.extend(batch.rows)
         portal.tag = batch.tag
@@ -212,16 +212,16 @@ class Executor:
         if self._settings["transaction_read_only"] == "on":
             raise Refusal("25006", f"cannot execute {command} in a read-only transaction")
         await self._free_transaction()
-        for each in self._session.held.unread_portals():
+        for each in self._session.registry.unread_portals():
             if each.batches is None and each.statement.is_query and not each.statement.is_of_catalogue:
                 each.batches = self._run(each, is_last=False)
-                await cursors.read_ahead(each, self._session.held.memory, must_end=True)
+                await cursors.read_ahead(each, self._session.registry.memory, must_end=True)
 
     async def _free_transaction(self) -> None:
         """Read the rest of an open result, which would block the next statement."""
-        for each in self._session.held.unread_portals():
+        for each in self._session.registry.unread_portals():
             if each.is_in_transaction:
-                await cursors.read_ahead(each, self._session.held.memory, must_end=True)
+                await cursors.read_ahead(each, self._session.registry.memory, must_end=True)
 
     async def _write(self, portal: Portal, *, is_alone: bool) -> Part:
         statement = self._statement(portal.statement, portal.parameters)
@@ -264,7 +264,7 @@ class Executor:
             part = await self._transactions.write_part(each)
             rows += part.rows
             count += int(str(part.tag).rpartition(" ")[2])
-            self._session.held.memory.add(portal.rows, memory_bytes_of(part.rows))
+            self._session.registry.memory.add(portal.rows, memory_bytes_of(part.rows))
         return part._replace(rows=rows, tag=wire.command_tag("INSERT", count))
 
     def _batch(self, part: Part) -> Batch:

@@ -114,7 +114,7 @@ class Portal:
         return self.statement.memory_bytes + memory_bytes_of([self.parameters]) + 8 * len(self.formats)
 
 
-class Held:
+class StatementRegistry:
     """Statements and portals by name; the empty name is the unnamed one. Methods raise Refusal."""
 
     def __init__(self, memory: Account) -> None:

@@ -153,7 +153,7 @@ class Gateway:
         memory = Account(self._budget)
         stack.callback(memory.close)
         session = Session(ledger, settings, process_id, memory, channel.send_error)
-        stack.push_async_callback(session.held.close_portals)
+        stack.push_async_callback(session.registry.close_portals)
         stack.push_async_callback(session.transactions.end, commit=False)
         key = process_id.to_bytes(4) + secret
         self._sessions[key] = session

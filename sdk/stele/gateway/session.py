@@ -12,7 +12,7 @@ from stele.client.tables.key_values import key_of_values
 from stele.gateway.cancellation import Cancellation
 from stele.gateway.errors import INVALID_VALUE, NOT_SUPPORTED, Refusal
 from stele.gateway.memory import Account
-from stele.gateway.prepared import Batch, Columns, Held, Row
+from stele.gateway.prepared import Batch, Columns, Row, StatementRegistry
 from stele.gateway.settings import Settings
 from stele.gateway.transactions import Transactions
 from stele.rules.keys import key_fields
@@ -35,8 +35,10 @@ class Session:
         self.ledger, self.statements = ledger, ledger.postgres()
         self._send_notice = send_notice
         self.database, self.user, self.process_id = ledger.name, settings["session_authorization"], process_id
-        self.settings, self.held, self.cancellation = settings, Held(memory), Cancellation()
-        self.transactions = Transactions(self.statements, settings, self.cancellation, self.held, self.notify)
+        self.settings, self.registry, self.cancellation = settings, StatementRegistry(memory), Cancellation()
+        self.transactions = Transactions(
+            self.statements, settings, self.cancellation, self.registry, self.notify
+        )
 
     def notify(self, severity: str, sqlstate: str, message: str) -> None:
         if severity not in _HIDDEN.get(self.settings["client_min_messages"], ()):

@@ -19,7 +19,7 @@ from stele.gateway.cancellation import Cancellation
 from stele.gateway.errors import LIMIT_EXCEEDED, NOT_SUPPORTED, Refusal, refusal_of
 from stele.gateway.limits import SAVEPOINTS_MAX
 from stele.gateway.parts import ADVICE, FAILED_TRANSACTION, PART_ROWS_MAX, Tally
-from stele.gateway.prepared import Held, Portal
+from stele.gateway.prepared import Portal, StatementRegistry
 from stele.gateway.settings import COMMIT_IN_PARTS, OF_TRANSACTION, Settings, Values
 from stele.query.syntax.tokens import DEFINING, first_word
 
@@ -47,11 +47,11 @@ class Transactions:
         statements: PostgresStatements,
         settings: Settings,
         cancellation: Cancellation,
-        held: Held,
+        registry: StatementRegistry,
         notify: Callable[[str, str, str], None],
     ) -> None:
         self._statements, self._settings, self._cancellation = statements, settings, cancellation
-        self._held, self._notify = held, notify
+        self._registry, self._notify = registry, notify
         self._settings_before = settings.values
         self._savepoints: list[_Savepoint] = []
         self._open: PostgresTransaction | None = None
@@ -109,7 +109,7 @@ class Transactions:
         """End a block or implicit transaction. Returns whether it has committed."""
         commit = commit and self.status is not TransactionStatus.ERROR_TRANSACTION
         values, settings = self._settings.values, self._settings
-        await self._held.close_portals_of_transaction(keeps_held=commit)
+        await self._registry.close_portals_of_transaction(keeps_held=commit)
         ended, self._open, self._savepoints = self._open, None, []
         definition, self.definition = self.definition, None
         self.status, self._uncommitted = TransactionStatus.IDLE, Tally()
@@ -124,7 +124,7 @@ class Transactions:
         self.committed = Tally()  # After a failed commit, `fail` does this, when the error has its text.
         if commit:
             settings.end_transaction(values)
-            self._held.keep_cursors()
+            self._registry.keep_cursors()
         self._settings_before = settings.values
         if chain:
             self.begin()
@@ -200,7 +200,7 @@ class Transactions:
             return
         self.status = TransactionStatus.ERROR_TRANSACTION
         if not self._savepoints and self._open is not None:
-            await self._held.close_portals_of_transaction(keeps_held=False)
+            await self._registry.close_portals_of_transaction(keeps_held=False)
             ended, self._open = self._open, None
             await ended.abort()
 
@@ -208,7 +208,9 @@ class Transactions:
         self.check_in_block("SAVEPOINT")
         if len(self._savepoints) >= SAVEPOINTS_MAX:
             raise Refusal(LIMIT_EXCEEDED, f"a transaction may have {SAVEPOINTS_MAX} savepoints; release some")
-        self._savepoints.append(_Savepoint(name, self._written, self._settings.values, self._held.cursors()))
+        self._savepoints.append(
+            _Savepoint(name, self._written, self._settings.values, self._registry.cursors())
+        )
 
     @property
     def _written(self) -> int:
@@ -232,9 +234,9 @@ class Transactions:
         del self._savepoints[place + 1 :]
         self.committed.failure = ""
         self._settings.values = self._savepoints[place].settings
-        for each, cursor in self._held.cursors().items():
+        for each, cursor in self._registry.cursors().items():
             if self._savepoints[place].cursors.get(each) is not cursor:
-                await self._held.close_portal(each)
+                await self._registry.close_portal(each)
         self.begin()
 
     def _place_of(self, name: str) -> int:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 
-from stele.extras import install_advice
+from stele.common.extras import install_advice
 from stele.hardware.errors import HardwareKeyError, KeyRefused
 from stele.hardware.token import module_of
 from stele.hardware.uri import KeyUri

@@ -11,9 +11,9 @@ from string import whitespace
 from typing import Final, Self
 from urllib.parse import quote, unquote_to_bytes
 
-from stele.files import NotPrivate, read_private
+from stele.common.files import NotPrivate, read_private
+from stele.common.text import NotText, decode
 from stele.hardware.errors import KeyRefused, KeyUriInvalid
-from stele.text import NotText, decode
 
 _SCHEME: Final = "pkcs11:"
 _PIN_SIZE_BYTES_MAX: Final = 1 << 10

@@ -16,7 +16,8 @@ from msgspec import UNSET, Raw
 from msgspec.structs import replace
 
 from stele.client import Conflict
-from stele.errors import InputError
+from stele.common.errors import InputError
+from stele.common.observer import Observer
 from stele.format.block import commitment
 from stele.format.hold import Hold
 from stele.format.limits import SALT_SIZE_BYTES
@@ -24,13 +25,12 @@ from stele.format.merkle import leaf_hash, root_of_leaves
 from stele.format.names import table_number
 from stele.format.times import format_time, parse_time
 from stele.journal.export_summary import Change, ExportSummary, decode_block
+from stele.journal.spilled_puts import SpilledPuts
+from stele.journal.spilled_rows import SpilledRows
 from stele.journal.verifying import VerifiedExport
-from stele.observer import Observer
 from stele.rules.errors import RuleBroken
 from stele.rules.holds import conceal, is_replaced
 from stele.rules.table import Table, TableEntry
-from stele.spilled_puts import SpilledPuts
-from stele.spilled_rows import SpilledRows
 from stele.verify import shape
 from stele.verify.chain import Chain
 from stele.verify.errors import VerificationError

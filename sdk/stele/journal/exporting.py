@@ -21,13 +21,13 @@ from msgspec import UNSET, Raw, UnsetType
 
 from stele.client import BlockingLedger, ServerFailed, Unavailable
 from stele.client.journal.export import ExportHead
+from stele.common.files import destination, is_special
+from stele.common.observer import LOGGING, Observer
 from stele.encryption import Identities, Recipients
 from stele.encryption.keys import temporary_keys
 from stele.encryption.streams import decrypting, encrypting
-from stele.files import destination, is_special
 from stele.format.wording import plural
 from stele.load.sources import opened
-from stele.observer import LOGGING, Observer
 from stele.verify import shape
 from stele.verify.erasures import is_named
 

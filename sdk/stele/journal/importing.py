@@ -21,14 +21,14 @@ from stele.client import (
 from stele.client.journal.export import ExportHead
 from stele.client.times import is_future
 from stele.client.trust.policy import name_of
-from stele.errors import InputError, UsageError
+from stele.common.errors import InputError, UsageError
+from stele.common.observer import LOGGING, Observer
 from stele.format.errors import InvalidTime
 from stele.format.names import table_name
 from stele.format.times import parse_time
 from stele.format.wording import plural
 from stele.journal.early_end import EarlyEnd
 from stele.journal.verifying import VerifiedExport
-from stele.observer import LOGGING, Observer
 from stele.rules.system import ATTACHMENTS_TABLE, is_roots_name
 
 _POLL_S = 0.1

@@ -27,12 +27,12 @@ from stele.client import (
 )
 from stele.client.bridge import blocking
 from stele.client.trust.policy import cluster_of
-from stele.errors import UsageError
+from stele.common.errors import UsageError
+from stele.common.observer import LOGGING, Observer
 from stele.format.names import OWN_LEDGERS
 from stele.format.wording import plural
 from stele.journal.exporting import lacks_contents
 from stele.journal.importing import chunks, wait_for_indexes
-from stele.observer import LOGGING, Observer
 from stele.verify.succession import KEY_LEDGER
 
 ROUND_S_MAX = 1.0

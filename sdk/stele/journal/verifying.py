@@ -15,12 +15,12 @@ from stele.client import BlockingLedger, SignedCheckpoint, TrustPolicy, Unavaila
 from stele.client.journal.export import ExportHead
 from stele.client.times import is_future
 from stele.client.trust.policy import parse_key
+from stele.common.errors import InputError
+from stele.common.observer import LOGGING, Meter, Observer, Warn, log_warning
 from stele.encryption import Identities
-from stele.errors import InputError
-from stele.index_workers import IndexWorkers
+from stele.journal.index_workers import IndexWorkers
+from stele.journal.spilled_puts import SpilledPuts
 from stele.load.sources import Source, opened
-from stele.observer import LOGGING, Meter, Observer, Warn, log_warning
-from stele.spilled_puts import SpilledPuts
 from stele.verify.contents import rereading
 from stele.verify.errors import Incomplete
 from stele.verify.export import ExportReport, ExportVerifier, verify_export

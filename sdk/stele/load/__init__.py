@@ -1,6 +1,6 @@
 """Read CSV, JSON, xlsx and Parquet: `ledger.bulk(Records("cars.csv", LoadOptions(key="vin")))`."""
 
-from stele.errors import InputError, UsageError
+from stele.common.errors import InputError, UsageError
 from stele.load.options import LoadOptions
 from stele.load.records import Records
 

@@ -12,13 +12,13 @@ from decimal import Decimal
 from typing import Any
 
 from stele.client.bulk.target import BulkTarget
-from stele.errors import InputError, UsageError
+from stele.common.errors import InputError, UsageError
+from stele.common.observer import Warn
 from stele.load.cells import DecimalMark
 from stele.load.columns import Column, ColumnType
 from stele.load.inference import Profile, may_get_zeros, meaning_of
 from stele.load.options import LoadOptions, dates_of
 from stele.load.tables import Table, listed
-from stele.observer import Warn
 from stele.rules.declaration import Field, folded
 
 _NOTICES = {

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from itertools import chain, islice
 
-from stele.errors import InputError, UsageError
+from stele.common.errors import InputError, UsageError
 from stele.load.cells import EMPTY_TEXT
 from stele.load.columns import Refuse
 from stele.load.options import LoadOptions, format_of

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timezone, tzinfo
 
-from stele.errors import UsageError
+from stele.common.errors import UsageError
 from stele.load.cells import is_iso_time
 
 _EXAMPLE = datetime(2026, 3, 29, 18, tzinfo=UTC)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from stele.errors import InputError
+from stele.common.errors import InputError
+from stele.common.observer import Warn
 from stele.load.tables import listed
-from stele.observer import Warn
 from stele.rules.declaration import Declaration, folded
 
 

@@ -14,7 +14,7 @@ from itertools import chain, repeat
 
 import msgspec
 
-from stele.errors import InputError
+from stele.common.errors import InputError
 
 VALUE_SIZE_BYTES_MAX = 64 * 1024 * 1024
 _PIECE_SIZE_CHARACTERS = 64 * 1024

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from stele.errors import UsageError
+from stele.common.errors import UsageError
 from stele.format.limits import INTEGER_MAX
 from stele.rules.declaration import Declaration
 from stele.rules.keys import document_key

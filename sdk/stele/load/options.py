@@ -11,7 +11,7 @@ from typing import Literal, get_args, get_origin, get_type_hints
 from zoneinfo import ZoneInfo
 
 from stele.client.encoding import texts_of
-from stele.errors import UsageError
+from stele.common.errors import UsageError
 from stele.load.columns import ColumnType, Empty
 from stele.load.dates import DateFormat
 

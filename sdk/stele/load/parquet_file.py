@@ -13,7 +13,7 @@ import msgspec
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from stele.errors import InputError, UsageError
+from stele.common.errors import InputError, UsageError
 from stele.format.wording import plural
 from stele.load.cells import EMPTY_TEXT
 from stele.load.columns import ColumnType

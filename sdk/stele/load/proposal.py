@@ -11,12 +11,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from stele.errors import InputError
+from stele.common.errors import InputError
+from stele.common.observer import Warn
 from stele.format.limits import INTEGER_MAX
 from stele.load.cells import is_zoneless, timestamp_of
 from stele.load.inference import meaning_of
 from stele.load.tables import listed
-from stele.observer import Warn
 from stele.rules.declaration import (
     FIELD_DEPTH_MAX,
     FIELDS_MAX,

@@ -16,7 +16,8 @@ from stele.client import BulkLine, BulkReport, Refusal
 from stele.client.bulk.lines import Line
 from stele.client.bulk.target import BulkTarget
 from stele.client.limits import BULK_REFUSALS_KEPT_MAX
-from stele.errors import InputError, UsageError
+from stele.common.errors import InputError, UsageError
+from stele.common.observer import Warn, log_warning
 from stele.format.canonical import parse_object
 from stele.format.errors import CanonicalError
 from stele.load.cells import exact_json
@@ -32,7 +33,6 @@ from stele.load.replacing import without_replacements
 from stele.load.sources import Source, opened, seekable
 from stele.load.table_records import TableRecords, violation
 from stele.load.tables import EMPTY_ROW, listed
-from stele.observer import Warn, log_warning
 from stele.rules.declaration import FIELDS_MAX, Declaration, folded
 from stele.rules.documents import rules_of
 from stele.rules.errors import ConstraintViolated, DeclarationInvalid

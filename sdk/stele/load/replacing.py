@@ -10,7 +10,7 @@ import msgspec
 
 from stele.client.bulk.lines import BulkLine, Line
 from stele.client.bulk.target import BulkTarget
-from stele.errors import InputError
+from stele.common.errors import InputError
 from stele.load.columns import stored_document
 from stele.rules.errors import ConstraintViolated
 

@@ -14,12 +14,12 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from typing import BinaryIO, Literal, cast
 
+from stele.common.errors import InputError, UsageError
+from stele.common.text import NotText, Utf8Stream, check_encoding
+from stele.common.text import read_exact as read_exact
 from stele.encryption import Identities, IdentityNeeded
 from stele.encryption.streams import AGE_STARTS, decrypting
-from stele.errors import InputError, UsageError
 from stele.load.standard_input import standard_input
-from stele.text import NotText, Utf8Stream, check_encoding
-from stele.text import read_exact as read_exact
 
 STANDARD_INPUT = "-"
 DOCUMENT_SIZE_BYTES_MAX = 64 * 1024 * 1024

@@ -9,8 +9,9 @@ from itertools import chain, islice
 from typing import Any
 
 from stele.client.bulk.target import BulkTarget
-from stele.errors import InputError, UsageError
-from stele.extras import install_advice
+from stele.common.errors import InputError, UsageError
+from stele.common.extras import install_advice
+from stele.common.observer import Warn
 from stele.load.amounts import Notation
 from stele.load.column_types import Chooser
 from stele.load.columns import Column, Refuse, documents
@@ -23,7 +24,6 @@ from stele.load.sources import Source
 from stele.load.tables import EMPTY_ROW, Table, listed
 from stele.load.titles import expected_names
 from stele.load.totals import Totals
-from stele.observer import Warn
 from stele.rules.declaration import folded
 from stele.rules.documents import rules_of
 from stele.rules.errors import ConstraintViolated

@@ -10,7 +10,7 @@ from functools import cached_property
 from itertools import chain, islice, repeat
 from typing import TypeVar
 
-from stele.errors import InputError, UsageError
+from stele.common.errors import InputError, UsageError
 from stele.format.wording import plural
 from stele.load.cells import EMPTY_TEXT, is_value
 from stele.load.columns import ColumnType, Refuse

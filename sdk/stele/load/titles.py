@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Sequence
 
-from stele.errors import InputError
+from stele.common.errors import InputError
 from stele.load.cells import is_value
 from stele.load.inference import meaning_of
 from stele.load.options import LoadOptions

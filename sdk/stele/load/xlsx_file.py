@@ -16,7 +16,7 @@ from zipfile import BadZipFile, ZipFile
 import msgspec
 from python_calamine import CalamineError, CalamineWorkbook
 
-from stele.errors import InputError, UsageError
+from stele.common.errors import InputError, UsageError
 from stele.load.amounts import amount_of, currency_of
 from stele.load.cells import Nulls
 from stele.load.columns import ColumnType, Refuse

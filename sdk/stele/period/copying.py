@@ -7,8 +7,8 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from stele.client import BlockingClient, BlockingLedger, ConditionFailed, Conflict, TableInfo
+from stele.common.observer import Observer
 from stele.journal.importing import wait_for_indexes
-from stele.observer import Observer
 from stele.query.syntax.declarations import definitions_of
 from stele.rules.declaration import Declaration
 

@@ -13,12 +13,12 @@ from tempfile import TemporaryDirectory
 
 from stele.client import BlockingClient, BlockingLedger, Conflict, LedgerInfo
 from stele.client.times import time_text
+from stele.common.errors import InputError
+from stele.common.files import sync_directory
+from stele.common.observer import Observer
 from stele.encryption import Identities
 from stele.encryption.keys import temporary_keys
-from stele.errors import InputError
-from stele.files import sync_directory
 from stele.journal.exporting import export_journal
-from stele.observer import Observer
 from stele.period.journals import check_export, check_ledger, tally_from
 from stele.period.listing import SeriesList, Step, inventory_of
 from stele.period.records import Deletion, Period, Series

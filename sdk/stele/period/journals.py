@@ -10,10 +10,10 @@ from pathlib import Path
 import msgspec
 
 from stele.client import BlockingLedger, VerificationFailed
+from stele.common.observer import Observer
 from stele.encryption import Identities
 from stele.format.names import make_table_id, table_name
 from stele.journal.verifying import VerifiedExport, verify_journal
-from stele.observer import Observer
 from stele.period.listing import inventory_of
 from stele.period.records import Period
 from stele.rules.system import is_roots_name

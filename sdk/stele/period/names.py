@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Literal
 
-from stele.errors import UsageError
+from stele.common.errors import UsageError
 from stele.format.limits import NAME_LENGTH_MAX
 
 if TYPE_CHECKING:

@@ -20,10 +20,10 @@ from stele.client import (
     Unavailable,
     VerificationFailed,
 )
+from stele.common.errors import InputError, UsageError
+from stele.common.observer import LOGGING, Observer
 from stele.encryption import Recipients
-from stele.errors import InputError, UsageError
 from stele.journal.verifying import present_checkpoint
-from stele.observer import LOGGING, Observer
 from stele.period.copying import copy_definitions, copy_grants, define_first
 from stele.period.deletion import Archive, delete_period
 from stele.period.journals import tally_from

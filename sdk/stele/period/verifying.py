@@ -11,12 +11,12 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 from stele.client import BlockingClient, BlockingLedger, NotFound, NotTrusted, VerificationFailed
+from stele.common.errors import InputError, UsageError
+from stele.common.observer import LOGGING, Observer
 from stele.encryption import DecryptionFailed, Identities
-from stele.errors import InputError, UsageError
 from stele.format.names import table_name
 from stele.format.wording import plural
 from stele.journal.verifying import VerifiedExport, verify_journal
-from stele.observer import LOGGING, Observer
 from stele.period.journals import Tally, block_of, check_export, check_ledger
 from stele.period.names import LIST_SUFFIX, RECORDS_TABLE, SUMMARIES_TABLE, periods_among
 from stele.period.records import Period, Series, series_of, summary_key

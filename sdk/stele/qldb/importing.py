@@ -11,10 +11,10 @@ import msgspec
 from stele.client import Conflict, NotFound
 from stele.client.blocking import BlockingClient, BlockingLedger
 from stele.client.encoding import texts_of
-from stele.errors import InputError, UsageError
+from stele.common.errors import InputError, UsageError
+from stele.common.observer import LOGGING, Observer, Warn
 from stele.format.wording import plural
 from stele.journal import ImportedLedger
-from stele.observer import LOGGING, Observer, Warn
 from stele.qldb.export.digests import KeptDigest, read_digests
 from stele.qldb.export.journal import Journal, JournalReport
 from stele.qldb.export.journal_reader import read_journal

@@ -10,14 +10,14 @@ from typing import Literal
 import msgspec
 
 from stele.format.signed_write import Signed
+from stele.journal.spilled_puts import SpilledPuts
+from stele.journal.spilled_rows import SpilledRows
 from stele.qldb.block_origin import imported_block_hash
 from stele.report.changes import Changes, listed
 from stele.report.in_force import InForce, Place, Rule
 from stele.report.timestamps import Coverage, Timestamps
 from stele.report.writes import TableChanges, Writes
 from stele.rules.system import ATTACHMENTS_TABLE, CONTEXTS_TABLE, is_counters_name, is_roots_name
-from stele.spilled_puts import SpilledPuts
-from stele.spilled_rows import SpilledRows
 from stele.verify import shape
 from stele.verify.contents import rereading
 from stele.verify.corrections import Corrections

@@ -8,7 +8,7 @@ from pathlib import Path
 from prometheus_client import CollectorRegistry, Gauge, write_to_textfile
 from prometheus_client.parser import text_string_to_metric_families
 
-from stele.errors import InputError
+from stele.common.errors import InputError
 
 RESULTS = ("equal", "differs", "gap", "incomplete", "failed")
 _RESULT = "stele_compare_result"

@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 
 from stele.client import Ledger
-from stele.files import write_whole
+from stele.common.files import write_whole
 from stele.sink.destination import Progress
 from stele.sink.errors import DestinationDown, DestinationRefused
 

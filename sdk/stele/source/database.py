@@ -14,7 +14,7 @@ from psycopg2.extensions import make_dsn, parse_dsn
 from psycopg2.extras import LogicalReplicationConnection
 
 from stele.client import Forbidden, Unauthenticated
-from stele.errors import InputError, UsageError
+from stele.common.errors import InputError, UsageError
 from stele.runner.retries import DatabaseDown
 from stele.source.texts import configure
 

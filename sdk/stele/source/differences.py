@@ -11,6 +11,7 @@ from hashlib import sha256
 from typing import Literal, NamedTuple, Self
 
 from stele.client import Ledger
+from stele.common.temporary_database import file_errors, temporary_database
 from stele.source import erasures
 from stele.source.database import blocking
 from stele.source.pgoutput import Texts
@@ -18,7 +19,6 @@ from stele.source.reasons import Reason
 from stele.source.rows import Converter, ValueMissing
 from stele.source.snapshots import Snapshot
 from stele.source.state import Followed
-from stele.temporary_database import file_errors, temporary_database
 
 HASH_LENGTH = 32
 """Of the end of a key in an insert-only table."""

@@ -1,7 +1,7 @@
 """Errors of sources."""
 
 from stele.client import Conflict, Unavailable
-from stele.errors import InputError
+from stele.common.errors import InputError
 
 
 class Gap(Conflict):

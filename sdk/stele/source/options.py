@@ -10,7 +10,7 @@ import psycopg2
 from msgspec.structs import replace
 from psycopg2.extensions import connection as Connection
 
-from stele.errors import UsageError
+from stele.common.errors import UsageError
 from stele.source.catalogue import Catalogue, read_catalogue, scope_of
 from stele.source.database import query
 from stele.source.identities import assigned, enter

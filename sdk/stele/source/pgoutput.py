@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from stele.errors import InputError
+from stele.common.errors import InputError
 
 UNCHANGED: Final = "\0unchanged"
 """Stands for a TOAST value that an update left out. No text of PostgreSQL has a zero byte."""

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from psycopg2.extensions import connection as Connection
 
 from stele.client import Client, Conflict, NotFound
-from stele.observer import LOGGING, Observer
+from stele.common.observer import LOGGING, Observer
 from stele.runner.retries import DatabaseDown, retrying
 from stele.source import checks, declarations, slots
 from stele.source.database import blocking, connect, database_errors, same_server

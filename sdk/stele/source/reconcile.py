@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 from psycopg2.extensions import connection as Connection
 
-from stele.observer import Observer
+from stele.common.observer import Observer
 from stele.source import declarations, erasures, slots
 from stele.source.catalogue import scope_of
 from stele.source.database import blocking

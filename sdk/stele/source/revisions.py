@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from time import monotonic
 
-from stele.observer import Observer
+from stele.common.observer import Observer
 from stele.source.database import blocking, query
 from stele.source.differences import copied_key
 from stele.source.metrics import Metrics

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from stele.errors import InputError
+from stele.common.errors import InputError
 from stele.format.canonical import canonicalize
 from stele.format.errors import CanonicalError
 from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX, DOCUMENT_SIZE_BYTES_MAX

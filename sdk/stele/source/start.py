@@ -8,7 +8,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 from psycopg2.extensions import connection as Connection
 
-from stele.errors import UsageError
+from stele.common.errors import UsageError
 from stele.source import checks, publication, slots
 from stele.source.catalogue import Catalogue, read_catalogue, scope_of
 from stele.source.database import connect
@@ -16,7 +16,7 @@ from stele.source.errors import Gap, NotReady
 from stele.source.identities import without_oids
 from stele.source.options import Options, with_options
 from stele.source.state import FORM, Settings, State, secret_check
-from stele.source.survey import Survey, survey
+from stele.source.survey import CatalogueState, survey
 from stele.source.upgrade import upgraded
 
 
@@ -28,7 +28,7 @@ class Start(NamedTuple):
 
     catalogue: Catalogue
     settings: Settings
-    surveyed: Survey
+    surveyed: CatalogueState
     added: set[str]
     gaps: list[Gap]
     advice: list[str]
@@ -79,7 +79,9 @@ def planned_start(
     )
 
 
-def _lacking(catalogue: Catalogue, surveyed: Survey, added: set[str], state: State | None) -> list[str]:
+def _lacking(
+    catalogue: Catalogue, surveyed: CatalogueState, added: set[str], state: State | None
+) -> list[str]:
     """What the start needs. The trouble of a table that it does not name must not stop the others."""
     settings = surveyed.settings
     preparation = publication.preparation(catalogue, settings, settings.slot)

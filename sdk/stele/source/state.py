@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from stele.client import Conflict, Ledger, NotFound, VersionIs
-from stele.errors import UsageError
+from stele.common.errors import UsageError
 from stele.rules.contexts import SOURCE_POSITION, SOURCE_TABLE
 from stele.source.pgoutput import parse_lsn
 from stele.source.reasons import Cause, Reason, Shape, merged

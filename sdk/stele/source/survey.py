@@ -23,7 +23,7 @@ _HELD = (
 )
 
 
-class Survey(NamedTuple):
+class CatalogueState(NamedTuple):
     """`tables` has those that are published or can be, by their names in the ledger.
 
     `changes` are those that the role may make. `troubles` has comments and SQL for each table of the database
@@ -38,7 +38,7 @@ class Survey(NamedTuple):
     excluded: list[str]
 
 
-def survey(catalogue: Catalogue, settings: Settings, refusals: Mapping[str, str] = {}) -> Survey:
+def survey(catalogue: Catalogue, settings: Settings, refusals: Mapping[str, str] = {}) -> CatalogueState:
     """Follow the catalogue. A table that is new or has changed gets a reason, and so becomes pending.
 
     `refusals` says why some tables cannot be created in the ledger.
@@ -78,7 +78,9 @@ def survey(catalogue: Catalogue, settings: Settings, refusals: Mapping[str, str]
     troubles = {each.sql_name: each.trouble for each in entries.values() if each.trouble}
     troubles |= _left_out(catalogue, settings)
     excluded = _excluded(catalogue, settings)
-    return Survey(settings, tables, publication.changes(catalogue, settings, wanted), troubles, excluded)
+    return CatalogueState(
+        settings, tables, publication.changes(catalogue, settings, wanted), troubles, excluded
+    )
 
 
 def _unfitness(catalogue: Catalogue, entry: Followed, table: Table) -> list[str]:

@@ -11,7 +11,7 @@ from hashlib import sha256
 import msgspec
 from psycopg2.extensions import connection as Connection
 
-from stele.errors import InputError
+from stele.common.errors import InputError
 from stele.format.errors import InvalidName
 from stele.format.names import check_table_name
 from stele.rules.declaration import FIELDS_MAX, ION, Declaration, Field, folded

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from psycopg2.extensions import connection as Connection
 
 from stele.client import Conflict, Invalid, LedgerReadOnly, LedgerReplaced
-from stele.observer import Observer
+from stele.common.observer import Observer
 from stele.source import checks, declarations, publication, sensitive, slots
 from stele.source.catalogue import Catalogue, read_catalogue, scope_of
 from stele.source.database import blocking
@@ -24,7 +24,7 @@ from stele.source.publication import Change
 from stele.source.reasons import Reason, merged
 from stele.source.recorder import Recorder
 from stele.source.state import Followed, Position, Settings
-from stele.source.survey import Survey, survey
+from stele.source.survey import CatalogueState, survey
 from stele.source.yielding import Yielded, yielding
 
 INTERVAL_S = 1.0
@@ -47,7 +47,7 @@ class Watcher:
     """The only writer of a run's settings. Call `start` first."""
 
     catalogue: Catalogue
-    surveyed: Survey
+    surveyed: CatalogueState
 
     def __init__(
         self, dsn: str, connection: Connection, recorder: Recorder, metrics: Metrics, observer: Observer
@@ -186,7 +186,7 @@ class Watcher:
         self.surveyed = surveyed
         self._report(settings, resumed)
 
-    async def _prepare(self, before: Settings, surveyed: Survey) -> dict[str, str]:
+    async def _prepare(self, before: Settings, surveyed: CatalogueState) -> dict[str, str]:
         """Create the ledger's tables. Returns why it refuses some."""
         ledger, refusals = self._recorder.ledger, {}
         for name, table in surveyed.tables.items():

@@ -132,9 +132,9 @@ class ExportVerifier:
 
     Memory: one line at a time, and with `history` one entry per key (see `stele.verify.history`) and 16 bytes
     per withheld revision. Also one entry per replaced put, unless `replaced` is a new
-    `stele.spilled_puts.SpilledPuts`, which keeps them in a temporary file. Likewise, the trees of provable
-    indexes are in memory unless `new_rows` is `stele.spilled_rows.SpilledRows`, or `new_replay` keeps them
-    elsewhere (`stele.index_workers`).
+    `stele.journal.spilled_puts.SpilledPuts`, which keeps them in a temporary file. Likewise, the trees of
+    provable indexes are in memory unless `new_rows` is `stele.journal.spilled_rows.SpilledRows`, or
+    `new_replay` keeps them elsewhere (`stele.journal.index_workers`).
 
     No contents are kept. If a table gets a provable index after its first document, `reread` supplies the
     earlier blocks again. Without it, the roots that cover them are counted as not recomputed.

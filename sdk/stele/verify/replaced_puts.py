@@ -10,7 +10,7 @@ ReplacedPut: TypeAlias = tuple[str, str, int, int]
 
 
 class ReplacedPuts:
-    """Keeps the times in memory, because this package does no I/O. `stele.spilled_puts` uses a file.
+    """Keeps the times in memory, because this package does no I/O. `stele.journal.spilled_puts` uses a file.
 
     None can be forgotten: an erasure may name any version, and a later retention covers older contents too.
     """

@@ -3,5 +3,3 @@
 Clients ignore unknown members of newer nodes. Times are in UTC with microseconds. `seq` counts blocks from 0,
 and `version` counts the revisions of one document from 0.
 """
-
-SUBJECTS = ("access", "cluster", "journal", "ledgers", "retention", "transactions")

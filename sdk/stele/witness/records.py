@@ -7,9 +7,9 @@ from pathlib import Path
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from stele import private_keys
-from stele.files import write_private
+from stele.common.files import write_private
 from stele.format.deprecation import warn_replaced
+from stele.key_files import private_keys
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint_text
 from stele.verify.errors import VerificationError
 from stele.verify.limits import ADD_CHECKPOINT_SIZE_BYTES_MAX
@@ -84,8 +84,10 @@ def _lock(descriptor: int) -> None:
 
 
 def load_or_create_key(path: Path) -> Ed25519PrivateKey:
-    """Deprecated: use `stele.private_keys.load_or_create_key`. Raises WitnessDamaged."""
-    warn_replaced("stele.witness.records.load_or_create_key", "stele.private_keys.load_or_create_key")
+    """Deprecated: use `stele.key_files.private_keys.load_or_create_key`. Raises WitnessDamaged."""
+    warn_replaced(
+        "stele.witness.records.load_or_create_key", "stele.key_files.private_keys.load_or_create_key"
+    )
     try:
         return private_keys.load_or_create_key(path)
     except private_keys.PrivateKeyInvalid as error:

@@ -16,7 +16,7 @@ from consensus.wire.framing import frame
 from consensus.wire.handshake import PROTOCOL_VERSION_MAX, Hello, Welcome
 from node import certificates
 from node.certificates import credential_files, new_authority, new_member
-from stele.files import write_private
+from stele.common.files import write_private
 from tests.consensus.cluster import Cluster
 from tests.consensus.wire.test_tls import DAY, check_at_work, context_of, hello, send_to
 from tests.waiting import eventually_async

@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from node import limits
-from node.query.messages import Answer, Ask
+from node.query.messages import Answer, StatementRequest
 from node.service import query_workers
 
 
@@ -21,7 +21,7 @@ async def test_each_waiting_query_gets_the_turn_of_a_long_one(arrivals, monkeypa
 
     async def arrive(number, at):
         await asyncio.sleep(at * query_workers.QUERY_LONG_S)
-        await workers.answer(Ask("SELECT ?", [number], []), None, None)
+        await workers.answer(StatementRequest("SELECT ?", [number], []), None, None)
 
     workers = query_workers.QueryWorkers()
     monkeypatch.setattr(workers, "_exchange_messages", compute)
@@ -49,7 +49,7 @@ async def test_a_short_query_ends_one_that_has_asked_for_time_last(timeouts_s, e
 
     async def arrive(place, timeout_s, takes_s):
         await asyncio.sleep(1.5 * place * query_workers.QUERY_LONG_S)
-        return await workers.run(Ask("SELECT ?", [takes_s], [], timeout_s=timeout_s), None, None)
+        return await workers.run(StatementRequest("SELECT ?", [takes_s], [], timeout_s=timeout_s), None, None)
 
     workers = query_workers.QueryWorkers()
     monkeypatch.setattr(workers, "_exchange_messages", compute)

@@ -39,7 +39,7 @@ from node.console import own_api
 from node.upkeep import open_files
 from node.upkeep.certificate_expiry import CertificateExpiry
 from stele.client import BlockingClient, Forbidden, Unauthenticated, Unavailable
-from stele.files import write_private
+from stele.common.files import write_private
 from tests.node.api.test_writes import outcomes, put
 from tests.node.guarded import Guarded
 from tests.ports import free_port

@@ -17,7 +17,7 @@ import pytest
 
 from node.access.first_token import first_token_of
 from stele.client import BlockingClient
-from stele.files import write_private
+from stele.common.files import write_private
 from stele.format.api_token import new_token
 from tests.cluster.members import Members
 from tests.node.api.test_behind_nginx import DOCUMENTED, NGINX, started_nginx

@@ -11,7 +11,7 @@ from node.problems import Problem
 from node.query import in_node
 from node.query.cost_limits import cheap_names
 from node.query.execution import prepare
-from node.query.messages import Ask
+from node.query.messages import StatementRequest
 from node.query.reading import Page
 from node.service.query_workers import QueryWorkers
 from stele.qldb.ion import read_text, write_binary
@@ -73,7 +73,7 @@ class Node:
 
 
 def asked(statement, *parameters, **more):
-    ask = Ask(statement, [*parameters], TABLES, 100, None, 10, 1 << 20, new_keys=("new",))
+    ask = StatementRequest(statement, [*parameters], TABLES, 100, None, 10, 1 << 20, new_keys=("new",))
     return replace(ask, **more)
 
 

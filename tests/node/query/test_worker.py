@@ -9,7 +9,16 @@ from io import BytesIO
 import pytest
 
 from node.query.codec import JsonCodec
-from node.query.messages import HEAD, Answer, Ask, FromProcess, Read, Refusal, decode_answer, framed
+from node.query.messages import (
+    HEAD,
+    Answer,
+    FromProcess,
+    Read,
+    Refusal,
+    StatementRequest,
+    decode_answer,
+    framed,
+)
 from node.query.worker import serve
 from stele.query.syntax.schema import Table
 from stele.query.values.model import Value
@@ -23,7 +32,7 @@ def test_an_unexpected_error_ends_only_its_query(
         return b"%d" % (6 // value)
 
     monkeypatch.setattr(JsonCodec, "row", row)
-    asked = [Ask("SELECT VALUE ? FROM <<1>>", [number], []) for number in (0, 2)]
+    asked = [StatementRequest("SELECT VALUE ? FROM <<1>>", [number], []) for number in (0, 2)]
     answers = BytesIO()
     serve(BytesIO(b"".join(map(framed, asked))), answers)
     failed, succeeded = _messages(answers.getvalue())
@@ -39,7 +48,7 @@ def test_cached_plans_share_the_tables_of_a_ledger():
     tables = [Table(f"t{number}", (), declaration=Declaration(fields)) for number in range(100)]
 
     def kept_bytes(statements):
-        requests = b"".join(framed(Ask(f"SELECT {each}", [], tables)) for each in statements)
+        requests = b"".join(framed(StatementRequest(f"SELECT {each}", [], tables)) for each in statements)
         tracemalloc.start()
         try:
             serve(BytesIO(requests), BytesIO())

@@ -33,7 +33,7 @@ from node.trust.keys.signing_keys import (
 )
 from node.trust.signing import Signing
 from stele.client import BlockingClient, Conflict, InProcessMemory, TrustPolicy, VerificationFailed
-from stele.files import write_private
+from stele.common.files import write_private
 from stele.format.key_statement import (
     reset_log_text,
     retire_replica_text,
@@ -41,7 +41,7 @@ from stele.format.key_statement import (
     set_replica_text,
 )
 from stele.format.note import SigningKey, sign_note
-from stele.private_keys import encode_private_key
+from stele.key_files.private_keys import encode_private_key
 from stele.verify.key_history import KeyHistory
 from stele.verify.note import VerifierKey, open_note, split_note
 from storage import keys as storage_keys

@@ -34,7 +34,7 @@ from stele.client import (
     TrustPolicy,
     VerificationFailed,
 )
-from stele.files import write_private
+from stele.common.files import write_private
 from stele.report.findings import now
 from storage import keys
 from storage.check import fsck

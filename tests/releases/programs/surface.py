@@ -19,7 +19,7 @@ from stele.cli.main import build_app
 PACKAGES = ("client", "verify", "hardware", "backup", "load", "journal")
 """What they export is public."""
 MODULES = re.compile(
-    r"stele\.((verify|format|audit|witness)\.\w+|text|qldb\.(document|original|export\.block))"
+    r"stele\.((verify|format|audit|witness)\.\w+|(common\.)?text|qldb\.(document|original|export\.block))"
 )
 """Their functions and classes are public."""
 

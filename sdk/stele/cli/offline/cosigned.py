@@ -9,10 +9,10 @@ from typing import Any
 
 from msgspec import Raw, to_builtins
 
-from stele.cells import cell_text, csv_line
 from stele.cli.exits import complain
 from stele.cli.output import escaped
-from stele.errors import InputError
+from stele.common.cells import cell_text, csv_line
+from stele.common.errors import InputError
 from stele.format.wording import plural
 from stele.rules.value_types import with_types
 from stele.verify.answer import OpenedAnswer, TableRead, open_answer
@@ -128,7 +128,7 @@ def _shown_rows(rows: _Rows | list[Any], *, is_json: bool) -> dict[str, list[Any
 
 
 def _save_csv(path: str, rows: _Rows | list[Any]) -> None:
-    from stele.files import destination  # It loads the encryption, which verifying does not need.
+    from stele.common.files import destination  # It loads the encryption, which verifying does not need.
 
     if path == "-":
         raise InputError("--csv needs a file, because standard output has the verdict")

@@ -8,8 +8,8 @@ import zlib
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from stele.errors import InputError
-from stele.text import NotText, Utf8Stream, read_exact
+from stele.common.errors import InputError
+from stele.common.text import NotText, Utf8Stream, read_exact
 from stele.verify.errors import InvalidTimestamp, VerificationError
 from stele.verify.limits import POLICY_SIZE_BYTES_MAX
 from stele.verify.policy import TrustPolicy

@@ -21,7 +21,7 @@ from stele.cli.exits import complain
 from stele.cli.shell.script import is_complete
 from stele.cli.shell.shell import Shell
 from stele.client.trust.memory import state_path
-from stele.files import write_private
+from stele.common.files import write_private
 from stele.query.syntax.expressions import AGGREGATES, WINDOW_FUNCTIONS
 from stele.query.syntax.tokens import KEYWORDS, RESERVED, spans
 from stele.query.values.functions import FUNCTIONS, OPTIONED

@@ -28,9 +28,9 @@ from stele.client.times import time_text
 from stele.client.transport.http import Request, routed_to
 from stele.client.trust.key_changes import _history
 from stele.client.trust.policy import parse_key
+from stele.common.observer import log_warning
 from stele.format.attachment import FileKeys
 from stele.format.names import split_table_id, table_name
-from stele.observer import log_warning
 from stele.rules.system import ATTACHMENTS_TABLE, system_kind
 from stele.verify import shape
 from stele.verify.checkpoint import parse_checkpoint_text

@@ -51,13 +51,13 @@ from stele.client.journal.blocks import Journal
 from stele.client.session import LedgerSession, idempotency_key_of
 from stele.client.tables.definitions import Tables
 from stele.client.times import time_text
+from stele.common.observer import LOGGING, Observer
 from stele.format.erasure import version_ranges
 from stele.format.errors import InvalidName, InvalidSignedWrite
 from stele.format.names import check_document_key, is_table_id, table_name
 from stele.format.note import SigningKey
 from stele.format.signed_write import Signature, Signed, SignerKey, lacking, signers_of
 from stele.format.signing import sign_statement
-from stele.observer import LOGGING, Observer
 from stele.rules.system import ATTACHMENTS_TABLE, CONTEXTS_TABLE
 from stele.verify.checkpoint import Trust, policy_of
 from stele.verify.erasure_list import Erased, Kept, Ranges

@@ -24,10 +24,10 @@ from stele.client.proofs.receipts import Receipts
 from stele.client.session import LedgerSession, idempotency_key_of
 from stele.client.tables.retention import Retentions
 from stele.client.transport.http import Request
+from stele.common.observer import Warn, log_warning
 from stele.format.erasure import version_ranges
 from stele.format.names import is_table_id, table_name
 from stele.format.signed_write import Signed
-from stele.observer import Warn, log_warning
 from stele.verify.proof import Proven
 from stele.wire.retention import Erasure
 

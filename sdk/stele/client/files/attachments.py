@@ -32,6 +32,7 @@ from stele.client.proofs.receipts import Receipts
 from stele.client.session import LedgerSession, idempotency_key_of, name_and_id
 from stele.client.transport import retry
 from stele.client.transport.http import Request
+from stele.common.observer import Warn, log_warning
 from stele.format.attachment import (
     CHUNK_SIZE_BYTES,
     FILE_SIZE_BYTES_MAX,
@@ -40,7 +41,6 @@ from stele.format.attachment import (
     MEDIA_TYPE_DEFAULT,
 )
 from stele.format.names import table_name
-from stele.observer import Warn, log_warning
 from stele.verify.attachment import files_in
 from stele.wire import attachments as wire
 from stele.wire.attachments import Attached, Attachment, Upload

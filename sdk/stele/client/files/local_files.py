@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import IO, TypeAlias
 
 from stele.client.errors import Invalid
-from stele.files import is_special
+from stele.common.files import is_special
 from stele.format.attachment import (
     CHUNK_SIZE_BYTES,
     FILE_SIZE_BYTES_MAX,

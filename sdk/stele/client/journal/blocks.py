@@ -20,8 +20,8 @@ from stele.client.session import LedgerSession
 from stele.client.transport.http import LEDGER_ID, Request, path_segment
 from stele.client.transport.response import following_page
 from stele.client.trust.policy import SignedCheckpoint
+from stele.common.text import restored
 from stele.format.canonical import canonicalize
-from stele.text import restored
 from stele.verify.chain import Chain
 from stele.verify.checkpoint import parse_checkpoint_text
 from stele.verify.erasures import is_named

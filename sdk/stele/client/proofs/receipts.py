@@ -27,7 +27,7 @@ from stele.client.session import LedgerSession
 from stele.client.times import moment_of
 from stele.client.transport.http import Request
 from stele.client.transport.response import Answer
-from stele.observer import log_warning
+from stele.common.observer import log_warning
 from stele.verify.disclosure import hold_warnings
 from stele.verify.document import with_data
 from stele.verify.entry import Moment

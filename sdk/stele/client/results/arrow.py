@@ -7,7 +7,7 @@ from typing import Any, BinaryIO
 
 import msgspec
 
-from stele.extras import install_advice
+from stele.common.extras import install_advice
 
 try:
     import pyarrow as pa
@@ -15,10 +15,10 @@ try:
 except ImportError as error:
     raise ImportError(f"Arrow and Parquet need pyarrow: {install_advice('parquet')}") from error
 
-from stele.cells import exact_json
 from stele.client.results.arrow_types import arrow_type
 from stele.client.results.column_types import as_decimal, holds_anything
 from stele.client.results.table import ResultTable
+from stele.common.cells import exact_json
 from stele.rules.declaration import Field
 
 _CONVERTED = ("DECIMAL", "OBJECT", "ARRAY")

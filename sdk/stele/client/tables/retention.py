@@ -15,11 +15,11 @@ from stele.client.proofs.reads import ProvedReads
 from stele.client.session import LedgerSession, name_and_id
 from stele.client.tables.hold_extents import Kind, extent_of
 from stele.client.transport.http import Request
+from stele.common.observer import Warn, log_warning
 from stele.format.hold import Hold as RecordedHold
 from stele.format.hold import release_text
 from stele.format.names import table_name
 from stele.format.note import SigningKey, sign_note
-from stele.observer import Warn, log_warning
 from stele.rules.holds import is_concealed, replaced_id, stands_for
 from stele.verify.proof import Proven
 from stele.wire.retention import Hold, TableRules

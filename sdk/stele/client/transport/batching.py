@@ -89,7 +89,7 @@ class Batches:
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-class Held:
+class QueuedWrite:
     """One attempt of a write, from the time that it joins a queue."""
 
     __slots__ = ("batch", "encoded", "follows", "is_commit", "reply", "turn")
@@ -121,8 +121,8 @@ class Queue:
         self.post = post
         self.destination = destination
         self._loop = asyncio.get_running_loop()
-        self._held: list[Held] = []
-        self._following: dict[Turn, Held] = {}
+        self._queued: list[QueuedWrite] = []
+        self._following: dict[Turn, QueuedWrite] = {}
         """Writes that wait for earlier writes of their documents."""
         self._in_flight: dict[object, float] = {}
         """Requests, and when they left."""
@@ -153,7 +153,7 @@ class Queue:
         headers: dict[str, str],
         body: bytes,
         turn: Turn | None,
-    ) -> Held | None:
+    ) -> QueuedWrite | None:
         """Add a write; None if it is not valid Unicode, and so cannot be part of a batch."""
         target = path.removeprefix(self.destination[0]) + (
             f"?{_query_text(tuple(query.items()))}" if query else ""
@@ -161,17 +161,17 @@ class Queue:
         follows = turn is not None and bool(turn.blockers)
         try:
             write = SingleWrite(method, target, headers, body.decode(), follows)
-            held = Held(write, turn, is_commit=_is_commit(method, path))
+            held = QueuedWrite(write, turn, is_commit=_is_commit(method, path))
         except UnicodeError:
             return None
         if turn is not None and follows:
             self._following[turn] = held
             turn.on_ready = partial(self.withdraw, turn)
             return held
-        self._held.append(held)
+        self._queued.append(held)
         # Other writes may be waiting for a busy document that only this commit releases.
         is_awaited = held.is_commit and not self._latest_only_commits
-        if is_awaited or self._latest is None or len(self._held) == WRITES_PER_REQUEST_MAX:
+        if is_awaited or self._latest is None or len(self._queued) == WRITES_PER_REQUEST_MAX:
             self.flush_soon()
         elif self._flushing is None:
             self._flushing = self._loop.call_at(self._held_until_s, self._flush)
@@ -193,7 +193,7 @@ class Queue:
         self.batches.hold_s = max(BATCH_HOLD_S_MIN, min(BATCH_HOLD_S_MAX, 2 * took_s))
         if request is self._latest:
             self._latest = None
-            if self._held:
+            if self._queued:
                 self.flush_soon()
 
     def flush_soon(self) -> None:
@@ -206,7 +206,11 @@ class Queue:
 
     def _flush(self) -> None:
         self._is_flushing_soon = False
-        held, self._held, self._flushing = [each for each in self._held if not each.reply.done()], [], None
+        held, self._queued, self._flushing = (
+            [each for each in self._queued if not each.reply.done()],
+            [],
+            None,
+        )
         if time.monotonic() < self.batches.paused_until_s:
             for each in held:
                 each.reply.set_result(None)
@@ -217,9 +221,9 @@ class Queue:
             else:
                 _Batch(self, writes)
 
-    def _packed(self, held: list[Held]) -> Iterator[list[Held]]:
+    def _packed(self, held: list[QueuedWrite]) -> Iterator[list[QueuedWrite]]:
         """The writes of each batch. A series ends with its batch, and the remaining writes keep waiting."""
-        writes: list[Held] = []
+        writes: list[QueuedWrite] = []
         size_bytes = 0
         for first in held:
             for write in self._series(first):
@@ -232,7 +236,7 @@ class Queue:
         if writes:
             yield writes
 
-    def _series(self, first: Held) -> Iterator[Held]:
+    def _series(self, first: QueuedWrite) -> Iterator[QueuedWrite]:
         """Yield a write, then take each write that waits only for those yielded before."""
         yield first
         if (
@@ -253,7 +257,7 @@ class Queue:
 class _Batch:
     """One request with several writes. It runs in its own task, so that no caller can cancel it for all."""
 
-    def __init__(self, queue: Queue, writes: list[Held]) -> None:
+    def __init__(self, queue: Queue, writes: list[QueuedWrite]) -> None:
         self._queue = queue
         self._writes = writes
         queue.departed(self, only_commits=all(each.is_commit for each in writes))

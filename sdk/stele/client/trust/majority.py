@@ -8,7 +8,7 @@ from contextvars import ContextVar
 
 from stele.client.errors import SteleError, Unavailable
 from stele.client.transport.http import Request, Transport, routed_to
-from stele.observer import log_warning
+from stele.common.observer import log_warning
 from stele.verify.errors import VerificationError
 from stele.verify.note import VerifierKey
 from stele.wire.cluster import ClusterKeys, ClusterStatus

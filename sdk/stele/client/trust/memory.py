@@ -26,8 +26,8 @@ from stele.client.limits import (
     MEMORY_LOCK_TIMEOUT_S,
     MEMORY_SIZE_BYTES_MAX,
 )
-from stele.files import write_private
-from stele.text import decode
+from stele.common.files import write_private
+from stele.common.text import decode
 from stele.wire.journal import Departure
 
 T = TypeVar("T")

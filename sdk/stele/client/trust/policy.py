@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from stele.client.errors import NotFound, NotTrusted, Rollback, ServerFailed, SplitView, VerificationFailed
 from stele.client.trust.majority import AWAITED_MAJORITY
 from stele.client.trust.memory import CheckpointMemory, Remembered
-from stele.text import NotText, restored
+from stele.common.text import NotText, restored
 from stele.verify.approvals import RequiredSigners
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint
 from stele.verify.errors import VerificationError

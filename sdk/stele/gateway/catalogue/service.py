@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, cast
 import msgspec
 from msgspec.structs import replace
 
-from stele.child_process import module_command, module_environment
 from stele.client.errors import Forbidden
 from stele.client.journal.blocks import has_role
+from stele.common.child_process import module_command, module_environment
 from stele.gateway.catalogue.messages import Answer, CatalogueError, Contents, Reply, Request
 from stele.wire.ledgers import TableInfo
 

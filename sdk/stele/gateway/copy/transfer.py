@@ -86,7 +86,7 @@ class Transfer:
                     await asyncio.sleep(0)  # Other connections, and a CancelRequest, get a turn.
                     await self.executor.fill(portal, is_last=is_last)
         finally:
-            await self.session.held.discard(portal)
+            await self.session.registry.discard(portal)
 
     def _query(self, copy: Copy, offset: int) -> Prepared:
         text = copy.query or f"SELECT {quoted(copy.columns) or '*'} FROM {copy.table_in_sql}"  # noqa: S608
@@ -118,7 +118,7 @@ class Transfer:
             refusal.fields["D"] = loader.outcome(refusal)
             raise _detached(refusal) from None
         finally:
-            self.session.held.memory.release(self)
+            self.session.registry.memory.release(self)
             if loader is not None:
                 await loader.close()
 
@@ -128,7 +128,9 @@ class Transfer:
             piece = await self._piece()
             is_last, piece, rows_before = piece is None, piece or b"", loader.rows
             row_size_bytes = min(row_size_bytes + len(piece), limits.COPY_ROW_SIZE_BYTES_MAX)
-            self.session.held.memory.hold(self, _MEMORY_BYTES_PER_CHARACTER * loader.length + row_size_bytes)
+            self.session.registry.memory.hold(
+                self, _MEMORY_BYTES_PER_CHARACTER * loader.length + row_size_bytes
+            )
             rows = decoder.feed(piece, is_last=is_last)
             while True:
                 try:

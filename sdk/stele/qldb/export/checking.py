@@ -17,7 +17,7 @@ from typing import BinaryIO, NamedTuple, cast
 
 import msgspec
 
-from stele.child_process import module_command, module_environment
+from stele.common.child_process import module_command, module_environment
 from stele.qldb.export.block import Block
 from stele.qldb.export.errors import ExportUnreadable
 from stele.qldb.export.listing import DataFile

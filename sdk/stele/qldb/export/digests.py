@@ -11,12 +11,12 @@ from urllib.parse import urlsplit
 
 from amazon.ion.simple_types import IonPyDict
 
+from stele.common.text import decode
 from stele.qldb.errors import InvalidIon
 from stele.qldb.export.errors import ExportUnreadable
 from stele.qldb.export.limits import DIGEST_SIZE_BYTES_MAX, DIGESTS_MAX
 from stele.qldb.export.location import ExportPlace
 from stele.qldb.ion import IonValue, read_text
-from stele.text import decode
 
 _HASH_SIZE_BYTES = 32
 

@@ -11,7 +11,7 @@ import obstore
 from obstore.exceptions import BaseError
 from obstore.store import LocalStore, ObjectStore
 
-from stele.object_store import explain, open_store, read_pieces
+from stele.common.object_store import explain, open_store, read_pieces
 from stele.qldb.export.errors import ExportUnreadable
 from stele.qldb.export.limits import EXPORT_OBJECTS_MAX, MANIFEST_SIZE_BYTES_MAX
 

@@ -35,7 +35,7 @@ class Dialect:
     refuses_missing: bool
     """A field, element or collection that is not there is an error."""
 
-    is_unbound: bool = False
+    uses_v1_rules: bool = False
     """The rules of version 0.2.0, by which its receipts are verified.
 
     Names and types are decided with each document, products keep all digits, and only indexes order a join.
@@ -54,7 +54,7 @@ class Dialect:
         *,
         strict: bool = False,
         writes: bool = False,
-        is_unbound: bool = False,
+        uses_v1_rules: bool = False,
     ) -> Dialect:
         """Writes have more checks, but not for Ion, so that applications of QLDB run unchanged."""
         literals = literals or JSON_LITERALS
@@ -67,7 +67,7 @@ class Dialect:
             refuses_wrong_types=is_guarded or strict,
             refuses_mixed_types=is_guarded,
             refuses_missing=strict,
-            is_unbound=is_unbound,
+            uses_v1_rules=uses_v1_rules,
         )
 
     def stored(self, value: Value) -> Value:

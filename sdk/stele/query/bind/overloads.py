@@ -76,7 +76,7 @@ def rounding(binder: Binder, node: Node) -> Convert:
     found = node.inferred
     if not is_computed or binder.dialect.is_ion or found.kind in ("INT", "DECIMAL", "DATE"):
         return None
-    return partial(nearest, Type(is_cast=True) if binder.dialect.is_unbound else found)
+    return partial(nearest, Type(is_cast=True) if binder.dialect.uses_v1_rules else found)
 
 
 def unary(binder: Binder, node: Operation) -> Callable[[Value], Value]:

@@ -45,7 +45,7 @@ class Bound(NamedTuple):
 
 def bind(node: Node, binder: Binder, scope: Scope, past_tables: Mapping[str, tree.PastTable]) -> Bound:
     """Raises QueryInvalid. The tables of `scope` include `past_tables`."""
-    if binder.dialect.is_unbound:
+    if binder.dialect.uses_v1_rules:
         return Bound(node, ANY, {})
     statements = _StatementBinder(binder, past_tables)
     found = statements.statement(node, scope)

@@ -10,7 +10,7 @@ from typing import Any
 
 from stele.format.limits import INTEGER_MAX
 from stele.query.execute.run import Evaluate, Row, Rows
-from stele.query.execute.type_warnings import Doubt
+from stele.query.execute.type_warnings import TypeWarning
 from stele.query.syntax.tree import Sort
 from stele.query.values.decimals import DeclaredDecimal, digits_of, is_numeric
 from stele.query.values.model import Value
@@ -32,7 +32,7 @@ class SortKey:
 
     value: Evaluate
     key: Key = sort_key
-    doubt: Doubt | None = None
+    doubt: TypeWarning | None = None
 
     def __call__(self, row: Row) -> Value:
         return self.value(row)

@@ -28,7 +28,7 @@ from stele.query.values.number_texts import (
 )
 from stele.query.values.timestamps import Timestamp
 
-Doubt = Callable[[Row, str], None]
+TypeWarning = Callable[[Row, str], None]
 """Reports a message."""
 
 Watch = Callable[[Row, Value, Value], None]
@@ -40,7 +40,7 @@ _ORDERINGS = frozenset(("<", ">", "<=", ">="))
 _COMPARISONS = _ORDERINGS | {"=", "<>"}
 
 
-def doubt_of(binder: Binder, node: Node, operands: Sequence[Node], scope: Scope) -> Doubt | None:
+def doubt_of(binder: Binder, node: Node, operands: Sequence[Node], scope: Scope) -> TypeWarning | None:
     """How to report the use of these operands in `node`. None if there will be nothing to report."""
     dialect = binder.dialect
     if dialect.is_ion or dialect.is_postgres or any(_is_text(binder, each, scope) for each in operands):
@@ -57,7 +57,7 @@ def doubt_of(binder: Binder, node: Node, operands: Sequence[Node], scope: Scope)
     return doubt
 
 
-def doubt_of_order(binder: Binder, node: Node, operand: Node, scope: Scope) -> Doubt | None:
+def doubt_of_order(binder: Binder, node: Node, operand: Node, scope: Scope) -> TypeWarning | None:
     """As `doubt_of`, for the order of an operand's values."""
     return None if type_of(operand).is_declared else doubt_of(binder, node, (operand,), scope)
 

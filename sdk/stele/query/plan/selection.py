@@ -204,7 +204,7 @@ class QueryPlanner:
             # Before LET, its names would mean fields.
             terms = tuple([each for each in terms_of(node.where) if not uses_let(each, node.let)])
             terms += (
-                implied_by(terms) if isinstance(node.source, Join) and not self.dialect.is_unbound else ()
+                implied_by(terms) if isinstance(node.source, Join) and not self.dialect.uses_v1_rules else ()
             )
             extreme = _extreme(node, found)
             may_stop = bool(extreme) or (node.limit is not None and not windows)
@@ -298,7 +298,7 @@ class QueryPlanner:
             return None
         if node.group is not None:
             keys = tuple([each.expression for each in node.group])
-            return None if self.dialect.is_unbound else Needs(found, group=keys)
+            return None if self.dialect.uses_v1_rules else Needs(found, group=keys)
         if found:
             return Needs(found)
         # The source of a subquery may be read once for all outer rows.

@@ -235,7 +235,7 @@ class SourcePlanner:
             found = self._with_key(table, terms.of(conditions))
             _, selectivity = choose(self._indexes.get(table, ()), found, fields)
             is_joined = any(each.values and max(each.slots, default=0) >= scope.width for each in found)
-            return Rank(selectivity.is_unique, is_joined and not self.dialect.is_unbound, selectivity)
+            return Rank(selectivity.is_unique, is_joined and not self.dialect.uses_v1_rules, selectivity)
 
         # Each score compiles the conditions again, which would take exponential time with nested queries.
         simple = [each for each in where if not has_query(each)]

@@ -149,7 +149,7 @@ def plan(
     strict: bool = False,
     declarations: Mapping[str, Declaration | None] | None = None,
     is_draft: bool = False,
-    is_unbound: bool = False,
+    uses_v1_rules: bool = False,
 ) -> Plan:
     """Compile a statement for these tables. Raises QueryInvalid.
 
@@ -157,13 +157,13 @@ def plan(
     table. `literals` defines the literals, by default those of JSON. `dropped` tables can be read as of the
     past. `strict`: a wrong type or a missing field is an error. `declarations` may have those of past tables,
     by their names in `past_sources`. `is_draft`: they are not known yet, and the plan cannot run.
-    `is_unbound` is as in Dialect.
+    `uses_v1_rules` is as in Dialect.
     """
     tree, parameters, past_tables = parse(text, literals)
     scope = Scope(tuple(tables))
     statement = tree.statement if isinstance(tree, Explain) else tree
     writes = isinstance(statement, (Insert, Update, Delete))
-    dialect = Dialect.of(literals, strict=strict, writes=writes, is_unbound=is_unbound)
+    dialect = Dialect.of(literals, strict=strict, writes=writes, uses_v1_rules=uses_v1_rules)
     declared = _declared(statement, scope, past_tables, declarations or {})
     binder = Binder(
         text, dialect, frozenset(writable or ()).difference(scope.tables), declared, is_draft=is_draft

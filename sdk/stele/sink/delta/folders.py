@@ -16,7 +16,7 @@ from obstore.exceptions import BaseError
 from obstore.store import ObjectStore
 
 from stele.client import Invalid
-from stele.object_store import explain, open_store
+from stele.common.object_store import explain, open_store
 from stele.sink.errors import DestinationDown, DestinationRefused
 
 

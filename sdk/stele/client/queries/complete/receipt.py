@@ -10,9 +10,9 @@ from stele.client.errors import Invalid, NotProvable
 from stele.client.queries.complete.answering import Answering, Asked
 from stele.client.queries.evaluation import exact_parameters
 from stele.client.trust.policy import Guard
+from stele.common.observer import log_warning
 from stele.complete.claimed_rows import claim_of
 from stele.complete.recomputing import Case, check_repeatable, recompute
-from stele.observer import log_warning
 from stele.query.errors import QueryError
 from stele.verify.disclosure import hold_warnings
 from stele.verify.limits import RECEIPT_SIZE_BYTES_MAX

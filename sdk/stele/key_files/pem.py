@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from stele.text import restored
+from stele.common.text import restored
 
 _OPEN_FILES = Path("/proc/self/fd")
 _MFD_CLOEXEC = 1

@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO
 
+from stele.common.errors import InputError
 from stele.encryption import Recipients
 from stele.encryption.streams import Writable as Writable
 from stele.encryption.streams import encrypting
-from stele.errors import InputError
 from stele.format.api_token import key_id_of
 
 if sys.platform != "win32":

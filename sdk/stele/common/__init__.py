@@ -1,0 +1,1 @@
+"""Helpers that several packages share: errors, files, text and child processes."""

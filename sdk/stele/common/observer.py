@@ -1,0 +1,29 @@
+"""How long operations report notices and progress to their caller."""
+
+import logging
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
+from typing import NamedTuple
+
+Warn = Callable[[str], None]
+log_warning: Warn = logging.getLogger("stele").warning
+
+
+class Meter:
+    """The progress of one step. This base class ignores it."""
+
+    def update(self, done: int, *, completed: float | None = None) -> None:
+        """Set the number of items done, and the part of the step's total, if known."""
+
+
+class Observer(NamedTuple):
+    """`warn` gets each notice, and `progress(title, unit, total=…)` surrounds each step."""
+
+    warn: Warn = log_warning
+    progress: Callable[..., AbstractContextManager[Meter]] = lambda *_, **__: nullcontext(Meter())
+
+    def __repr__(self) -> str:
+        return "Observer(…)"
+
+
+LOGGING = Observer()

@@ -1,0 +1,226 @@
+"""Recompute the trees of provable indexes in other processes, while the verifier reads on.
+
+As a program, it reads framed `_Task`s until its input ends or one fails, and then writes an outcome.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import weakref
+from contextlib import suppress
+from itertools import count
+from types import TracebackType
+
+import msgspec
+
+from stele.common.child_process import module_command, module_environment
+from stele.journal.spilled_rows import SpilledRows
+from stele.verify.errors import Mismatch
+from stele.verify.index_replay import IndexReplay, ReplayedTree, TreeChanges
+
+WORKERS_MAX = 8
+
+BACKLOG_ENTRIES_MAX = 20_000
+"""Less work is done in the verifier's own process, because starting another one takes as long."""
+
+_PIPE_SIZE_BYTES = 1 << 20
+"""Bounds the tasks that wait for a worker, where the system lets a program choose it."""
+
+_HEAD_SIZE_BYTES = 8
+_READY = b"ready\n"
+
+
+class _Task(msgspec.Struct, array_like=True):
+    """Change a tree and compare its root, if one is given. Without `changes`, delete the tree."""
+
+    number: int
+    tree: int
+    changes: TreeChanges | None
+    root: str | None = None
+    what: str = ""
+
+
+class _Failure(msgspec.Struct, array_like=True):
+    """The first task that has failed. Without `roots`, it could not be done, and `what` says why."""
+
+    number: int
+    what: str
+    roots: tuple[str, str] | None = None
+
+    def error(self) -> Exception:
+        if self.roots is None:
+            return OSError(self.what)
+        return Mismatch(self.what, expected=self.roots[0], found=self.roots[1])
+
+
+_decode_task = msgspec.msgpack.Decoder(_Task).decode
+_decode_outcome = msgspec.msgpack.Decoder(_Failure | None).decode
+
+
+class _Stopped(Exception):
+    """A worker has failed. Leaving `IndexWorkers` raises the reason."""
+
+
+def usable_cores() -> int:
+    """The number of cores on which this process may run."""
+    return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+
+
+class IndexWorkers:
+    """A context for a verifier that gets `new_replay`. Its result counts only after the context is left.
+
+    Roots are compared later than the verifier reaches them. So leaving the context raises the Mismatch of the
+    first wrong root, also in place of an error that came after it. It raises OSError if a worker has died.
+    """
+
+    def __init__(self, cores: int) -> None:
+        """The verifier takes one of the `cores`, and each index at most one more."""
+        # The executable of a frozen program is that program, not Python.
+        has_python = bool(sys.executable) and not getattr(sys, "frozen", False)
+        self._workers = [_Worker() for _ in range(min(cores - 1, WORKERS_MAX) if has_python else 0)]
+        self._trees, self._tasks = count(), count()
+        self._unused: list[int] = []
+        """Trees that the verifier has dropped."""
+
+    def __enter__(self) -> IndexWorkers:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        try:
+            if error is None or isinstance(error, Exception):
+                failures = [found for each in self._workers if (found := each.finish())]
+                if failures:
+                    raise min(failures, key=lambda each: each.number).error() from None
+        finally:
+            for each in self._workers:
+                each.close()
+
+    def new_replay(self, created_seq: int) -> IndexReplay:
+        if not self._workers:
+            return IndexReplay(created_seq, SpilledRows)
+        replay = _DeferredReplay(created_seq, self, tree := next(self._trees))
+        weakref.finalize(replay, self._unused.append, tree)
+        return replay
+
+    def submit(self, tree: int, changes: TreeChanges, root: str | None, what: str) -> None:
+        """Pass a task to the worker of its tree. Waits while that has too many."""
+        tasks = [_Task(next(self._tasks), self._unused.pop(), None) for _ in range(len(self._unused))]
+        for task in (*tasks, _Task(next(self._tasks), tree, changes, root, what)):
+            self._workers[task.tree % len(self._workers)].submit(task)
+
+
+class _DeferredReplay(IndexReplay):
+    def __init__(self, created_seq: int, workers: IndexWorkers, number: int) -> None:
+        super().__init__(created_seq, SpilledRows)
+        self._workers, self._number = workers, number
+
+    def _apply(self, changes: TreeChanges, root: str | None, what: str) -> None:
+        self._workers.submit(self._number, changes, root, what)
+
+
+class _Worker:
+    """Does tasks in order: in a process once they are many, and otherwise in this one."""
+
+    def __init__(self) -> None:
+        self._backlog: list[_Task] = []
+        self._entries = 0
+        self._process: subprocess.Popen[bytes] | None = None
+        self._is_started = False
+        self._trees: dict[int, ReplayedTree] = {}
+        self._failure: _Failure | None = None
+
+    def submit(self, task: _Task) -> None:
+        """Raises _Stopped."""
+        self._backlog.append(task)
+        self._entries += 1 + (len(task.changes.added) + len(task.changes.removed) if task.changes else 0)
+        if self._entries <= BACKLOG_ENTRIES_MAX:
+            return
+        if not self._is_started:
+            self._start()
+        if not self._flush():
+            raise _Stopped
+
+    def finish(self) -> _Failure | None:
+        """Wait for all tasks."""
+        self._flush()
+        if self._process is None:
+            return self._failure
+        outcome, errors = self._process.communicate()
+        if status := self._process.returncode:
+            last_line = errors.decode(errors="replace").strip().rpartition("\n")[2]
+            what = f"the process that recomputes provable indexes has ended with status {status}"
+            return _Failure(-1, f"{what}: {last_line:.200}" if last_line else what)
+        failure: _Failure | None = _decode_outcome(outcome)
+        return failure
+
+    def close(self) -> None:
+        if (process := self._process) is not None:
+            self._process = None
+            process.kill()
+            with suppress(BrokenPipeError), process:  # It closes the pipes, and waits.
+                pass
+
+    def _start(self) -> None:
+        """Start the process. If that is not possible, the work stays in this one."""
+        self._is_started = True
+        with suppress(OSError):
+            # In its own session it gets no Ctrl-C. It ends with its input, even if this process is killed.
+            self._process = subprocess.Popen(  # noqa: S603
+                module_command(__name__),
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+                env=module_environment(),
+                start_new_session=True,
+                pipesize=_PIPE_SIZE_BYTES,
+            )
+        if self._process and self._process.stdout and self._process.stdout.read(len(_READY)) != _READY:
+            self.close()
+
+    def _flush(self) -> bool:
+        """Do or send the backlog. False once a task has failed."""
+        tasks, self._backlog = self._backlog, []
+        if self._process is None or self._process.stdin is None:
+            for task in tasks:
+                self._failure = self._failure or _run(task, self._trees)
+            return self._failure is None
+        try:
+            for text in map(msgspec.msgpack.encode, tasks):
+                self._process.stdin.write(len(text).to_bytes(_HEAD_SIZE_BYTES) + text)
+            self._process.stdin.flush()
+        except OSError:  # The process has ended, and `finish` finds out why.
+            return False
+        return True
+
+
+def _run(task: _Task, trees: dict[int, ReplayedTree]) -> _Failure | None:
+    if task.changes is None:
+        trees.pop(task.tree, None)
+        return None
+    try:
+        tree = trees[task.tree] = trees.get(task.tree) or ReplayedTree(SpilledRows)
+        tree.change(task.changes)
+        if task.root is not None and (expected := tree.root().hex()) != task.root:
+            return _Failure(task.number, task.what, (expected, task.root))
+    except OSError as error:
+        return _Failure(task.number, str(error))
+    return None
+
+
+def _main() -> None:
+    source, answers = sys.stdin.buffer, sys.stdout.buffer
+    answers.write(_READY)
+    answers.flush()
+    trees: dict[int, ReplayedTree] = {}
+    failure = None
+    while failure is None and (head := source.read(_HEAD_SIZE_BYTES)):
+        failure = _run(_decode_task(source.read(int.from_bytes(head))), trees)
+    answers.write(msgspec.msgpack.encode(failure))
+
+
+if __name__ == "__main__":
+    _main()

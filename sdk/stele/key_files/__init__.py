@@ -1,0 +1,1 @@
+"""Private keys and certificates in files."""
