@@ -26,13 +26,14 @@ from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX
 from stele.format.names import check_document_key
 from stele.query.errors import EvaluationFailed, KeyExists, LiteralInvalid, QueryError, QueryInvalid
 from stele.query.execute.run import Row, Run, RunContext
-from stele.query.plan.advice import Observed
+from stele.query.plan.observed import Observed
 from stele.query.plan.changes import Change
 from stele.query.plan.explain import Reading
 from stele.query.plan.past import History, JournalRange, Moment, Past, Snapshot
 from stele.query.plan.statement import Plan, past_sources, plan
+from stele.query.postgres.schema_steps import SchemaSteps
 from stele.query.syntax.other_databases import instead_of_renaming
-from stele.query.syntax.schema import Table
+from stele.query.syntax.schema import SchemaChange, Table
 from stele.query.syntax.tokens import may_read_past, without_literals
 from stele.query.values.answers import types_of
 from stele.query.values.model import MISSING, Value
@@ -204,7 +205,7 @@ def execute(
         check_repeatable(ask.statement, planned) if postgres is None else check_repeatable_postgres(planned)
     planned.check_parameters(len(ask.parameters))
     parameters = values.parameters(ask.parameters, ask.types)
-    if planned.schema_change is not None:
+    if isinstance(planned.schema_change, SchemaChange | SchemaSteps):
         return Answer(found.take(), schema_change=planned.schema_change, tag=tag(0))
     lacking = {each.table: each.missing_index for each in planned.readings if each.missing_index}
     if ask.scans:

@@ -11,7 +11,7 @@ from msgspec import UNSET, UnsetType
 
 from node.query.codec import CodecName
 from node.query.reading import Page, Wanted
-from stele.query.plan.advice import Observed
+from stele.query.plan.observed import Observed
 from stele.query.plan.past import Past
 from stele.query.postgres.schema_steps import SchemaSteps
 from stele.query.syntax.schema import SchemaChange, Table

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from msgspec.json import encode
 from msgspec.structs import replace
 
-from stele.query.plan.advice import Observed
+from stele.query.plan.observed import Observed
 
 QUERY_WAY_SIZE_BYTES_MAX = 512
 """Longer conditions are not kept in the statistics: names in statements can have any length."""

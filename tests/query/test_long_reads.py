@@ -217,7 +217,7 @@ def test_shortcuts_change_no_answer(events, statements, sources):
 
 @pytest.mark.parametrize("text", IN_POSTGRES)
 def test_shortcuts_change_no_answer_in_the_dialect_of_postgres(events, text):
-    with patch("stele.query.execute.typed.shortcut_of", lambda node: None):
+    with patch("stele.query.postgres.compiler.shortcut_of", lambda node: None):
         expected = plainly(events, text, postgres=True)
     assert ask(events, text, postgres=True) == expected
     assert len(expected[0]) > 1

@@ -6,7 +6,7 @@ import pytest
 
 from node.query import statistics as query_statistics
 from node.query.statistics import QueryStatistics
-from stele.query.plan.advice import Observed
+from stele.query.plan.observed import Observed
 
 
 def test_the_way_that_was_used_the_longest_time_ago_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:

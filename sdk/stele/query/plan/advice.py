@@ -7,25 +7,11 @@ from typing import Literal
 
 import msgspec
 
+from stele.query.plan.observed import Observed
 from stele.query.syntax.schema import Index, create_index, path_of, quoted
 
 DOCUMENTS_MIN = 1_000
 """Statements that read fewer documents take only milliseconds without an index."""
-
-
-class Observed(msgspec.Struct, frozen=True):
-    """Statements that read a table in the same way, and the documents that they read.
-
-    `index` is None for keys and full scans. `conditions` are those that an index can serve, without values:
-    `make=? AND year>?`. `missing` are the fields of the index that would have helped.
-    """
-
-    table: str
-    conditions: str
-    index: str | None
-    missing: tuple[str, ...]
-    statements: int
-    documents: int
 
 
 class Advice(msgspec.Struct, frozen=True):

@@ -20,7 +20,6 @@ from stele.query.execute.run import Evaluate, Row, Rows, Table, Values, once_a_r
 from stele.query.execute.sets import alike_rows, combine, row_key
 from stele.query.execute.sorting import ROWS_MAX, ordered, with_order_check
 from stele.query.execute.type_warnings import clearing_suspects
-from stele.query.execute.typed import TypedCompiler
 from stele.query.execute.windows import windowed
 from stele.query.plan.aliases import AliasCheck
 from stele.query.plan.explain import Steps
@@ -91,6 +90,7 @@ class QueryPlanner:
         past_tables: Mapping[str, PastTable],
         *,
         reads_former_indexes: bool = False,
+        compiler_type: type[Compiler] = Compiler,
     ) -> None:
         """Unless it `reads_former_indexes`, those of tables as of a moment are left to another planner."""
         former = {name for name, each in past_tables.items() if each.moments and indexes.get(name)}
@@ -100,13 +100,14 @@ class QueryPlanner:
         self.binder = binder
         self.dialect = binder.dialect
         self.steps = steps
-        self.compiler = (TypedCompiler if self.dialect.is_postgres else Compiler)(binder, self.subquery)
+        self.compiler = compiler_type(binder, self.subquery)
         self.sources = SourcePlanner(
             self.compiler, steps, indexes if reads_former_indexes else present, past_tables, self._streamed
         )
         self._past_tables = past_tables
+        self._new_planner = partial(QueryPlanner, binder, compiler_type=compiler_type)
         self._aliases = AliasCheck(
-            binder, lambda *query: QueryPlanner(binder, Steps(), present, past_tables).query(*query).values
+            binder, lambda *query: self._new_planner(Steps(), present, past_tables).query(*query).values
         )
         self._subqueries: dict[tuple[int, int], tuple[Evaluate, Uses, Node, Scope]] = {}
 
@@ -155,9 +156,7 @@ class QueryPlanner:
                 scanning = self.query(node, scope)
         finally:
             self._former = former
-        planner = QueryPlanner(
-            self.binder, self.steps, self._indexes, self._past_tables, reads_former_indexes=True
-        )
+        planner = self._new_planner(self.steps, self._indexes, self._past_tables, reads_former_indexes=True)
         planner.sources.used_fields = self.sources.used_fields
         searching = planner.query(node, scope)
         needed = [(table, index) for table, index in planner.sources.used_indexes if table in former]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import Any, Protocol
 
 from msgspec import structs
 
@@ -20,7 +20,6 @@ from stele.query.plan.changes import Change, ChangeCompiler, Changes
 from stele.query.plan.explain import Reading, Steps
 from stele.query.plan.past import Past, Snapshot, past_of, with_committed
 from stele.query.plan.selection import Query, QueryPlanner, collected
-from stele.query.postgres.schema_steps import SchemaSteps
 from stele.query.syntax.parser import parse
 from stele.query.syntax.schema import CreateTable, DropTable, Index, SchemaChange
 from stele.query.syntax.tree import (
@@ -45,6 +44,13 @@ Tables = Mapping[Any, Value]
 """Tables by name; past states by their keys (stele.query.plan.past)."""
 
 
+class CompoundChange(Protocol):
+    """Several changes of tables and indexes that one statement makes."""
+
+    @property
+    def steps(self) -> Sequence[object]: ...
+
+
 @dataclass(frozen=True, slots=True)
 class Plan:
     """A compiled statement, which can be run repeatedly."""
@@ -58,7 +64,7 @@ class Plan:
     """Past states to read, by their names in the plan."""
 
     changes: Changes | None = None
-    schema_change: SchemaChange | SchemaSteps | None = None
+    schema_change: SchemaChange | CompoundChange | None = None
     readings: Sequence[Reading] = ()
     """How the plan reads tables."""
 

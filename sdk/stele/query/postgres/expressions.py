@@ -7,8 +7,8 @@ from dataclasses import replace
 from functools import partial, reduce
 from typing import Any
 
-from stele.query.execute.typed import ARRAY_OF_QUERY
 from stele.query.postgres import aggregates, casts, functions, operators, syntax
+from stele.query.postgres.compiler import ARRAY_OF_QUERY
 from stele.query.postgres.scopes import Relation, Scope, column_key, exact, read, result_columns, variables_in
 from stele.query.postgres.sqlstates import WRONG_TYPE, Invalid, unsupported
 from stele.query.postgres.types import BOOL, INT8, INTEGERS, NUMERIC, UNKNOWN, Type, Typed, type_named

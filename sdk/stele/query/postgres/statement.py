@@ -20,6 +20,7 @@ from stele.query.plan.past import Past, past_of, with_committed
 from stele.query.plan.selection import Query, QueryPlanner, collected
 from stele.query.plan.statement import Plan, Tables
 from stele.query.postgres import syntax, text_forms, zones
+from stele.query.postgres.compiler import TypedCompiler
 from stele.query.postgres.definitions import definition
 from stele.query.postgres.queries import QueryAnalyzer
 from stele.query.postgres.scopes import Column, Scope, column_key
@@ -268,7 +269,9 @@ def _planner(analyzer: QueryAnalyzer, indexes: Mapping[str, Sequence[Index]]) ->
     unreadable = frozenset(analyzer.writable).difference(analyzer.tables)
     past, scope = analyzer.past_tables, EngineScope(tuple(analyzer.tables))
     binder = Binder(analyzer.text, POSTGRES, unreadable, declared)
-    return QueryPlanner(binder, Steps(), with_committed(indexes, past, scope), past)
+    return QueryPlanner(
+        binder, Steps(), with_committed(indexes, past, scope), past, compiler_type=TypedCompiler
+    )
 
 
 def _described(

@@ -1,4 +1,4 @@
-"""Compile a tree whose names and types are all resolved, as in PostgreSQL's dialect."""
+"""Compile the trees of PostgreSQL's dialect, whose names and types are all resolved."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ class TypedCompiler(Compiler):
         """A column. It is null if the document lacks it."""
         variable = scope.variable(node.root)
         if variable is None or len(node.steps) > 1 or not isinstance(node.steps[0], Field):
-            found = super().path(node, scope)
-            return lambda row: None if (value := found(row)) is MISSING else value
+            evaluate = super().path(node, scope)
+            return lambda row: None if (value := evaluate(row)) is MISSING else value
         slot, name = variable.slot, node.steps[0].name.text
         self._slot(slot)
 
@@ -35,10 +35,10 @@ class TypedCompiler(Compiler):
         return column
 
     def one_value(self, node: Select | SetOperation, scope: Scope) -> Evaluate:
-        found = self.collection(node, scope)
+        query = self.collection(node, scope)
 
         def only(row: Row) -> Value:
-            rows = found(row)
+            rows = query(row)
             if len(rows) > 1:
                 raise Failed("21000", "more than one row returned by a subquery used as an expression")
             return next(iter(rows[0].values()), None) if rows else None
@@ -48,8 +48,8 @@ class TypedCompiler(Compiler):
     def call(self, node: Call, scope: Scope) -> Evaluate:
         if node.function == ARRAY_OF_QUERY:
             before, self.feeds_order = self.feeds_order, True
-            found = self.candidates(node.arguments[0], scope)
+            elements = self.candidates(node.arguments[0], scope)
             self.feeds_order = before
-            return found
+            return elements
         cheaper = None if next(scope.groups(), None) else shortcut_of(node)
         return super().call(cheaper or node, scope)

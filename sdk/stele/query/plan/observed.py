@@ -1,0 +1,20 @@
+"""What a node records about statements, for advice on indexes."""
+
+from __future__ import annotations
+
+import msgspec
+
+
+class Observed(msgspec.Struct, frozen=True):
+    """Statements that read a table in the same way, and the documents that they read.
+
+    `index` is None for keys and full scans. `conditions` are those that an index can serve, without values:
+    `make=? AND year>?`. `missing` are the fields of the index that would have helped.
+    """
+
+    table: str
+    conditions: str
+    index: str | None
+    missing: tuple[str, ...]
+    statements: int
+    documents: int
