@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from stele.query.plan.advice import Observed, advise
+from stele.query.plan.advice import advise
+from stele.query.plan.observed import Observed
 from stele.query.plan.statement import plan
 from stele.query.syntax.schema import Index
 

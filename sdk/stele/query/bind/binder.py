@@ -149,7 +149,7 @@ class Binder:
         for each in scope.columns:
             if each.name is not None and node.matches(each.name.text):
                 return Alias(each.expression, replace(scope, columns=()))
-        if node.scoped and not self.dialect.is_ion and not scope.in_from:
+        if node.scoped and self.dialect.reports_mistakes and not scope.in_from:
             # In a statement that writes, a parameter of another database must not stand for a whole table.
             if table is None or (
                 self.dialect.refuses_ambiguity and role not in (Role.COLLECTION, Role.PREFIX)
@@ -212,7 +212,7 @@ class Binder:
             f"{name} can mean the variable of the query around this one, or a field of {own}: write @{name} "
             f"or {own}.{name}"
         )
-        if not self.dialect.is_ion or role in (Role.COLUMN, Role.ELEMENT):
+        if not self.dialect.defers_outer_names or role in (Role.COLUMN, Role.ELEMENT):
             raise self.wrong(message, node)
         return Contested(variable.slot, [(each.slot, message) for each in inside], may_agree=False)
 
@@ -234,7 +234,12 @@ class Binder:
         outer = None
         document = next((each for each in own if each.is_implied and each.is_named(node)), None)
         # The name of a table hides the same one of the query around.
-        if self.dialect.is_ion and around and not is_column and not (document and around.variable(node)):
+        if (
+            self.dialect.defers_outer_names
+            and around
+            and not is_column
+            and not (document and around.variable(node))
+        ):
             outer = self._outer_field(node, around, role)
         if self.dialect.refuses_ambiguity and document is not None and (is_column or role is Role.VALUE):
             name, field = quoted(node.text), document.field(node)

@@ -83,7 +83,7 @@ def check_text(binder: Binder, node: Node, scope: Scope, other: Node | None = No
 
     In queries, it may be if the `other` side of a comparison is a field without quotes.
     """
-    is_checked = binder.dialect.refuses_ambiguity or (not binder.dialect.is_ion and _is_unquoted(other))
+    is_checked = binder.dialect.refuses_ambiguity or (binder.dialect.reports_mistakes and _is_unquoted(other))
     if is_checked and isinstance(node, Name) and node.is_quoted and scope.variable(node) is None:
         fields = fields_of(scope.documents()[0], node)
         text = node.text.replace("'", "''")
@@ -138,7 +138,7 @@ def check_field(binder: Binder, table: Name, field: Name, scope: Scope) -> None:
 
 def check_renamed(binder: Binder, name: Name, scope: Scope) -> None:
     """Refuse a table's name where it has another one, because its documents rarely have such a field."""
-    if scope.variable(name) is not None or scope.in_from or binder.dialect.is_ion:
+    if scope.variable(name) is not None or scope.in_from or not binder.dialect.reports_mistakes:
         return
     for each in scope.levels[0] if scope.levels else ():
         if each.table is not None and each.table.matches(name.text):
@@ -151,7 +151,7 @@ def check_renamed(binder: Binder, name: Name, scope: Scope) -> None:
 
 def check_keys(binder: Binder, operands: Sequence[Node], scope: Scope, *, has_list: bool = False) -> None:
     """Refuse to compare a document's key with anything but text, because no key would be found."""
-    if binder.dialect.is_ion or not any(map(scope.is_key, operands)):
+    if not binder.dialect.reports_mistakes or not any(map(scope.is_key, operands)):
         return
     for operand in operands:
         for each in operand.items if isinstance(operand, Collection) else (operand,):
@@ -170,7 +170,7 @@ def _check_parameter(binder: Binder, left: Node, right: Node) -> None:
         and isinstance(right, Name)
         and left.scoped != right.scoped
         and left.text.casefold() == right.text.casefold()
-        and not binder.dialect.is_ion
+        and binder.dialect.reports_mistakes
     ):
         name = quoted(left.text)
         message = f"{name} is compared with itself, @{name}; a parameter is a question mark, ?"
@@ -193,7 +193,12 @@ def check_sides(binder: Binder, operands: Sequence[Node], scope: Scope) -> None:
 def unclear_names(binder: Binder, operands: Sequence[Node], scope: Scope) -> list[Name]:
     """The names without a prefix in a subquery's comparison of fields, if it names no outer variable."""
     own, around = scope.documents()
-    if binder.dialect.is_ion or scope.grouped is not None or around is None or not around.documents()[0]:
+    if (
+        not binder.dialect.reports_mistakes
+        or scope.grouped is not None
+        or around is None
+        or not around.documents()[0]
+    ):
         return []
     unclear: list[Name] = []
     sides = 0
@@ -252,7 +257,7 @@ def is_one_column(binder: Binder, node: Node) -> bool:
 
 def instead_of_whole(binder: Binder, node: Node, scope: Scope, *, is_behind_in: bool = False) -> str:
     """What to write instead of whole documents or rows, which equal no single value; else empty."""
-    if binder.dialect.is_ion:
+    if not binder.dialect.reports_mistakes:
         return ""
     if isinstance(node, SetOperation):
         sides = node.left, node.right
@@ -275,7 +280,7 @@ def _has_all_of_one(binder: Binder, node: Node) -> bool:
         or source.place
         or source.key
         or source.unpivot
-        or binder.dialect.is_ion
+        or not binder.dialect.unwraps_star
     ):
         return False
     return has_one_column(source.expression) or _has_all_of_one(binder, source.expression)

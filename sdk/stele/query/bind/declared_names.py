@@ -101,7 +101,7 @@ class DeclaredNames:
         if not passed or all(each.type.is_closed for each in passed[0]):
             return path
         is_outer = self._is_outer.get(node.at)
-        if is_outer is False or self._binder.dialect.is_ion:
+        if is_outer is False or self._binder.dialect.defers_outer_names:
             return node
         is_grouped = scope.grouped is not None or key_slot(path, scope) is not None
         return path if is_outer or is_grouped else replace(node, outer=path, inferred=type_)

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from decimal import Decimal
 
 from stele.query.syntax.expressions import JSON_LITERALS
 from stele.query.values.decimals import digits_of
+from stele.query.values.functions import FUNCTIONS, JSON_FUNCTIONS, Function
 from stele.query.values.model import Binary, Literals, Value, stored
 from stele.query.values.operators import BINARY, OF_JSON
 from stele.query.values.order import Key, alike, order_key, sort_key
@@ -16,35 +17,84 @@ from stele.query.values.wrong_types import Members, check_one_type, numeric, typ
 
 @dataclass(frozen=True, slots=True)
 class Dialect:
-    """Decided once per statement, by `of`."""
+    """A list of choices, made once per statement by `of`. The defaults are those of a query over JSON."""
 
-    literals: Literals
-    operators: Mapping[str, Binary]
-    is_ion: bool
-    """Values and names are those of Amazon QLDB: values may be Exact, and texts do not stand for times."""
+    literals: Literals = JSON_LITERALS
+    operators: Mapping[str, Binary] = field(default_factory=lambda: OF_JSON)
+    functions: Mapping[str, Function] = field(default_factory=lambda: JSON_FUNCTIONS)
 
-    refuses_ambiguity: bool
+    # Values.
+
+    has_exact_values: bool = False
+    """Values may be Exact, and have types and precisions that keys and indexes lack."""
+
+    stores_as_texts: bool = True
+    """Documents hold decimals and times as texts, and declared types convert them."""
+
+    converts_texts: bool = True
+    """In a comparison, a text can stand for a time or a number, although no declaration says so."""
+
+    formats_as_texts: bool = True
+    """LIKE, || and CAST format a number or a time as an answer shows it."""
+
+    separates_numbers: bool = False
+    """Integers, decimals and floats are distinct types. CAST truncates, and AVG of integers is a decimal."""
+
+    overloads_operators: bool = True
+    """An operator depends on the form of its operands: rows, constants, or whole documents."""
+
+    compares_rows: bool = True
+    """`(a, b)` before IN is compared column by column, and not as an array."""
+
+    keeps_repeated_fields: bool = False
+    """A row can have several fields of one name."""
+
+    keeps_last_extreme: bool = False
+    """Of equal values, such as 1.0 and 1.00, MIN and MAX give the last."""
+
+    # Names.
+
+    defers_outer_names: bool = False
+    """Each document decides whether a name in a subquery is its field, or belongs to the outer query."""
+
+    unwraps_star: bool = True
+    """After IN, `SELECT *` from a query with one column gives the values of that column."""
+
+    # Access paths.
+
+    searches_ranges: bool = True
+    """Indexes and joins serve `<` and `>`, too."""
+
+    counts_reads: bool = False
+    """A run reports how many rows it has read, so COUNT(*) reads them all."""
+
+    # Errors and warnings.
+
+    reports_mistakes: bool = True
+    """A likely mistake, such as a misspelt field or a key that is compared with a number, is reported."""
+
+    checks_aliases: bool = True
+    """The name of a column is reported where it is taken for a field that no document has."""
+
+    refuses_failed_casts: bool = False
+    """An impossible CAST is an error, also where wrong types are not."""
+
+    refuses_ambiguity: bool = False
     """A name or clause that can be read in two ways is an error."""
 
-    refuses_wrong_types: bool
+    refuses_wrong_types: bool = False
     """An operand of a wrong type is an error. Otherwise, the result is MISSING."""
 
-    refuses_mixed_types: bool
+    refuses_mixed_types: bool = False
     """Any comparison of two types is an error, so indexes and joins must also find values of other types."""
 
-    refuses_missing: bool
+    refuses_missing: bool = False
     """A field, element or collection that is not there is an error."""
 
     uses_v1_rules: bool = False
     """The rules of version 0.2.0, by which its receipts are verified.
 
     Names and types are decided with each document, products keep all digits, and only indexes order a join.
-    """
-
-    is_postgres: bool = False
-    """The tree comes from stele.query.postgres, which has resolved all names and types.
-
-    Texts are only texts, and an absent field is null.
     """
 
     @classmethod
@@ -59,10 +109,9 @@ class Dialect:
         """Writes have more checks, but not for Ion, so that applications of QLDB run unchanged."""
         literals = literals or JSON_LITERALS
         is_guarded = writes and not literals.are_exact
-        return cls(
-            literals,
-            BINARY if literals.are_exact else OF_JSON,
-            is_ion=literals.are_exact,
+        return replace(
+            _ION if literals.are_exact else _JSON,
+            literals=literals,
             refuses_ambiguity=is_guarded,
             refuses_wrong_types=is_guarded or strict,
             refuses_mixed_types=is_guarded,
@@ -72,24 +121,24 @@ class Dialect:
 
     def stored(self, value: Value) -> Value:
         """The value as a document holds it."""
-        return value if self.is_ion else stored(value)
+        return stored(value) if self.stores_as_texts else value
 
     @property
     def sort_key(self) -> Key:
         """The order of `<`, ORDER BY, MIN and MAX."""
-        return order_key if self.is_ion or self.is_postgres else sort_key
+        return sort_key if self.converts_texts else order_key
 
     def dividend(self, value: Value) -> Value:
-        """A number to average. In Ion, the average of integers is a decimal."""
-        return Decimal(digits_of(value)) if self.is_ion and type(value) in (int, float) else value
+        """A number to average."""
+        return Decimal(digits_of(value)) if self.separates_numbers and type(value) in (int, float) else value
 
     def members(self, elements: list[Value]) -> Members:
         """The right side of IN."""
-        return Members(elements, have_texts=not (self.is_ion or self.is_postgres))
+        return Members(elements, have_texts=self.converts_texts)
 
     def numeric(self, compute: Callable[..., Value]) -> Callable[..., Value]:
         """Wrap arithmetic, so that a number stored as text is an error also where wrong types are none."""
-        return compute if self.is_ion or self.refuses_wrong_types else numeric(compute)
+        return numeric(compute) if self.stores_as_texts and not self.refuses_wrong_types else compute
 
     def checked(self, compute: Callable[..., Value], message: str) -> Callable[..., Value]:
         """Wrap an operator or function.
@@ -105,11 +154,11 @@ class Dialect:
         """
         if not self.refuses_wrong_types:
             return compute
-        scalars_only, is_ion = not self.refuses_mixed_types, self.is_ion
+        scalars_only, stores_as_texts = not self.refuses_mixed_types, self.stores_as_texts
 
         def compare(*values: Value) -> Value:
             if len(set(map(type, values))) > 1:
-                values = values if is_ion else (*alike(*values),)
+                values = (*alike(*values),) if stores_as_texts else values
                 check_one_type(values, scalars_only=scalars_only)
             return compute(*values)
 
@@ -120,4 +169,34 @@ class Dialect:
         return self.comparing(self.operators["="])
 
 
-POSTGRES = replace(Dialect.of(), operators=BINARY, is_postgres=True)
+_JSON = Dialect()
+
+_ION = Dialect(
+    operators=BINARY,
+    functions=FUNCTIONS,
+    has_exact_values=True,
+    stores_as_texts=False,
+    converts_texts=False,
+    formats_as_texts=False,
+    separates_numbers=True,
+    overloads_operators=False,
+    compares_rows=False,
+    keeps_repeated_fields=True,
+    defers_outer_names=True,
+    unwraps_star=False,
+    searches_ranges=False,
+    counts_reads=True,
+    reports_mistakes=False,
+    checks_aliases=False,
+    refuses_failed_casts=True,
+)
+"""The choices of Amazon QLDB."""
+
+POSTGRES = Dialect(
+    operators=BINARY,
+    converts_texts=False,
+    overloads_operators=False,
+    keeps_last_extreme=True,
+    checks_aliases=False,
+)
+"""For the trees of stele.query.postgres, which has resolved all names and types."""

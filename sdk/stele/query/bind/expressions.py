@@ -95,7 +95,7 @@ class ExpressionBinder:
         """Check values beside the first declared one, and give parameters its type."""
         known = [each for each in types if each.kind not in ("ANY", "NULL")]
         leading = max(known, key=lambda each: (each.is_declared, each.takes_texts), default=None)
-        if leading is None or self._binder.dialect.is_ion:
+        if leading is None or not self._binder.dialect.stores_as_texts:
             return
         for each in types:
             if each.parameter is not None:
@@ -113,7 +113,7 @@ class ExpressionBinder:
         types = [*map(type_of, results)]
         self.beside(types, node, is_compared=False)
         leading = next((each for each in types if each.takes_texts), None)
-        if leading is None or self._binder.dialect.is_ion:
+        if leading is None or not self._binder.dialect.stores_as_texts:
             return [*results], common(types, converts=True)
         fits = [
             each.parameter is not None or common([leading, each], converts=True).takes_texts for each in types
@@ -130,7 +130,12 @@ class ExpressionBinder:
     def _text(self, node: Node) -> Node:
         """An operand that becomes a text. A number that was cast to DECIMAL shows its scale."""
         given = type_of(node)
-        if not given.is_cast or not given.scale or given.kind == "DECIMAL" or self._binder.dialect.is_ion:
+        if (
+            not given.is_cast
+            or not given.scale
+            or given.kind == "DECIMAL"
+            or not self._binder.dialect.formats_as_texts
+        ):
             return node
         return tree.Coerced(node, at=node.at, inferred=Type("STRING", scale=given.scale))
 
@@ -245,7 +250,7 @@ class ExpressionBinder:
         )
 
     def _check_cast(self, target: Type, given: Type, node: Node) -> None:
-        if self._binder.declarations and not self._binder.dialect.is_ion:
+        if self._binder.declarations and self._binder.dialect.stores_as_texts:
             self._binder.mistakes.beside(target, given, node, is_compared=False)
 
     def _as_time(self, node: tree.AsTime, scope: Scope) -> Node:

@@ -89,7 +89,7 @@ class Mistakes:
 
     def wrong_type(self, declared: Type, consequence: str, node: Node) -> None:
         """Warn of a use that a declared type does not have. In strict mode, it is an error."""
-        if not self._dialect.is_ion:
+        if self._dialect.reports_mistakes:
             self._doubts[self._placed(f"{_described(declared)}, {consequence}", node)] = None
 
     def beside(
@@ -112,7 +112,7 @@ class Mistakes:
 
     def suspect(self, origins: Iterable[int | None], names: tuple[Name, ...], message: str) -> None:
         """Warn unless a matching document has a field at this path, from one of these variables."""
-        if self._dialect.is_ion:
+        if not self._dialect.reports_mistakes:
             return
         warning = self._placed(message, names[-1])
         self._warnings[warning] = None

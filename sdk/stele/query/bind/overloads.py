@@ -19,7 +19,6 @@ from stele.query.values.arithmetic import SIGNS, nearest
 from stele.query.values.decimals import digits_of
 from stele.query.values.functions import (
     FUNCTIONS,
-    JSON_FUNCTIONS,
     OPTIONED,
     Function,
     aggregate,
@@ -74,7 +73,7 @@ def rounding(binder: Binder, node: Node) -> Convert:
         isinstance(node, Aggregate | Window | Call) and node.function in _COMPUTING
     )
     found = node.inferred
-    if not is_computed or binder.dialect.is_ion or found.kind in ("INT", "DECIMAL", "DATE"):
+    if not is_computed or binder.dialect.separates_numbers or found.kind in ("INT", "DECIMAL", "DATE"):
         return None
     return partial(nearest, Type(is_cast=True) if binder.dialect.uses_v1_rules else found)
 
@@ -89,7 +88,7 @@ def unary(binder: Binder, node: Operation) -> Callable[[Value], Value]:
 def binary(binder: Binder, node: Operation, scope: Scope) -> Callable[..., Value]:
     """An operator with two operands."""
     operator = node.operator
-    if binder.dialect.is_ion or binder.dialect.is_postgres:
+    if not binder.dialect.overloads_operators:
         return _operator(binder, operators.BINARY[operator], node)
     if operator in _ORDERING and any(map(is_row, node.operands)):
         return _operator(binder, rows.comparison(operator, binder.dialect.equality()), node)
@@ -123,7 +122,7 @@ def bound_of_between(binder: Binder, operator: str, node: Operation) -> Binary:
 
 def membership(binder: Binder, node: In) -> tuple[Callable[[list[Value]], Any], Binary]:
     """IN: how to index a collection, and how to look up a value in that."""
-    if is_row(node.operand) and not binder.dialect.is_ion:
+    if is_row(node.operand) and binder.dialect.compares_rows:
         return rows.RowMembers, partial(rows.RowMembers.has, equal=binder.dialect.equality())
     has = partial(Members.has_of_one_type, scalars_only=not binder.dialect.refuses_mixed_types)
     return binder.dialect.members, has if binder.dialect.refuses_wrong_types else Members.has
@@ -133,7 +132,7 @@ def matching(binder: Binder, node: Like) -> Overload:
     matches = Function(
         lambda text, pattern, escape=None: like.matcher(pattern, escape)(text), ("text",) * 3, 2
     )
-    text = None if binder.dialect.is_ion or isinstance(node.operand, Literal_) else as_text
+    text = as_text if binder.dialect.formats_as_texts and not isinstance(node.operand, Literal_) else None
     pattern = _without_backslashes if binder.dialect.refuses_ambiguity and node.escape is None else None
     return Overload(binder.dialect.checked(matches, "LIKE takes texts"), (text, pattern, None))
 
@@ -145,11 +144,16 @@ def conversion(binder: Binder, node: Cast) -> Callable[[Value], Value]:
         precision, scale = (*node.arguments, 0)[:2]
         if not precision >= 1 or scale > precision:
             raise binder.wrong(f"{node.type} needs a precision of at least 1, and a scale within it", node)
+    dialect = binder.dialect
     convert = types.cast(
-        node.type, node.arguments, binder.dialect.literals.fraction, is_ion=binder.dialect.is_ion
+        node.type,
+        node.arguments,
+        dialect.literals.fraction,
+        separates_numbers=dialect.separates_numbers,
+        formats=dialect.formats_as_texts,
     )
     message = f"this is not a valid {node.type}"
-    return typed(convert, message) if binder.dialect.is_ion else binder.dialect.checked(convert, message)
+    return typed(convert, message) if dialect.refuses_failed_casts else dialect.checked(convert, message)
 
 
 def check_count(binder: Binder, node: Call | Window, least: int, most: int | None) -> None:
@@ -168,7 +172,7 @@ def called(binder: Binder, node: Call, function: Function) -> Overload:
             hint = "; write CAST(… AS TIMESTAMP)" if isinstance(each.value, str) else ""
             raise binder.wrong(f"{node.function} does not take a value of this type{hint}", each)
     compute = binder.dialect.checked(function, f"{node.function} does not take values of these types")
-    if binder.dialect.is_ion:
+    if binder.dialect.has_exact_values:
         # Functions that take unknown values return their arguments.
         return Overload(compute, [None if function.takes_unknown else plain] * len(node.arguments))
     if function.takes_numbers:
@@ -190,7 +194,7 @@ def function_of(binder: Binder, node: Call) -> Function:
     if node.function in OPTIONED:
         return OPTIONED[node.function](node.option)
     if node.function in FUNCTIONS:
-        return (FUNCTIONS if binder.dialect.is_ion else JSON_FUNCTIONS)[node.function]
+        return binder.dialect.functions[node.function]
     name = node.function.removeprefix("COLL_")
     if name in AGGREGATES and name != node.function:
         return aggregate_function(aggregating(binder, name, node, distinct=node.option == "DISTINCT"))
@@ -205,11 +209,11 @@ def aggregating(
     if isinstance(node, Aggregate) and function == "STRING_AGG":
         return partial(_joined_texts, binder, node)
     compute = partial(aggregate, function, distinct=distinct, key=binder.dialect.sort_key)
-    if binder.dialect.is_postgres and function in ("MIN", "MAX"):
-        return lambda values: compute(values[::-1])  # Of 1.0 and 1.00, PostgreSQL keeps the last.
-    if binder.dialect.is_ion and function == "AVG":
+    if binder.dialect.keeps_last_extreme and function in ("MIN", "MAX"):
+        return lambda values: compute(values[::-1])
+    if binder.dialect.separates_numbers and function == "AVG":
         return lambda values: compute([binder.dialect.dividend(plain(each)) for each in values])
-    if binder.dialect.is_ion and function == "SUM":
+    if binder.dialect.separates_numbers and function == "SUM":
         return lambda values: _checked_sum(binder, node, compute, [*map(digits_of, values)])
     if function in ("SUM", "AVG") and not binder.dialect.refuses_wrong_types:
         return partial(_checked_sum, binder, node, compute)

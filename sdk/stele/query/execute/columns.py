@@ -69,12 +69,12 @@ def _all_variables(compiler: Compiler, scope: Scope, star: Node) -> Evaluate:
     parts = [(each.name, each.slot, each.has_fields) for each in scope.levels[0] if each.is_in_star]
     if len(parts) == 1 and parts[0][2]:
         slot = parts[0][1]
-        if compiler.dialect.is_ion:
+        if compiler.dialect.has_exact_values:
             return lambda row: value if type(plain(value := row[slot])) is dict else _spread(value, 1)
         return lambda row: value if type(value := row[slot]) is dict else _spread(value, 1)
 
     keys = {each.name for each in scope.levels[0] if each.is_key}
-    merged = _repeated if compiler.dialect.is_ion else partial(_merged, keys=keys)
+    merged = _repeated if compiler.dialect.keeps_repeated_fields else partial(_merged, keys=keys)
 
     def joined(row: Row) -> Value:
         return merged(
@@ -103,7 +103,7 @@ def _columns(compiler: Compiler, columns: tuple[Column, ...], scope: Scope) -> E
         if scope.is_key(column.expression):
             keys.add(name)
     if any(isinstance(name, int) for name, _ in made):
-        merged = _repeated if compiler.dialect.is_ion else partial(_merged, keys=keys)
+        merged = _repeated if compiler.dialect.keeps_repeated_fields else partial(_merged, keys=keys)
         return lambda row: merged(
             _spread(value(row), name) if isinstance(name, int) else object_of([(name, value(row))])
             for name, value in made

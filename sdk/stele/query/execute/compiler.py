@@ -228,7 +228,7 @@ class Compiler:
         return SortKey(self.compile(node, scope), self.dialect.sort_key, doubt)
 
     def unwrapped(self, evaluate: Evaluate) -> Evaluate:
-        return (lambda row: plain(evaluate(row))) if self.dialect.is_ion else evaluate
+        return (lambda row: plain(evaluate(row))) if self.dialect.has_exact_values else evaluate
 
     def collection(self, node: Node, scope: Scope) -> Evaluate:
         """As `compile`, but a query yields all its rows instead of a single value."""
@@ -350,7 +350,7 @@ class Compiler:
         steps = [self._step(each, scope) for each in node.steps]
         if self.strict is not None:
             steps = [self.strict.step(*each) for each in zip(steps, node.steps, strict=True)]
-        if self.dialect.is_ion:
+        if self.dialect.has_exact_values:
             steps = [through(each) for each in steps]
         return followed(node, root, steps, absent)
 
@@ -536,7 +536,7 @@ class Compiler:
 
     def is_type(self, node: IsType, scope: Scope) -> Evaluate:
         checks.check_sides(self.binder, (node.operand,), scope)
-        has_type = types.has_type(node.type, node.arguments, is_ion=self.dialect.is_ion)
+        has_type = types.has_type(node.type, node.arguments, separates_numbers=self.dialect.separates_numbers)
         return converted(self.operand(node.operand, scope), has_type)
 
     def like(self, node: Like, scope: Scope) -> Evaluate:

@@ -327,7 +327,7 @@ class Editor:
     ) -> tuple[list[str | int], Value]:
         """The names and indexes on a path, and the value at its end; nothing for documents without `$ion`."""
         path: list[str | int] = []
-        if self.dialect.is_ion or not isinstance(document, dict) or ION not in document:
+        if self.dialect.has_exact_values or not isinstance(document, dict) or ION not in document:
             return path, MISSING
         found: Value = document
         for place, _ in places:

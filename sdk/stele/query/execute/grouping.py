@@ -145,7 +145,7 @@ def accumulator_of(
 ) -> Callable[[], Accumulator] | None:
     """None for an aggregate that needs all its values, and in statements that write or are over Ion."""
     function = node.function
-    if binder.dialect.is_ion or binder.dialect.refuses_mixed_types or function == "STRING_AGG":
+    if binder.dialect.has_exact_values or binder.dialect.refuses_mixed_types or function == "STRING_AGG":
         return None
     if isinstance(function, Routine):
         return None if function.fold is None else partial(_Folded, function.fold, compute)

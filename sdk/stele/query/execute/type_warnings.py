@@ -42,8 +42,7 @@ _COMPARISONS = _ORDERINGS | {"=", "<>"}
 
 def doubt_of(binder: Binder, node: Node, operands: Sequence[Node], scope: Scope) -> TypeWarning | None:
     """How to report the use of these operands in `node`. None if there will be nothing to report."""
-    dialect = binder.dialect
-    if dialect.is_ion or dialect.is_postgres or any(_is_text(binder, each, scope) for each in operands):
+    if not binder.dialect.converts_texts or any(_is_text(binder, each, scope) for each in operands):
         return None
     places: dict[str, str] = {}
 

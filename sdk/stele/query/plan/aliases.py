@@ -44,8 +44,8 @@ class AliasCheck:
         Further documents are read only if the first row does not show the field.
         """
         dialect, holders = self._binder.dialect, with_fields(scope.levels[0])
-        # Applications of QLDB run unchanged, and in strict mode a missing field is an error already.
-        if dialect.is_ion or dialect.refuses_missing or dialect.is_postgres:
+        # In strict mode a missing field is an error already.
+        if not dialect.checks_aliases or dialect.refuses_missing:
             return rows
         names = [
             (name, has_field(name, in_any_case=True))

@@ -110,9 +110,9 @@ class IndexMatch:
             return None
         dialect, columns = self._compiler.dialect, [self._columns[each] for each in places]
         optional = [each for each in columns if not each.is_required]
-        # Ion's values keep types and precisions that keys lack. A missing field or object may be an error.
+        # Exact values keep types and precisions that keys lack. A missing field or object may be an error.
         if (
-            (columns and dialect.is_ion)
+            (columns and dialect.has_exact_values)
             or (optional and dialect.refuses_missing)
             or (dialect.refuses_wrong_types and any(len(each.path) > 1 for each in optional))
         ):
@@ -235,11 +235,11 @@ class IndexMatch:
     def _compared(self, field: Field, operator: str, value: Value) -> _Keys:
         if not is_known(value):
             return _Keys()
-        is_ion = self._compiler.dialect.is_ion
-        held, excess = _held(field, value, takes_texts=not is_ion)
+        takes_texts = self._compiler.dialect.stores_as_texts
+        held, excess = _held(field, value, takes_texts=takes_texts)
         if operator == "=":
             return _Keys() if excess else _Keys(frozenset([encode([held])]))
-        orders_texts = type(held) is str and operator != "<>" and not is_ion
+        orders_texts = type(held) is str and operator != "<>" and takes_texts
         if orders_texts and ("0" <= held < ":" or is_number_text(held)):
             raise _Inexact  # Texts of times compare by instant, and those of numbers cause a warning.
         is_included = "=" in operator and not excess

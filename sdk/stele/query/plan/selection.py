@@ -113,7 +113,7 @@ class QueryPlanner:
 
     def statement(self, node: Select | SetOperation, scope: Scope) -> Query:
         """Plan a query that is a whole statement, so that it reads only the fields that it uses."""
-        if not self.dialect.is_ion:
+        if not self.dialect.has_exact_values:
             self.sources.used_fields = used_fields(node, scope)
         return self.query(node, scope)
 
@@ -289,7 +289,7 @@ class QueryPlanner:
         """What equal rows have in common, for DISTINCT and set operators."""
         if isinstance(node, Select) and (names := node.distinct_on):
             return lambda row: order_key([row[each] for each in names])
-        is_typed = self.binder.declarations and not self.dialect.is_ion
+        is_typed = self.binder.declarations and self.dialect.stores_as_texts
         return row_key(node.inferred.items or ANY) if is_typed else order_key
 
     def _needs(self, node: Select, scope: Scope, found: tuple[Aggregate, ...]) -> Needs | None:
@@ -375,7 +375,7 @@ class QueryPlanner:
 
     def _counted_table(self, node: Select, scope: Scope, found: tuple[Aggregate, ...]) -> str | None:
         """The table of `SELECT COUNT(*) FROM table`, whose documents need not be read."""
-        if node.source is None or node.where or node.group or node.group_name or self.dialect.is_ion:
+        if node.source is None or node.where or node.group or node.group_name or self.dialect.counts_reads:
             return None
         table = table_of(node.source, scope)
         is_count = bool(found) and all(each == Aggregate("COUNT", None) for each in found)
@@ -474,13 +474,13 @@ class QueryPlanner:
         names_of_columns = result_names(node) or ()
         compared = names_of_columns if self.dialect.refuses_mixed_types and node.operator != "union" else ()
         row_type, key = node.inferred.items or ANY, self._row_key(node)
-        convert = None if self.dialect.is_ion else coercion(row_type)
+        convert = coercion(row_type) if self.dialect.stores_as_texts else None
 
         def combined(row: Row) -> Iterable[Value]:
             lefts, rights = _listed(left(row)), _listed(right(row))
             if convert is not None:
                 lefts, rights = [*map(convert, lefts)], [*map(convert, rights)]
-            if not self.dialect.is_ion:
+            if self.dialect.stores_as_texts:
                 lefts, rights = alike_rows(lefts, rights)
             for name in compared:
                 column = [each.get(name) for each in (*lefts, *rights)]
@@ -516,7 +516,7 @@ class QueryPlanner:
         with self.steps.inside("RECURSIVE STEP"):
             step = self._streamed(node.right, scope.with_working_table(recursion))
         key = None if node.keep_all else self._row_key(node)
-        convert = None if self.dialect.is_ion else coercion(node.inferred.items or ANY)
+        convert = coercion(node.inferred.items or ANY) if self.dialect.stores_as_texts else None
         failed = partial(self.binder.failed, node=node)
 
         def typed(rows: Iterable[Value]) -> Iterable[Value]:

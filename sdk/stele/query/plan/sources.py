@@ -243,7 +243,7 @@ class SourcePlanner:
 
     def _counted(self, found: Found, node: Source | Join) -> Found:
         """Count the rows read, for QLDB's clients, which display it. Joins count their own."""
-        is_needed = self.dialect.is_ion and isinstance(node, Source)
+        is_needed = self.dialect.counts_reads and isinstance(node, Source)
         return found._replace(rows=_counting(found.rows)) if is_needed else found
 
     def _found(self, node: Source | Join, scope: Scope, inner: Scope, wishes: Wishes) -> Found:
@@ -397,7 +397,7 @@ class SourcePlanner:
     ) -> Order | None:
         past = self._past_tables.get(table)
         # An index sorts Exact values differently, and a history has many revisions per key.
-        is_other = self.dialect.is_ion or (past is not None and past.is_history)
+        is_other = self.dialect.has_exact_values or (past is not None and past.is_history)
         return None if is_other else order_of(terms, sorts, scope, may_stop=may_stop)
 
     def _documents(
@@ -417,7 +417,7 @@ class SourcePlanner:
         # The binder has checked the comparisons of declared fields.
         declaration = self.binder.declarations.get(table, Declaration())
         indexed = [field for each in (access, *access.arms) if each.index for field in each.index.fields]
-        warns = not (self.dialect.is_ion or self.dialect.refuses_wrong_types)
+        warns = self.dialect.stores_as_texts and not self.dialect.refuses_wrong_types
         watched = {each for each in indexed if warns and field_at(declaration, path_of(each)) is None}
 
         of_value = _binding(node, lambda row: _ranged(row[0].tables[table]))
@@ -477,7 +477,7 @@ class SourcePlanner:
         if node.kind == "inner" and both.width < inner.width:
             rows = _only(rows, self._early(wishes.where, left.width, both.width, low))
         before = frozenset(slot for slot in used if slot < scope.width)
-        rows = _counting(rows) if self.dialect.is_ion else rows
+        rows = _counting(rows) if self.dialect.counts_reads else rows
         return Found(rows, before, keeps_order and lefts.is_ordered, lefts.is_all)
 
     def _matches(
@@ -535,7 +535,7 @@ class SourcePlanner:
         """The conditions that give a right value bounds by a left one; all for the same right value."""
         bounds: list[joins.Bound] = []
         bounded: Node | None = None
-        for node, scope in () if self.dialect.is_ion else conditions:
+        for node, scope in conditions if self.dialect.searches_ranges else ():
             for operator, left, right in _bounds(node):
                 if bounded is not None and right != bounded:
                     continue

@@ -181,7 +181,7 @@ def plan(
     bound = bind(statement, binder, Scope((*scope.tables, *past)), past_tables)
     planner = QueryPlanner(binder, steps, with_committed(indexes or {}, past_tables, scope), past_tables)
     made = _plan(bound.tree, parameters, planner, scope, past, writable)
-    if made.changes is not None and declared and not dialect.is_ion:
+    if made.changes is not None and declared and dialect.stores_as_texts:
         made = replace(made, changes=_warning_of_texts(made.changes, declarations or {}))
     if not isinstance(tree, Explain):
         return replace(

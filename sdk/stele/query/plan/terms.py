@@ -106,7 +106,7 @@ class Terms:
         """`of_revisions`: the source has the document as `data`, and its key as `metadata.id`."""
         self._compiler = compiler
         self._own = own
-        self._is_ion = compiler.dialect.is_ion
+        self._dialect = compiler.dialect
         self._finds_others = compiler.dialect.refuses_mixed_types
         self._key = key
         self.sort_key = compiler.dialect.sort_key
@@ -212,12 +212,12 @@ class Terms:
         if operator == "=":
             yield self._equality(field, text, slots, lambda row: [evaluate(row)], is_single=True)
             return
-        if self._is_ion:
-            return  # As in QLDB, whose indexes serve only equalities.
+        if not self._dialect.searches_ranges:
+            return
 
         def spans(row: Row, held: IndexField) -> list[Span]:
             value = held.taken(evaluate(row))
-            if self._compiler.dialect.is_postgres and type(value) is str:
+            if not self._dialect.converts_texts and type(value) is str:
                 return [ranges.compared(operator, value)]
             found = held.compared(operator, value)
             if not self._finds_others:
@@ -284,7 +284,7 @@ class Terms:
             return
         (of_pattern, slots), (of_escape, others) = pattern, escape
         # Conditions turn numbers into text, or refuse them.
-        has_others = not self._is_ion
+        has_others = self._dialect.formats_as_texts
 
         def spans(row: Row, held: IndexField) -> list[Span]:
             text, character = plain(of_pattern(row)), plain(of_escape(row))

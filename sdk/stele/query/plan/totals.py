@@ -82,7 +82,9 @@ class Totals(NamedTuple):
             and summed.field.type == "DECIMAL"
             and summed.field.subtype != "int8"
         ):
-            total = (Decimal if dialect.is_ion else DeclaredDecimal)(f"{units}e-{summed.field.scale}")
+            total = (DeclaredDecimal if dialect.stores_as_texts else Decimal)(
+                f"{units}e-{summed.field.scale}"
+            )
         return total if function == "SUM" else mean(dialect.dividend(total), count)
 
 

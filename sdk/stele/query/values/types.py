@@ -34,7 +34,9 @@ _ROUNDING = Context(prec=100, rounding=ROUND_HALF_UP)
 _whole_number = re.compile(r"([+-]?)(?:0[xX]([0-9a-fA-F]+)|0[bB]([01]+)|([0-9]+))").fullmatch
 
 
-def has_type(type_: str, arguments: tuple[int, ...], *, is_ion: bool = False) -> Callable[[Value], bool]:
+def has_type(
+    type_: str, arguments: tuple[int, ...], *, separates_numbers: bool = False
+) -> Callable[[Value], bool]:
     """The predicate of `IS`."""
     if type_ == "MISSING":
         return lambda value: value is MISSING
@@ -45,7 +47,7 @@ def has_type(type_: str, arguments: tuple[int, ...], *, is_ion: bool = False) ->
     if type_ in ("TRUE", "FALSE"):
         return lambda value: value is (type_ == "TRUE")
     if type_ in _WHOLE:
-        if is_ion and type_ in _UNBOUNDED_IN_ION:
+        if separates_numbers and type_ in _UNBOUNDED_IN_ION:
             return lambda value: type(value) is int
         bits = _BITS.get(type_, 64)
         return lambda value: type(value) is int and -(1 << bits - 1) <= value < 1 << bits - 1
@@ -57,7 +59,7 @@ def has_type(type_: str, arguments: tuple[int, ...], *, is_ion: bool = False) ->
         return lambda value: type(value) is Timestamp and value.is_date
     if type_ == "TIMESTAMP":
         return lambda value: type(value) is Timestamp and not value.is_date
-    if type_ in _INEXACT and not is_ion:
+    if type_ in _INEXACT and not separates_numbers:
         return lambda value: isinstance(value, float | Decimal)
     kinds: tuple[tuple[frozenset[str], type], ...] = (
         (_DECIMAL, Decimal),
@@ -102,16 +104,21 @@ def _digits(value: float) -> tuple[int, int]:
 
 
 def cast(
-    type_: str, arguments: tuple[int, ...], read_decimal: Callable[[str], Value], *, is_ion: bool = False
+    type_: str,
+    arguments: tuple[int, ...],
+    read_decimal: Callable[[str], Value],
+    *,
+    separates_numbers: bool = False,
+    formats: bool = True,
 ) -> Callable[[Value], Value]:
     """The conversion of `CAST`: MISSING if impossible.
 
-    `is_ion`: convert as Amazon QLDB did. It truncated numbers, and knew floats and decimals.
+    `separates_numbers`: truncate, and tell floats from decimals. `formats`: as `Dialect.formats_as_texts`.
     `read_decimal` parses a number, and raises ValueError if it is too long. Raises EvaluationFailed for
     a value out of range.
     """
-    convert = _ion_converter(type_) if is_ion else None
-    convert = convert or _converter(type_, arguments, read_decimal, is_ion=is_ion)
+    convert = _ion_converter(type_) if separates_numbers else None
+    convert = convert or _converter(type_, arguments, read_decimal, formats=formats)
 
     def compute(value: Value) -> Value:
         return value if value is None or value is MISSING else convert(value)
@@ -145,7 +152,7 @@ def _to_float(value: Value) -> Value:
 
 
 def _converter(
-    type_: str, arguments: tuple[int, ...], read_decimal: Callable[[str], Value], *, is_ion: bool
+    type_: str, arguments: tuple[int, ...], read_decimal: Callable[[str], Value], *, formats: bool
 ) -> Callable[[Value], Value]:
     if type_ in _WHOLE:
         return lambda value: _to_whole(value, type_, round, _BITS.get(type_, 64))
@@ -158,7 +165,7 @@ def _converter(
         return lambda value: _rounded(_to_number(value, read_decimal), precision, places)
     if type_ in _TEXT:
         length = arguments[0] if arguments else None
-        return lambda value: _to_text(value if is_ion else as_text(value), length)
+        return lambda value: _to_text(as_text(value) if formats else value, length)
     if type_ in _BOOLEAN:
         return _to_boolean
     if type_ in ("DATE", "TIMESTAMP"):
