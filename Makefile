@@ -10,6 +10,7 @@ PYTHON ?= $(shell for each in python3 /usr/bin/python3; do \
 VENV   := .venv
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.setup-stamp
+DEMO_STAMP := $(VENV)/.demo-stamp
 
 # Where `make run` keeps its data and which ports it takes (node i serves on PORT + i).
 DATA ?= var/demo
@@ -36,17 +37,26 @@ help:  ## show this list
 
 setup: $(STAMP)  ## make .venv with everything in it
 
+# The locks are complete, so pip installs exactly what they name (--no-deps) and checks every hash.
+INSTALL := $(BIN)/python -m pip install -qq --disable-pip-version-check --no-deps
+
 # From scratch, because another Python's leftovers break it.
-# The lock is complete, so pip installs exactly what it names (--no-deps) and checks every hash.
-$(STAMP): requirements.lock pyproject.toml sdk/pyproject.toml
+$(DEMO_STAMP): demo.lock requirements.lock pyproject.toml sdk/pyproject.toml
 	@$(PYTHON) -c 'import sys; v = sys.version_info[:2]; sys.exit(v < (3, 11) and "Stele needs Python 3.11 or later, and this is %d.%d; run make PYTHON=/path/to/python3" % v)'
-	@echo "Setting up $(VENV) with $(PYTHON) (a minute or two the first time)"
+	@echo "Setting up $(VENV) with $(PYTHON) (only the first time)"
 	@$(PYTHON) -m venv --clear $(VENV)
-	@$(BIN)/python -m pip install -qq --disable-pip-version-check --require-hashes --no-deps -r requirements.lock
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation -e ./sdk -e .
+	@$(INSTALL) --require-hashes -r demo.lock
+	@$(INSTALL) --no-build-isolation -e ./sdk -e .
+	@$(BIN)/python -m compileall -q -j0 sdk/stele node storage consensus
 	@touch $@
 
-run: $(STAMP)  ## start three nodes in three zones with a sample ledger
+# Tests import few of these packages' modules, so Python compiles those on first use.
+$(STAMP): $(DEMO_STAMP)
+	@echo "Adding the tools for tests and checks to $(VENV) (a minute or two)"
+	@$(INSTALL) --require-hashes --no-compile -r requirements.lock
+	@touch $@
+
+run: $(DEMO_STAMP)  ## start three nodes in three zones with a sample ledger
 	@exec $(BIN)/steled demo --nodes 3 --data $(DATA) --port $(PORT) --postgres-port $(POSTGRES_PORT)
 
 # A module runs on one worker, in its order: its tests may share a node.
@@ -109,8 +119,9 @@ bench: $(STAMP)  ## measure Stele, and etcd beside it when it is installed
 COMPILE := $(BIN)/uv pip compile pyproject.toml --quiet --universal --python-version 3.11 --generate-hashes \
 	--no-header --no-emit-index-url --no-emit-find-links --no-emit-package stele-ledger
 
-lock: $(STAMP)  ## write requirements.lock anew from the two pyproject.toml files
+lock: $(STAMP)  ## write the lock files anew from the two pyproject.toml files
 	$(COMPILE) --upgrade --group dev -o requirements.lock
+	$(COMPILE) --constraint requirements.lock --group demo -o demo.lock
 	$(COMPILE) --constraint requirements.lock --group image -o deploy/container/requirements.lock
 	$(COMPILE) --constraint requirements.lock --group sinks -o deploy/container/sinks.lock
 

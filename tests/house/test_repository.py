@@ -51,6 +51,18 @@ def test_lock_pins_every_package_with_a_hash() -> None:
     assert "://" not in "\n".join(lines)
 
 
+@pytest.mark.parametrize(
+    "lock", ["demo.lock", "deploy/container/requirements.lock", "deploy/container/sinks.lock"]
+)
+def test_smaller_locks_have_the_tested_versions_and_no_tools_for_tests(lock):
+    def pins(name):
+        return dict(re.findall(r"^(\S+)==(\S+)", (ROOT / name).read_text(), re.MULTILINE))
+
+    assert pins(lock).items() <= pins("requirements.lock").items()
+    assert "aiohttp" in pins(lock)
+    assert not {"playwright", "pandas", "pytest", "mypy"} & pins(lock).keys()
+
+
 @pytest.mark.parametrize("manifest", ["pyproject.toml", "sdk/pyproject.toml"])
 def test_lock_names_every_declared_dependency(manifest: str) -> None:
     declared = project(manifest)["project"]["dependencies"]

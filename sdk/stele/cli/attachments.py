@@ -15,11 +15,12 @@ from stele.cli.context import Context, context_of
 from stele.cli.documents import read_data
 from stele.cli.exits import UsageError, complain
 from stele.cli.key_hints import hinting_at_key
-from stele.cli.progress import Bar, progress_bar
+from stele.cli.progress import progress_bar
 from stele.cli.uncertain_files import list_uncertain
 from stele.client import File as AttachedFile
 from stele.client.files.attachments import OnProgress
 from stele.common.files import destination
+from stele.common.observer import Meter
 from stele.load.sources import STANDARD_INPUT
 
 COLUMNS = ("name", "size_bytes", "media_type", "version", "at", "id")
@@ -182,7 +183,7 @@ def attachment_receipt(
 @contextmanager
 def _progress(title: str) -> Iterator[OnProgress]:
     """A callback that shows a bar from its first call on, when the size is known."""
-    bar: Bar | None = None
+    bar: Meter | None = None
     with ExitStack() as stack:
 
         def update(done_bytes: int, total_bytes: int) -> None:

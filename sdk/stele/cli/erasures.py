@@ -11,9 +11,9 @@ from stele.cli.erasure_previews import announce_effects, show_preview
 from stele.cli.exits import UsageError, complain
 from stele.cli.key_hints import hinting_at_key
 from stele.cli.output import item_of
-from stele.cli.progress import Bar
 from stele.cli.waiting import wait_until
 from stele.client import BlockingLedger, Erasure, ErasureReplica
+from stele.common.observer import Meter
 
 WAIT_S_DEFAULT = 120.0
 VERSIONS_MAX = 1_000
@@ -146,7 +146,7 @@ def parse_versions(text: str) -> list[int]:
 def _until_complete(ledger: BlockingLedger, erasure: Erasure, wait_s: float) -> Erasure:
     """Wait until every replica has finished. Raises Unavailable after `wait_s`."""
 
-    def look(bar: Bar) -> Erasure | str:
+    def look(bar: Meter) -> Erasure | str:
         found = ledger.erasure(erasure.seq)
         done = sum(replica.complete for replica in found.replicas)
         bar.update(done, completed=done)

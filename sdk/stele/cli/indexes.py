@@ -9,9 +9,9 @@ from cyclopts import App
 from stele.cli.connection import SESSION, Session, Unverified
 from stele.cli.exits import Exit, complain
 from stele.cli.member_addresses import with_reachable_addresses
-from stele.cli.progress import Bar
 from stele.cli.waiting import WAIT_S_DEFAULT, wait_until
 from stele.client import ClusterStatus, IndexInfo, SteleError
+from stele.common.observer import Meter
 from stele.query.plan.advice import advise
 from stele.query.syntax.schema import Index, index_name
 from stele.wire.ledgers import QueryStatistics
@@ -68,7 +68,7 @@ def create_index(
         name = name or index_name(fields, provable=provable, sum=sum)
         made = opened.create_index(table, name, fields, unique=unique, provable=provable, sum=sum)
 
-        def look(bar: Bar) -> IndexInfo | str:
+        def look(bar: Meter) -> IndexInfo | str:
             index = opened.index(table, made.name)
             bar.update(index.documents_done, completed=index.documents_done / max(index.documents_total, 1))
             return f"{index.documents_total:,} documents" if index.state == "building" else index

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import gc
 from collections.abc import Sequence
-from importlib import import_module
 
 from cyclopts import App, CycloptsError, Group
 
@@ -12,6 +10,7 @@ from stele import __version__
 from stele.cli.argument_checks import check_values
 from stele.cli.exits import Exit, complain
 from stele.cli.process import exit_code_of, run_process
+from stele.cli.start_up import import_command
 from stele.cli.usage_errors import describe_usage
 
 HELP_FLAGS = ("--help", "-h")
@@ -133,12 +132,8 @@ def run(arguments: Sequence[str]) -> int:
 
 
 def _import_and_run(arguments: Sequence[str]) -> int:
-    """Keep the command's modules from the garbage collector, which would search them again and again."""
     if arguments and arguments[0] in COMMANDS:
-        gc.disable()
-        import_module(f"stele.cli.{COMMANDS[arguments[0]][0].partition(':')[0]}")
-        gc.freeze()
-        gc.enable()
+        import_command(f"stele.cli.{COMMANDS[arguments[0]][0].partition(':')[0]}")
     return run(arguments)
 
 

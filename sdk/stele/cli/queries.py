@@ -131,7 +131,7 @@ def query(
                     )
                 )
                 rows = VerifiedRows(parts) if proves else StreamedRows(parts)
-                Printer(output).rows(rows, columns_of(text))
+                Printer(output).rows(rows, () if output == "json" else columns_of(text))
             if proves:
                 report_completeness(rows.last)
             report_erased(rows.last)
@@ -255,6 +255,8 @@ def can_be_proved(statement: str) -> bool:
 
 def columns_of(statement: str) -> Sequence[str]:
     """The columns that a query names; empty if they depend on the documents."""
+    if may_change(statement):
+        return ()
     # Imported on demand, because the parser is slow to import.
     from stele.query.errors import QueryError
     from stele.query.syntax.parser import parse

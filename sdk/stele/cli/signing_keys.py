@@ -11,7 +11,6 @@ from cyclopts import Parameter
 from stele.cli.exits import InputError, UsageError
 from stele.client import SigningKey
 from stele.format.errors import InvalidNote
-from stele.key_files.private_keys import PrivateKeyInvalid, load_or_create_key
 
 
 @Parameter(name="*")
@@ -43,6 +42,9 @@ AUTHOR = Author()
 
 def signing_key(name: str, path: Path) -> SigningKey:
     """The key in a file, which is created if it does not exist. Raises InputError."""
+    # Imported here, because most commands do not sign.
+    from stele.key_files.private_keys import PrivateKeyInvalid, load_or_create_key
+
     try:
         return SigningKey(name, load_or_create_key(path))
     except (PrivateKeyInvalid, InvalidNote) as error:

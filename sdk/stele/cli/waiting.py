@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from stele.cli.connection import Connection
 from stele.cli.exits import complain
-from stele.cli.progress import Bar, progress_bar
+from stele.cli.progress import progress_bar
 from stele.client import (
     BlockingClient,
     ClusterStatus,
@@ -20,6 +20,7 @@ from stele.client import (
     SteleError,
     Unavailable,
 )
+from stele.common.observer import Meter
 
 T = TypeVar("T")
 
@@ -32,7 +33,7 @@ STARTING_TIMEOUT_S = 2.0
 
 
 def wait_until(
-    title: str, unit: str, look: Callable[[Bar], T | str], wait_s: float, late: str, *, total: float = 1.0
+    title: str, unit: str, look: Callable[[Meter], T | str], wait_s: float, late: str, *, total: float = 1.0
 ) -> T:
     """Call `look` until it returns a result.
 
@@ -85,7 +86,7 @@ def wait_until_whole(client: BlockingClient, connection: Connection, wait_s: flo
     Every voter is then up and has nearly all of the log. Raises Unavailable after `wait_s`.
     """
 
-    def look(bar: Bar) -> ClusterStatus | str:
+    def look(bar: Meter) -> ClusterStatus | str:
         status = as_the_leader_sees_it(client)
         if status is None:
             return "no leader answers"
@@ -105,7 +106,7 @@ def promote_when_caught_up(client: BlockingClient, member_id: str, wait_s: float
     """
     first: list[int] = []
 
-    def look(bar: Bar) -> MemberInfo | str:
+    def look(bar: Meter) -> MemberInfo | str:
         member = _member_at_leader(client, member_id)
         if member is None:
             return "no leader answers"
@@ -132,7 +133,7 @@ def promote_when_caught_up(client: BlockingClient, member_id: str, wait_s: float
 def wait_for_standby(client: BlockingClient, member_id: str, wait_s: float) -> None:
     """Wait until a standby has nearly all of the log. Raises Unavailable after `wait_s`, and NotFound."""
 
-    def look(_: Bar) -> MemberStatus | str:
+    def look(_: Meter) -> MemberStatus | str:
         member = _member_at_leader(client, member_id)
         if member is None:
             return "no leader answers"

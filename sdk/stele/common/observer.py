@@ -15,6 +15,9 @@ class Meter:
     def update(self, done: int, *, completed: float | None = None) -> None:
         """Set the number of items done, and the part of the step's total, if known."""
 
+    def describe(self, title: str) -> None:
+        """Change the step's title."""
+
 
 class Observer(NamedTuple):
     """`warn` gets each notice, and `progress(title, unit, total=…)` surrounds each step."""

@@ -4,9 +4,9 @@ It trusts no server. It shares formats and rules with nodes, but has its own has
 note parsing. Every failure raises a `VerificationError`.
 """
 
-from importlib import import_module
 from typing import TYPE_CHECKING
 
+from stele.format.lazy import export_lazily
 from stele.format.structures import work_out_structures
 from stele.verify.answer import CosignedAnswer, verify_answer
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint, verify_growth
@@ -53,12 +53,5 @@ __all__ = [
 ]
 
 work_out_structures("stele")
-
-if not TYPE_CHECKING:
-
-    def __getattr__(name: str) -> object:
-        """Load the verifier of whole journals on first use, because a receipt does not need it."""
-        if name not in (*__all__, "export"):
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        export = import_module("stele.verify.export")
-        return export if name == "export" else getattr(export, name)
+# A receipt does not need the verifier of whole journals.
+export_lazily(__name__, export=["ExportReport", "ExportVerifier", "verify_export"])

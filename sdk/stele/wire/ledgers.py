@@ -6,7 +6,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from stele.query.plan.advice import Observed
+from stele.query.plan.observed import Observed
 from stele.rules.declaration import Declaration
 from stele.wire.journal import Departure
 from stele.wire.members import Always, Count, Hex32, Omitted, ReadSeq, Response, Time

@@ -5,12 +5,15 @@ from __future__ import annotations
 import os
 import random
 from collections.abc import AsyncIterator
+from typing import TYPE_CHECKING
 
 import aiohttp
-from tenacity import AsyncRetrying, AttemptManager, RetryCallState, retry_if_exception, stop_after_delay
 
 from stele.client.errors import SteleError, Unavailable
 from stele.client.limits import RETRY_AFTER_S_MAX, RETRY_WAIT_INITIAL_S, RETRY_WAIT_JITTER_S, RETRY_WAIT_MAX_S
+
+if TYPE_CHECKING:
+    from tenacity import AttemptManager, RetryCallState
 
 CONNECTION_ERRORS = (aiohttp.ClientConnectionError, aiohttp.ClientPayloadError, ConnectionError, TimeoutError)
 """Errors of the connection, as opposed to error responses. A truncated body is a payload error."""
@@ -69,6 +72,9 @@ def _wait_s(state: RetryCallState) -> float:
 
 def attempts(timeout_s: float, unrepeated: tuple[str, ...] = ()) -> AsyncIterator[AttemptManager]:
     """Attempts to open a stream until `timeout_s` has passed, or a problem is among `unrepeated`."""
+    # Imported here, because only streams need it.
+    from tenacity import AsyncRetrying, retry_if_exception, stop_after_delay
+
     return aiter(
         AsyncRetrying(
             retry=retry_if_exception(lambda error: passes(error) and slug_of(error) not in unrepeated),
