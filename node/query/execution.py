@@ -11,7 +11,6 @@ from time import monotonic
 from typing import NamedTuple
 
 import msgspec
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from node import limits
@@ -26,9 +25,9 @@ from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX
 from stele.format.names import check_document_key
 from stele.query.errors import EvaluationFailed, KeyExists, LiteralInvalid, QueryError, QueryInvalid
 from stele.query.execute.run import Row, Run, RunContext
-from stele.query.plan.observed import Observed
 from stele.query.plan.changes import Change
 from stele.query.plan.explain import Reading
+from stele.query.plan.observed import Observed
 from stele.query.plan.past import History, JournalRange, Moment, Past, Snapshot
 from stele.query.plan.statement import Plan, past_sources, plan
 from stele.query.postgres.schema_steps import SchemaSteps
@@ -42,6 +41,7 @@ from stele.rules.declaration import Declaration
 from stele.rules.errors import ConstraintViolated
 from stele.rules.value_types import Types
 from stele.wire.postgres import PAGE_RULE, command_tag
+from stele.wire.problem_rules import ANSWER_RULE
 
 _LESS = "select less, page it with ORDER BY, LIMIT and OFFSET"
 
@@ -272,9 +272,11 @@ def execute(
             sources=sources,
             tag=tag(found.rows),
         )
+    except _PageFull as error:
+        may_stream = postgres is not None and not ask.is_cosigned
+        return Refusal("query-too-large", str(error), rule=PAGE_RULE if may_stream else ANSWER_RULE)
     except _TooLarge as error:
-        may_stream = isinstance(error, _PageFull) and postgres is not None and not ask.is_cosigned
-        return Refusal("query-too-large", str(error), rule=PAGE_RULE if may_stream else UNSET)
+        return Refusal("query-too-large", str(error))
     finally:
         send(Read(_observed(planned.readings, readers)))
 

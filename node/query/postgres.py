@@ -11,13 +11,14 @@ from msgspec.structs import replace
 
 from node.query.messages import Postgres, Refusal
 from stele.query.plan.statement import Plan
-from stele.query.postgres.sqlstates import NOT_SUPPORTED, Failed, Invalid, Violation
+from stele.query.postgres.sqlstates import NOT_SUPPORTED, Failed, Invalid, Unparsable, Violation
 from stele.query.postgres.tokens import without_literals
 from stele.query.postgres.types import OIDS, UNKNOWN, Type
 from stele.query.repeatable import changing_call
 from stele.query.syntax.schema import Table
 from stele.rules.declaration import Declaration
 from stele.wire.postgres import Column, Description
+from stele.wire.problem_rules import GRAMMAR_RULE
 
 
 class Described(NamedTuple):
@@ -68,6 +69,8 @@ def _untyped_mirrors(declarations: Mapping[str, Declaration | None]) -> tuple[st
 
 def with_sqlstate(refusal: Refusal, error: Exception) -> Refusal:
     """Add what the error knows. Other refusals get the SQLSTATE of their kind when they become problems."""
+    if isinstance(error, Unparsable):
+        refusal = replace(refusal, rule=GRAMMAR_RULE)
     if isinstance(error, Invalid):
         return replace(refusal, sqlstate=error.sqlstate, position=error.at + 1 if error.at else UNSET)
     if isinstance(error, Violation):

@@ -13,6 +13,7 @@ class QueryError(Exception):
         """The message begins with the line and column of the character `at` in the statement's `text`."""
         self.is_placed = text is not None
         self.at = at
+        self.without_position = message
         if text is not None:
             line = text.count("\n", 0, at) + 1
             column = at - (text.rfind("\n", 0, at) + 1) + 1

@@ -28,45 +28,47 @@ def advise(observed: Sequence[Observed], indexes: Mapping[str, Sequence[Index]],
 
     Missing indexes come first, sorted by the documents that they would have saved.
     """
-    found = [*_missing(observed, indexes)]
+    missing = _missing(observed, indexes)
+    advice = [
+        Advice(table, "missing", create_index(table, fields), _reason(statements))
+        for (table, fields), statements in missing.items()
+    ]
+    # With OR, an index is used only once each side has one.
+    incomplete = {reads.table for group in missing.values() for reads in group if reads.has_alternatives}
     for table, known in sorted(indexes.items()):
-        used = {each.index for each in observed if each.table == table}
-        # With OR, an index is used only once each side has one.
-        lacks_one = any(
-            each.table == table and each.kind == "missing" and " OR " in each.reason for each in found
-        )
+        used = {reads.index for reads in observed if reads.table == table}
         for index in known:
-            wider = next((each for each in known if _is_covered(index, each, known)), None)
+            wider = next((other for other in known if _is_covered(index, other, known)), None)
             if wider is not None:
                 kind: Literal["unused", "redundant"] = "redundant"
                 reason = f"{wider.name} ({', '.join(wider.fields)}) begins with the same fields"
-            elif index.name not in used and not (index.unique or index.provable or lacks_one):
+            elif index.name not in used and not (index.unique or index.provable or table in incomplete):
                 kind, reason = "unused", f"no statement has used it since {since}"
             else:
                 continue
             statement = f"DROP INDEX {quoted(index.name)} ON {quoted(table)}"
-            found.append(Advice(table, kind, statement, reason))
-    return found
+            advice.append(Advice(table, kind, statement, reason))
+    return advice
 
 
-def _missing(observed: Iterable[Observed], indexes: Mapping[str, Sequence[Index]]) -> list[Advice]:
-    wanted: dict[tuple[str, tuple[str, ...]], list[Observed]] = {}
-    for each in observed:
-        known = [tuple(map(path_of, index.fields)) for index in indexes.get(each.table, ())]
-        paths = tuple(map(path_of, each.missing))
+_Wanted = dict[tuple[str, tuple[str, ...]], list[Observed]]
+"""The statements that an index would serve, by its table and fields."""
+
+
+def _missing(observed: Iterable[Observed], indexes: Mapping[str, Sequence[Index]]) -> _Wanted:
+    wanted: _Wanted = {}
+    for reads in observed:
+        known = [tuple(map(path_of, index.fields)) for index in indexes.get(reads.table, ())]
+        paths = tuple(map(path_of, reads.missing))
         is_there = any(other[: len(paths)] == paths for other in known)
-        if paths and not is_there and each.documents >= DOCUMENTS_MIN * each.statements:
-            wanted.setdefault((each.table, each.missing), []).append(each)
-    for table, fields in sorted(wanted, key=lambda each: len(each[1])):
+        if paths and not is_there and reads.documents >= DOCUMENTS_MIN * reads.statements:
+            wanted.setdefault((reads.table, reads.missing), []).append(reads)
+    for table, fields in sorted(wanted, key=lambda key: len(key[1])):
         # An index also serves conditions on its first fields only.
         wider = next((other for other in wanted if other[0] == table and _begins(other[1], fields)), None)
         if wider is not None:
             wanted[wider] += wanted.pop((table, fields))
-    ranked = sorted(wanted.items(), key=lambda pair: -sum(each.documents for each in pair[1]))
-    return [
-        Advice(table, "missing", create_index(table, fields), _reason(statements))
-        for (table, fields), statements in ranked
-    ]
+    return dict(sorted(wanted.items(), key=lambda pair: -sum(reads.documents for reads in pair[1])))
 
 
 def _begins(fields: tuple[str, ...], first: tuple[str, ...]) -> bool:

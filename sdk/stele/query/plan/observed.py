@@ -18,3 +18,7 @@ class Observed(msgspec.Struct, frozen=True):
     missing: tuple[str, ...]
     statements: int
     documents: int
+
+    @property
+    def has_alternatives(self) -> bool:
+        return " OR " in self.conditions

@@ -242,7 +242,7 @@ class QueryAnalyzer(SourceAnalyzer):
         try:
             found = recursion.of(found, ())
         except QueryInvalid as error:
-            raise Invalid("42P19", str(error).partition(": ")[2], node.at) from None
+            raise Invalid("42P19", error.without_position, node.at) from None
         if isinstance(found, tree.SetOperation) and found.recursion is not None:
             for place, (own, whole) in enumerate(zip(first.columns, columns, strict=True), start=1):
                 if own.value.type != whole.value.type:

@@ -24,6 +24,13 @@ class Invalid(QueryInvalid):
         self.sqlstate = sqlstate
 
 
+class Unparsable(Invalid):
+    """The text does not follow the grammar. SQLSTATE 42601 is also that of other errors."""
+
+    def __init__(self, message: str, at: int) -> None:
+        super().__init__("42601", message, at)
+
+
 class Failed(EvaluationFailed):
     """A value does not fit an operation."""
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from stele.query.errors import QueryInvalid
-from stele.query.postgres.sqlstates import Invalid
+from stele.query.postgres.sqlstates import Invalid, Unparsable
 from stele.query.postgres.syntax import Identifier, TypeName
 from stele.query.postgres.tokens import FUNCTION_WORDS, RESERVED, tokenize
 from stele.query.syntax.tokens import Token
@@ -110,7 +110,7 @@ class TokenReader:
                 if [each.word for each in self.tokens[start : start + len(parts)]] == parts:
                     return self.unsupported(phrase.strip("() "))
         where = "end of input" if self.token.kind == "end" else f'or near "{self.token.value:.60}"'
-        return self.error("42601", f"syntax error at {where}")
+        return Unparsable(f"syntax error at {where}", self.token.at)
 
     def unsupported(self, what: str, at: int | None = None) -> QueryInvalid:
         return self.error("0A000", f"{what} is not supported", at)

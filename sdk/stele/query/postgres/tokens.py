@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from stele.query.postgres.sqlstates import Invalid
+from stele.query.postgres.sqlstates import Invalid, Unparsable
 from stele.query.syntax.tokens import DEFINING, TEXT_SIZE_MAX, Token, behind_with
 from stele.query.values.names import fold, words
 
@@ -114,7 +114,7 @@ def scan(text: str) -> Iterator[Token]:
     for kind, value, at, end in spans(text):
         match kind:
             case "number" | "parameter" if _BEGINS_NAME(text, end):
-                raise Invalid("42601", UNREADABLE, at)
+                raise Unparsable(UNREADABLE, at)
             case "name":
                 yield Token("name", fold(value), at, value.upper() if value.isascii() else "")
             case "operator" | "mark" | "parameter":
@@ -136,7 +136,7 @@ def scan(text: str) -> Iterator[Token]:
                     "0A000", f"a constant that begins with {text[at : end + 1]} is not supported", at
                 )
             case "wrong" | "quoted":
-                raise Invalid("42601", UNREADABLE, at)
+                raise Unparsable(UNREADABLE, at)
 
 
 def _unescaped(value: str, at: int) -> str:
