@@ -304,6 +304,18 @@ def test_tables_without_a_usable_key_or_name_are_refused(postgres):
     assert len(set(names) - {"_stele_contexts"}) == 5
 
 
+@pytest.mark.parametrize("identity", ["DEFAULT", "FULL"])
+def test_the_decoder_names_the_columns_that_the_server_left_out(postgres, identity):
+    followed = Followed(postgres, "CREATE TABLE t (id int PRIMARY KEY, large text, small text, n int)")
+    postgres.sql(
+        f"ALTER TABLE t REPLICA IDENTITY {identity}; "
+        "INSERT INTO t VALUES (1, repeat('x', 2000000), 'same', 0); "
+        "UPDATE t SET n = 1; UPDATE t SET large = 'y'"
+    )
+    decoded = map(pgoutput.decode, followed.messages())
+    assert [update.unchanged for update in decoded if isinstance(update, pgoutput.Update)] == [(1,), ()]
+
+
 def test_the_decoder_reads_every_message_and_refuses_damaged_ones(postgres):
     followed = Followed(postgres, "CREATE TYPE e AS ENUM ('a'); CREATE TABLE t (id int PRIMARY KEY, v e)")
     postgres.sql(

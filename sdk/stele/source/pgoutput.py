@@ -77,12 +77,14 @@ class Insert(msgspec.Struct, frozen=True, gc=False):
 class Update(msgspec.Struct, frozen=True, gc=False):
     """A changed row. Without REPLICA IDENTITY FULL, `old` is None or has only the key.
 
-    `new` has UNCHANGED only for values that `old` lacks too.
+    `unchanged` has the places of the columns that the server left out. For those, `new` has the value of
+    `old`, or else UNCHANGED.
     """
 
     oid: int
     old: Texts | None
     new: Texts
+    unchanged: tuple[int, ...] = ()
 
 
 class Delete(msgspec.Struct, frozen=True, gc=False):
@@ -178,10 +180,13 @@ def _update(data: bytes, encoding: str) -> tuple[Update, int]:
     if data[at : at + 1] != b"N":
         raise ValueError("no new row")
     new, end = _texts(data, at + 1, encoding)
-    if old is not None and UNCHANGED in new:
+    if UNCHANGED not in new:
+        return Update(_int32(data, 1)[0], old, new), end
+    unchanged = tuple(place for place, text in enumerate(new) if text == UNCHANGED)
+    if old is not None:
         pairs = zip(old, new, strict=True)
         new = [before if text is UNCHANGED and before is not None else text for before, text in pairs]
-    return Update(_int32(data, 1)[0], old, new), end
+    return Update(_int32(data, 1)[0], old, new, unchanged), end
 
 
 def _texts(data: bytes, at: int, encoding: str) -> tuple[list[str | None], int]:

@@ -23,7 +23,7 @@ from stele.source.replication import STATUS_INTERVAL_S, Keepalive, Replication
 from stele.source.routes import Routes, Target
 from stele.source.rows import Converter, ValueMissing
 from stele.source.state import Position
-from stele.source.unchanged import completed, previous_document, unchanged_places
+from stele.source.unchanged import completed, previous_document
 
 IDLE_WAL_BYTES = 16 << 20
 IDLE_INTERVAL_MIN_S = 10.0
@@ -285,7 +285,7 @@ class Stream:
         self, target: Target, converter: Converter, update: pgoutput.Update, old_key: str
     ) -> bytes:
         key = converter.table.key
-        columns = {at: name for at in unchanged_places(update) if (name := target.columns.get(at))}
+        columns = {at: name for at in update.unchanged if (name := target.columns.get(at))}
         if not (columns := {at: name for at, name in columns.items() if name not in key}):
             return converter.row(update.new).data
         previous = await previous_document(self._recorder, self._block, target.name, old_key)

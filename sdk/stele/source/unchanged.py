@@ -20,15 +20,6 @@ ERASED = {"erased": True}
 UNKNOWN = {"unknown": True}
 
 
-def unchanged_places(update: Update) -> list[int]:
-    """The columns that the server left out of the new row."""
-    if update.old is None:
-        return [at for at, text in enumerate(update.new) if text is UNCHANGED]
-    # The decoder fills in the old row's own objects. Python shares only texts of one character.
-    pairs = enumerate(zip(update.old, update.new, strict=True))
-    return [at for at, (old, new) in pairs if new is UNCHANGED or (new is old and len(new or "") > 1)]
-
-
 async def previous_document(recorder: Recorder, block: Block, table: str, key: str) -> dict[str, Any] | None:
     """The last content of a row: empty if the ledger lacks it, and None if it was erased."""
     write = recorder.uncommitted(table, key, block)
