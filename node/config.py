@@ -61,6 +61,14 @@ class ConfigInvalid(ValueError):
     """A setting that cannot work. The message begins with the name of the setting."""
 
 
+class AddressInvalid(ConfigInvalid):
+    """The address in `field` is malformed."""
+
+    def __init__(self, field: str, fault: str) -> None:
+        super().__init__(f"{field}: {fault}")
+        self.field, self.fault = field, fault
+
+
 def is_loopback(host: str) -> bool:
     """Whether only this machine can reach what listens on `host`."""
     if host == "localhost":
@@ -598,18 +606,18 @@ def address(host: str, port: int) -> str:
 
 
 def parse_address(field: str, text: str) -> tuple[str, int]:
-    """Host and port of `host:port`, the host without brackets. Raises ConfigInvalid."""
+    """Host and port of `host:port`, the host without brackets. Raises AddressInvalid."""
     found = _ADDRESS.fullmatch(text)
     if found is None or len(found["host"]) > ADDRESS_LENGTH_MAX:
-        raise ConfigInvalid(f"{field}: {text!r} is not host:port")
+        raise AddressInvalid(field, f"{text!r} is not host:port")
     return found["host"].strip("[]"), int(found["port"])
 
 
 def check_http_url(field: str, text: str) -> None:
-    """The address of an HTTP API. Raises ConfigInvalid."""
+    """The address of an HTTP API. Raises AddressInvalid."""
     found = _HTTP_URL.fullmatch(text)
     if found is None or len(text) > ADDRESS_LENGTH_MAX or not 1 <= int(found["port"] or 80) <= 65_535:
-        raise ConfigInvalid(f"{field}: {text!r} is not an http URL without a path")
+        raise AddressInvalid(field, f"{text!r} is not an http URL without a path")
 
 
 def _web_origin(text: str) -> str:

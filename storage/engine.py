@@ -41,7 +41,7 @@ from rocksdict import (
 
 from storage import disk, keys, limits
 from storage.errors import FilesRemain, RewriteDeferred, StoreDamaged, StoreInUse
-from storage.failures import failure, opening_failure
+from storage.failures import failure, is_locked, opening_failure
 from storage.log_records import check_log_records, newest_log_named
 
 RAFT_FAMILY = "raft"
@@ -177,7 +177,7 @@ class Engine:
             raise
         except Exception as error:
             failed = opening_failure(path, error)
-            if "/LOCK" in str(error) and failed.errno is None:
+            if is_locked(error) and failed.errno is None:
                 raise StoreInUse(f"{path} is in use by another process: {error}") from error
             raise failed from error
         self._synced = WriteOptions()

@@ -40,6 +40,11 @@ def failure(what: str, error: Exception) -> StorageFailed:
     return kind(f"{what}: {text}", errno=number, file=found[1] if found else None)
 
 
+def is_locked(error: Exception) -> bool:
+    """Whether RocksDB reports an error about its lock file."""
+    return "/LOCK" in str(error)
+
+
 def opening_failure(path: Path, error: Exception) -> StorageFailed:
     """Like `failure`, for a database in `path` that does not open."""
     found = failure(f"cannot open {path}", error)

@@ -36,7 +36,7 @@ from stele.verify.policy import TrustPolicy
 from storage import directory
 from storage import limits as storage_limits
 from storage.check import fsck
-from storage.check.findings import FsckReport, Progress
+from storage.check.findings import STORE_FORMAT_PLACE, FsckReport, Progress
 from storage.errors import DiskSpaceShort, FormatUnknown, NotAStore, StorageError, StorageFailed
 from storage.format_upgrade import upgrade_closed
 from storage.store import Store
@@ -175,7 +175,7 @@ def _check(
             raise NotAStore("the backup has no database")
         upgrade_closed(folder / directory.STORE)
         report.data = fsck.check(folder, show, fault_of_log)
-        if any(each.where == "store format" for each in report.data.findings):
+        if any(each.where == STORE_FORMAT_PLACE for each in report.data.findings):
             raise FormatUnknown(f"cannot read the backup: {report.data.findings[0].what}")
         if not report.data.findings:
             with closing(Store.open(folder)) as store:

@@ -107,8 +107,6 @@ def _first_fault(settings: Config, show: Progress, unchecked: tuple[str, ...]) -
     findings = fsck.check(settings.data_dir, show, fault_of_log, unchecked).findings
     if not findings:
         return None
-    where, what = findings[0]
-    way_out = (
-        ", or recover the other ledgers with --unchecked-ledger NAME" if where.startswith("ledger ") else ""
-    )
-    return f"{where}: {what}. Use another backup{way_out}"
+    first = findings[0]
+    way_out = ", or recover the other ledgers with --unchecked-ledger NAME" if first.is_in_ledger else ""
+    return f"{first.where}: {first.what}. Use another backup{way_out}"

@@ -21,6 +21,7 @@ from node.console.pages import HTML, ROOT, page, show_of_ledger
 from node.console.statements import Answer, ask, explained
 from stele.client.errors import Invalid
 from stele.client.queries.changes import ChangeFilter, bound_of
+from stele.wire.problem_rules import is_answer_too_large
 
 CONSOLE_LARGE_CHANGES_PER_PAGE = 2
 """Changes on a page if a full page exceeds the size of an answer."""
@@ -104,7 +105,7 @@ async def _changes(call: Call, api: OwnApi, query: ActivityQuery) -> tuple[Answe
     try:
         return await first(limits.CONSOLE_PAGE_ROWS)
     except Refused as refused:
-        if refused.slug != "query-too-large" or "bytes" not in refused.detail:
+        if not is_answer_too_large(refused.problem):
             raise
         return await first(CONSOLE_LARGE_CHANGES_PER_PAGE)
 

@@ -29,6 +29,7 @@ from node.console.cookies import stored_token
 from node.problems import TYPE_PREFIX, Problem
 from node.upkeep.open_files import connections_max
 from stele.client.transport.route import is_downgrade
+from stele.wire import errors
 from stele.wire.access import Whoami
 from stele.wire.query_time import extra_wait_s
 
@@ -60,6 +61,10 @@ class Refused(Exception):
         self.detail = str(problem.get("detail", f"it answered with the status {status}"))
         self.members: dict[str, Any] = problem
         super().__init__(f"{self.slug}: {self.detail}")
+
+    @property
+    def problem(self) -> errors.Problem:
+        return msgspec.convert({"type": ""} | self.members, errors.Problem)
 
 
 class OwnApi:

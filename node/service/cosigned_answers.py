@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from node import limits
 from node.ledger.past import NotPast, TimeAhead
-from node.problems import TYPE_PREFIX, Problem
+from node.problems import Problem
 from node.query.messages import StatementRequest
 from node.service.answer_results import HeldResult, HeldResults, ResultDigest
 from node.service.proofs import AsksCosignatures, Proofs
@@ -44,8 +44,10 @@ from stele.query.plan.past import INFORMATION_SCHEMA, History, JournalRange, Mom
 from stele.verify.errors import VerificationError
 from stele.verify.limits import CLOCKS_DIFFER_MAX, NOTE_SIGNATURES_MAX
 from stele.verify.note import VerifierKey, parse_signature_line
+from stele.wire import errors
 from stele.wire.documents import AnswerSignatures
 from stele.wire.postgres import Column
+from stele.wire.problem_rules import is_answer_too_large
 from storage.errors import BlockUnknown, LedgerImporting, TableUnknown
 from storage.rows import Sealed
 
@@ -94,17 +96,14 @@ class _Uncovered(Problem):
         self.seq = seq
 
 
-class _Refusal(msgspec.Struct):
+class _Refusal(errors.Problem, frozen=True):
     type: str = ""
-    detail: str = ""
 
     @property
     def is_of_older_node(self) -> bool:
-        slug = self.type.removeprefix(TYPE_PREFIX)
-        is_newer_member = "dialect" in self.detail or "time_zone" in self.detail
+        lacks_member = self.slug == "invalid-field" and self.field in ("dialect", "time_zone")
         # This node's own run has kept the limits of a large answer.
-        has_lower_limit = slug == "query-too-large" and self.detail.startswith("the answer has more than")
-        return has_lower_limit or slug == "route-unknown" or (slug == "invalid-field" and is_newer_member)
+        return lacks_member or is_answer_too_large(self) or self.slug == "route-unknown"
 
 
 @dataclass
@@ -350,7 +349,16 @@ class CosignedAnswers:
 async def _sent(
     ask_replica: AskReplica, ledger_id: bytes, min_seq: int, node_id: str, question: Question
 ) -> AnswerSignatures | _Refusal:
-    status, body = await ask_replica(node_id, question, ledger_id, min_seq)
+    return _decoded(*await ask_replica(node_id, question, ledger_id, min_seq))
+
+
+def lacks_parameter(status: int, body: bytes) -> bool:
+    """Whether a replica's response says that it does not know a parameter of the request."""
+    answer = _decoded(status, body)
+    return isinstance(answer, _Refusal) and answer.slug == "unknown-parameter"
+
+
+def _decoded(status: int, body: bytes) -> AnswerSignatures | _Refusal:
     if not status:
         return _Refusal(detail=body.decode("utf-8", "replace"))
     try:

@@ -7,9 +7,10 @@ from msgspec.structs import replace
 from node.access.roles import Permission, Principal, require
 from node.problems import Problem
 from node.service.statement_tables import tables_of
+from node.service.stored_refusals import without_referrer
 from stele.rules.declaration import Declaration, Reference
 from stele.rules.errors import RuleBroken
-from stele.rules.references import references_of, without_referrer
+from stele.rules.references import references_of
 from stele.rules.table import TableEntry
 from storage.view import View
 

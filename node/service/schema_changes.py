@@ -16,6 +16,7 @@ from node.problems import Problem
 from node.service.counters import Counters
 from node.service.declaring import Declaring
 from node.service.sender import Sender
+from node.service.stored_refusals import is_of_one_document
 from node.service.views import Views
 from node.service.writer import (
     Definition,
@@ -196,10 +197,7 @@ class SchemaChanges:
         if state != "failed":
             return
         await self._drop(sender, command, created_seq)
-        # The stored reason names one document that does not fit, or two with equal values.
-        slug = (
-            "constraint-violation" if is_provable and detail.startswith("document ") else "unique-violation"
-        )
+        slug = "constraint-violation" if is_provable and is_of_one_document(detail) else "unique-violation"
         if not sender.principal.may("read", command.ledger, command.table):
             detail = cause
         raise Problem(

@@ -26,8 +26,8 @@ from node.service.query_workers import QueryWorkers, TakeRows
 from node.service.schema_changes import SchemaChanges, row_of, show_block
 from node.service.sender import Sender
 from node.service.statement_reads import NamedReads, StatementReads
+from node.service.stored_refusals import with_names
 from node.service.views import Views
-from node.service.violations import with_names
 from node.service.writer import (
     CONFLICTS,
     Signatures,

@@ -16,11 +16,19 @@ def no_progress(_what: str, _done: int, _total: int) -> None:
     """Progress that goes nowhere."""
 
 
+STORE_FORMAT_PLACE = "store format"
+"""The `where` of a store that this version cannot read."""
+
+
 class Finding(NamedTuple):
     """One thing that is wrong: `where` names the ledger and the row, `what` says what and at which byte."""
 
     where: str
     what: str
+
+    @property
+    def is_in_ledger(self) -> bool:
+        return self.where.startswith("ledger ")
 
 
 @dataclass

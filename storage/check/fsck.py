@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 
 from storage import directory, keys, rows
-from storage.check.findings import Finding, FsckReport, Progress, no_progress
+from storage.check.findings import STORE_FORMAT_PLACE, Finding, FsckReport, Progress, no_progress
 from storage.check.fsck_indexes import check_indexes
 from storage.check.fsck_journal import JournalCheck, check_journal
 from storage.check.fsck_records import check_records
@@ -80,7 +80,7 @@ def check(
                 )
             reason = why_unreadable(engine)
             if reason is not None:
-                report.add("store format", reason)
+                report.add(STORE_FORMAT_PLACE, reason)
                 return report
             check_store(engine, report, progress or no_progress, unchecked)
             applied_index = int.from_bytes(engine.get(keys.APPLIED_INDEX) or b"", "big")

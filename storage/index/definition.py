@@ -44,7 +44,8 @@ BEGUN: Final = Progress()
 RESTORING: Final = Progress(detail="it is rebuilt after an import, and writes to its table wait")
 """The first progress of an imported unique index, whose constraint must hold from the first write on."""
 REKEYING: Final = Progress(detail="it is rebuilt after ALTER TABLE, and writes to its table wait")
-"""The same for a unique index whose keys a new declaration has changed."""
+"""The same for a unique index whose keys a new declaration has changed. Both are stored as markers, so
+their wording is fixed."""
 
 _PLAIN: Final = Document(b"{}")
 """What a survey needs of the documents that `Layout.columns` reads: no other case, and no types of Ion."""

@@ -10,6 +10,7 @@ from itertools import count
 from unittest.mock import patch
 
 import pytest
+from msgspec.structs import replace
 
 from node import limits
 from node.problems import Problem
@@ -20,6 +21,7 @@ from stele.client import Client, SteleError, verify_query_receipt
 from stele.client.queries.postgres import Statement, sqlstate_of
 from stele.verify import TrustPolicy, VerificationError
 from stele.wire.postgres import Column, Description
+from stele.wire.problem_rules import is_unparsable
 from tests.client.served import drop, proxying
 from tests.client.test_cosigned_answers import answers, cluster  # noqa: F401
 
@@ -300,3 +302,31 @@ async def test_a_default_keeps_the_instant_of_the_session_that_defined_it(sql):
 def test_problems_say_what_is_wrong(cluster, members, expected):
     problem = post(cluster, "query", {"dialect": "postgres", "statement": "SELECT 1"} | members).json
     assert {name: problem.get(name) for name in expected} == expected
+
+
+@pytest.mark.parametrize(
+    ("members", "state"),
+    [
+        ({"field": "dialect"}, "0A000"),
+        ({"field": "time_zone"}, "0A000"),
+        ({"field": "time_zone", "limit": 63}, "22023"),
+        ({"field": "parameters"}, "22023"),
+    ],
+)
+async def test_an_older_node_is_known_by_the_field_that_it_refuses(sql, members, state):
+    refusal = Problem("invalid-field", "unknown dialect or time_zone", sqlstate="22023", **members)
+    with patch.object(QueryWorkers, "whole", side_effect=refusal):
+        assert await sqlstate(sql.describe("SELECT 1")) == state
+
+
+async def test_only_a_syntax_error_has_the_rule_grammar(sql, table):
+    rules = []
+    for text in ("CREATE TABLE (", "SELECT 'open", f"INSERT INTO {table} (id) VALUES (1, 2)"):
+        with pytest.raises(SteleError) as caught:
+            await sql.describe(text)
+        problem = caught.value.problem
+        assert problem.sqlstate == "42601"
+        # Nodes of 0.3.0 send no rule.
+        assert is_unparsable(replace(problem, rule=None)) == is_unparsable(problem)
+        rules.append(problem.rule)
+    assert rules == ["grammar", "grammar", None]

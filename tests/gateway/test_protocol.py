@@ -262,9 +262,13 @@ def test_a_rollback_over_a_write_fails_the_transaction(client):
     assert len(rows(client.query(ALL))) == 3
 
 
-def test_wrong_syntax_of_a_catalogue_query_stops_the_statements_before_it(client):
-    assert errors(client.query("DELETE FROM t; COMMIT; SELECT * FROM pg_class WHERE"))
-    assert len(rows(client.query(ALL))) == 3
+def test_wrong_syntax_stops_the_statements_before_it(client):
+    for wrong in ("SELECT * FROM pg_class WHERE", "CREATE TABLE (", "SELECT 1 1", "FETCH 1.5 c", "COMMIT 1"):
+        assert errors(client.query(f"DELETE FROM t; COMMIT; {wrong}")), wrong  # noqa: S608
+        assert len(rows(client.query(ALL))) == 3, wrong
+    # This error has the same SQLSTATE, but depends on the table.
+    assert errors(client.query("DELETE FROM t; COMMIT; INSERT INTO t (id) VALUES (1, 2)")) == ["42601"]
+    assert rows(client.query(ALL)) == []
 
 
 def test_a_definition_shares_no_transaction(client):

@@ -32,9 +32,9 @@ from node.api.edge.route import JSON, Call, Content, Routes
 from node.api.edge.sender import HttpSender
 from node.api.v1.queries import ask_of, parse_statement
 from node.api.v1.schemas import QueryBody
-from node.problems import TYPE_PREFIX, Problem
+from node.problems import Problem
 from node.query.messages import StatementRequest
-from node.service.cosigned_answers import CosignedAnswers, Question
+from node.service.cosigned_answers import CosignedAnswers, Question, lacks_parameter
 from node.trust.quorum import CosignerQuorum, QuorumInvalid
 from stele.format.errors import InvalidTime
 from stele.format.times import format_time, parse_time
@@ -182,7 +182,7 @@ async def _ask_replica(
     if ask.timeout_s is not None:
         timed = f"{target}&{urlencode({TIMEOUT: ask.timeout_s})}"
         status, answer = await forwarder.post_as(call, node_id, timed, encoded)
-        if f"{TYPE_PREFIX}unknown-parameter".encode() not in answer:  # An older node may still be in time.
+        if not lacks_parameter(status, answer):  # An older node may still be in time.
             return status, answer
     return await forwarder.post_as(call, node_id, target, encoded)
 

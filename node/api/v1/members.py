@@ -13,7 +13,7 @@ from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.route import Call, Routes
 from node.api.v1.cluster_schemas import NewMember
-from node.config import Config, ConfigInvalid, address, check_http_url, is_loopback, parse_address
+from node.config import AddressInvalid, Config, address, check_http_url, is_loopback, parse_address
 from node.problems import Problem
 from node.trust.signing import Signing
 from node.upkeep.membership import MembershipWatch
@@ -161,9 +161,8 @@ def _member_of(asked: NewMember, config: Config) -> Member:
     try:
         host, port = parse_address("raft", asked.raft)
         check_http_url("http", url)
-    except ConfigInvalid as error:
-        field, _, text = str(error).partition(": ")
-        raise Problem("invalid-field", text, field=field) from error
+    except AddressInvalid as error:
+        raise Problem("invalid-field", error.fault, field=error.field) from error
     try:
         parse_endpoint(url)
     except Invalid as error:

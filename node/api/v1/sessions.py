@@ -37,7 +37,7 @@ from node.ledger.transaction import Document, Key, Transaction
 from node.problems import Problem
 from node.service.authors import principal_in
 from node.service.statements import Statements
-from node.service.violations import with_names
+from node.service.stored_refusals import with_names
 from node.service.writer import Writer, committed, refusal
 from stele.format.names import table_name
 from stele.format.times import format_time

@@ -8,7 +8,15 @@ from typing import Protocol
 
 import msgspec
 
-from stele.gateway.errors import EXPECTED, LIMIT_EXCEEDED, SYNTAX_ERROR, Refusal, refusal_of, unsupported
+from stele.gateway.errors import (
+    EXPECTED,
+    LIMIT_EXCEEDED,
+    SYNTAX_ERROR,
+    Refusal,
+    WrongSyntax,
+    refusal_of,
+    unsupported,
+)
 from stele.gateway.limits import EARLY_ROWS_MEMORY_BYTES_MAX
 from stele.gateway.memory import Account
 from stele.gateway.prepared import Batch, Declare, Fetch, Portal, Prepared, Row
@@ -48,7 +56,7 @@ def fetch_of(text: str) -> Fetch:
     elif direction != "next" and ((sign := words.accept("+", "-")) or words.next.kind == "number"):
         digits = words.take("number")
         if not digits.isdigit() or len(digits) > _COUNT_DIGITS_MAX:
-            raise Refusal(SYNTAX_ERROR, f'syntax error at or near "{digits}"')
+            raise WrongSyntax(SYNTAX_ERROR, f'syntax error at or near "{digits}"')
         count = int(sign + digits)
     words.accept("from", "in")
     name = words.name()

@@ -6,8 +6,9 @@ from stele.client.errors import ConstraintViolation, OutcomeUnknown, SteleError
 from stele.client.queries.postgres import sqlstate_of
 from stele.gateway.catalogue import CatalogueError
 from stele.query.errors import QueryInvalid
-from stele.query.postgres.sqlstates import Invalid
+from stele.query.postgres.sqlstates import Invalid, Unparsable
 from stele.wire.postgres import OUTCOME_UNKNOWN
+from stele.wire.problem_rules import is_unparsable
 
 NOT_SUPPORTED = "0A000"
 PROTOCOL_VIOLATION = "08P01"
@@ -25,6 +26,10 @@ class Refusal(Exception):
         self.sqlstate, self.fields = sqlstate, fields
 
 
+class WrongSyntax(Refusal):
+    """The statement cannot be parsed. The SQLSTATE does not tell: other errors have 42601, too."""
+
+
 class Fatal(Refusal):
     """An error that ends the connection."""
 
@@ -37,7 +42,7 @@ def refusal_of(error: Refusal | SteleError | CatalogueError, offset: int = 0) ->
     if isinstance(error, Refusal):
         return error
     if isinstance(error, CatalogueError):
-        return Refusal(error.sqlstate, error.message)
+        return (WrongSyntax if error.is_unparsable else Refusal)(error.sqlstate, error.message)
     sqlstate, fields = sqlstate_of(error), {}
     if error.problem is not None and error.problem.position is not None:
         fields["P"] = str(offset + error.problem.position)
@@ -51,13 +56,15 @@ def refusal_of(error: Refusal | SteleError | CatalogueError, offset: int = 0) ->
         fields["H"] = (
             f"Look whether {f'transaction {tx}' if tx else 'it'} was committed before you repeat it."
         )
-    return Refusal(sqlstate, str(error), **fields)
+    kind = WrongSyntax if problem is not None and is_unparsable(problem) else Refusal
+    return kind(sqlstate, str(error), **fields)
 
 
 def refusal_of_syntax(error: QueryInvalid, offset: int) -> Refusal:
     """The response to an error of the dialect's lexer or parser."""
     sqlstate = error.sqlstate if isinstance(error, Invalid) else SYNTAX_ERROR
-    return Refusal(sqlstate, str(error), P=str(offset + error.at + 1))
+    kind = WrongSyntax if isinstance(error, Unparsable) else Refusal
+    return kind(sqlstate, str(error), P=str(offset + error.at + 1))
 
 
 def unsupported(what: str) -> Refusal:

@@ -17,8 +17,8 @@ from stele.gateway.errors import (
     EXPECTED,
     LIMIT_EXCEEDED,
     NOT_SUPPORTED,
-    SYNTAX_ERROR,
     Refusal,
+    WrongSyntax,
     refusal_of,
     refusal_of_syntax,
     unsupported,
@@ -38,9 +38,6 @@ from stele.query.postgres.tokens import may_change
 from stele.query.postgres.write_parser import Write
 from stele.query.syntax.tokens import DEFINING, first_word
 from stele.wire import postgres as wire
-
-_is_of_grammar = re.compile("syntax error|wrong or unsupported syntax").search
-"""The SQLSTATE does not tell: 42601 is also that of an INSERT with too many values."""
 
 
 class Executor:
@@ -94,8 +91,7 @@ class Executor:
             else:
                 _syntax(prepared)
         except EXPECTED as error:
-            refusal = refusal_of(error, offset)
-            if refusal.sqlstate in (SYNTAX_ERROR, NOT_SUPPORTED) and _is_of_grammar(str(refusal)):
+            if isinstance(refusal := refusal_of(error, offset), WrongSyntax):
                 raise refusal from None
 
     def check_runnable(self, prepared: Prepared) -> None:

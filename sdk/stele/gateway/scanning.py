@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
-from stele.gateway.errors import LIMIT_EXCEEDED, SYNTAX_ERROR, Refusal
+from stele.gateway.errors import LIMIT_EXCEEDED, SYNTAX_ERROR, Refusal, WrongSyntax
 from stele.gateway.limits import QUERY_LENGTH_MAX, QUERY_STATEMENTS_MAX
 from stele.query.postgres.tokens import UNREADABLE, spans
 
@@ -16,7 +16,7 @@ def _marks(text: str, sign: str) -> Iterator[tuple[str, int]]:
     """The semicolons for ";", or the parameters for "$", with their offsets. Raises Refusal."""
     for kind, value, at, _ in spans(text, only_marks=True) if sign in text else ():
         if kind == "wrong":
-            raise Refusal(SYNTAX_ERROR, UNREADABLE)
+            raise WrongSyntax(SYNTAX_ERROR, UNREADABLE)
         if kind in ("mark", "parameter") and value[0] == sign:
             yield value, at
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from itertools import islice
 
-from stele.gateway.errors import SYNTAX_ERROR, Refusal
+from stele.gateway.errors import SYNTAX_ERROR, Refusal, WrongSyntax
 from stele.query.postgres.sqlstates import Invalid
 from stele.query.postgres.tokens import scan
 from stele.query.syntax.tokens import Token
@@ -71,4 +71,4 @@ class Words:
 
     def _unexpected(self) -> Refusal:
         where = "at end of input" if self.is_at_end else f'at or near "{self.next.value}"'
-        return Refusal(SYNTAX_ERROR, f"syntax error {where}")
+        return WrongSyntax(SYNTAX_ERROR, f"syntax error {where}")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -26,23 +25,6 @@ RULE = "references"
 
 Target = tuple[str, str, Reference]
 """The table and the key that a reference needs."""
-
-
-_NAMING_REFERRER = (
-    re.compile(
-        r"(.*?: it cannot be deleted), because field .* of table '([\w-]+)' references the table", re.S
-    ),
-    re.compile(r"(table '[\w-]+' cannot [a-z ]+), because table '([\w-]+)' references it: .*", re.S),
-)
-"""The messages of `check_delete` and `check_entry`. Replicas store them, so their wording is fixed."""
-
-
-def without_referrer(message: str) -> tuple[str, str] | None:
-    """A refusal's message without the referencing table, and that table; None if it names none."""
-    for pattern in _NAMING_REFERRER:
-        if found := pattern.fullmatch(message):
-            return f"{found[1]}, because the table is referenced", found[2]
-    return None
 
 
 class Referring(NamedTuple):
@@ -123,7 +105,7 @@ class References:
         return Referring(entry, key, targets) if targets else None
 
     def check_delete(self, table: str, key: str) -> None:
-        """Raise ConstraintViolated if the table is referenced."""
+        """Raise ConstraintViolated if the table is referenced. Nodes store and read its fixed wording."""
         for entry, reference in self.referrers.get(table, ()):
             field = _field_text(entry, reference)
             fact = f"it cannot be deleted, because field {field} of table {entry.name!r} references the table"

@@ -13,14 +13,16 @@ GRAMMAR_RULE: Final = "grammar"
 """Of query-invalid: the statement cannot be parsed. SQLSTATE 42601 is also that of other errors."""
 
 
-def rule_of(problem: Problem) -> str | None:
-    """The problem's `rule`, also if it comes from a node of 0.3.0, which sends only a text for these."""
-    return problem.rule or _rule_in_text_of_0_3_0(problem)
+def is_answer_too_large(problem: Problem) -> bool:
+    return problem.slug == "query-too-large" and (problem.rule or _rule_of_0_3_0(problem)) == ANSWER_RULE
 
 
-def _rule_in_text_of_0_3_0(problem: Problem) -> str | None:
-    if problem.slug == "query-too-large" and problem.detail.startswith("the answer has more than"):
+def is_unparsable(problem: Problem) -> bool:
+    return problem.sqlstate == "42601" and (problem.rule or _rule_of_0_3_0(problem)) == GRAMMAR_RULE
+
+
+def _rule_of_0_3_0(problem: Problem) -> str | None:
+    """Nodes up to 0.3.0 send neither rule, so it is read from their fixed texts."""
+    if problem.detail.startswith("the answer has more than"):
         return ANSWER_RULE
-    if problem.sqlstate == "42601" and problem.detail.startswith("syntax error"):
-        return GRAMMAR_RULE
-    return None
+    return GRAMMAR_RULE if problem.detail.startswith("syntax error") else None

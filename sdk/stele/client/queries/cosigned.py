@@ -27,6 +27,7 @@ from stele.verify.entry import Moment
 from stele.verify.errors import Unsigned
 from stele.verify.limits import ANSWER_RECEIPT_SIZE_BYTES_MAX
 from stele.wire.members import Response
+from stele.wire.problem_rules import is_answer_too_large
 from stele.wire.query_time import extra_wait_s
 
 _OPTIONAL = ("types", "strict", "parameter_types", "time_zone")
@@ -101,7 +102,7 @@ class CosignedQuery:
         try:
             return await session.call(request)
         except SteleError as error:
-            if error.slug == "query-too-large" and "the answer has more than" in str(error):
+            if error.problem is not None and is_answer_too_large(error.problem):
                 error.args = (f"{error.args[0]}. The node has an older version: upgrade all nodes for more",)
             raise
 

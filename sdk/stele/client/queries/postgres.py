@@ -322,17 +322,22 @@ def _doubting(*final: type[SteleError]) -> Iterator[None]:
         raise
 
 
+def _lacking_feature(problem: Problem) -> str | None:
+    # A node that knows these members refuses only a value that is too long, and then names the limit.
+    unknown = problem.field if problem.slug == "invalid-field" and problem.limit is None else None
+    if unknown == "dialect" or problem.slug == "route-unknown":
+        return "PostgreSQL's dialect"
+    return "time zones other than UTC" if unknown == "time_zone" else None
+
+
 @contextmanager
 def _explaining_older_nodes() -> Iterator[None]:
     try:
         yield
     except SteleError as error:
-        lacks_zones = "time_zone" in str(error) and "unknown" in str(error).lower()
-        is_refused = error.slug == "invalid-field" and (lacks_zones or "dialect" in str(error))
-        if error.problem is None or not (is_refused or error.slug == "route-unknown"):
+        if error.problem is None or (what := _lacking_feature(error.problem)) is None:
             raise
         problem = msgspec.structs.replace(error.problem, sqlstate="0A000")
-        what = "time zones other than UTC" if lacks_zones else "PostgreSQL's dialect"
         detail = f"the node has an older version, which lacks {what}: upgrade all nodes"
         raise Invalid(detail, problem=problem) from error
 

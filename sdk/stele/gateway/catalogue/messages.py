@@ -12,9 +12,9 @@ NOT_SUPPORTED = "0A000"
 class CatalogueError(Exception):
     """A catalogue query failed or was refused."""
 
-    def __init__(self, sqlstate: str, message: str) -> None:
+    def __init__(self, sqlstate: str, message: str, *, is_unparsable: bool = False) -> None:
         super().__init__(message)
-        self.sqlstate, self.message = sqlstate, message
+        self.sqlstate, self.message, self.is_unparsable = sqlstate, message, is_unparsable
 
 
 class Column(Struct, frozen=True):
@@ -62,3 +62,4 @@ class Reply(Struct, frozen=True):
     answer: Answer | None = None
     sqlstate: str = ""
     message: str = ""
+    is_unparsable: bool = False

@@ -53,7 +53,7 @@ def parsed(statement: str) -> exp.Expr:
             else ""
         )
         raise CatalogueError(
-            NOT_SUPPORTED, f"a catalogue query has wrong or unsupported syntax{near}"
+            NOT_SUPPORTED, f"a catalogue query has wrong or unsupported syntax{near}", is_unparsable=True
         ) from error
     found = [each for each in trees if each is not None and not isinstance(each, exp.Semicolon)]
     if len(found) != 1:

@@ -81,7 +81,7 @@ class Catalogue:
         finally:
             self._turn.release()
         if reply.answer is None:
-            raise CatalogueError(reply.sqlstate, reply.message)
+            raise CatalogueError(reply.sqlstate, reply.message, is_unparsable=reply.is_unparsable)
         return reply.answer
 
     async def close(self) -> None:

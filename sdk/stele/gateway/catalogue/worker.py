@@ -126,7 +126,7 @@ class Worker:
                 self._database = Database(Rows(request.contents))
             return Reply(self._database.answer(request))
         except CatalogueError as error:
-            return Reply(None, error.sqlstate, error.message)
+            return Reply(None, error.sqlstate, error.message, error.is_unparsable)
         except RecursionError:
             return Reply(None, "54001", "the catalogue query is nested too deeply")
         except (MemoryError, duckdb.OutOfMemoryException):
@@ -134,9 +134,8 @@ class Worker:
             return Reply(None, "53200", "the catalogue query needs too much memory")
         except duckdb.Error as error:
             self._database = None  # An internal error leaves it unusable.
-            return Reply(
-                None, NOT_SUPPORTED, f"the catalogue cannot run this query: {str(error).splitlines()[0]}"
-            )
+            message = f"the catalogue cannot run this query: {str(error).splitlines()[0]}"
+            return Reply(None, NOT_SUPPORTED, message, isinstance(error, duckdb.ParserException))
 
 
 def _send(reply: bytes) -> None:

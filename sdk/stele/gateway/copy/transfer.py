@@ -13,7 +13,15 @@ from stele.gateway.copy.decoding import BinaryDecoder, TextDecoder
 from stele.gateway.copy.encoding import Encoder, copy_response
 from stele.gateway.copy.loading import Loader
 from stele.gateway.copy.statement import Copy, parse, quoted
-from stele.gateway.errors import EXPECTED, NOT_SUPPORTED, PROTOCOL_VIOLATION, Fatal, Refusal, refusal_of
+from stele.gateway.errors import (
+    EXPECTED,
+    NOT_SUPPORTED,
+    PROTOCOL_VIOLATION,
+    Fatal,
+    Refusal,
+    WrongSyntax,
+    refusal_of,
+)
 from stele.gateway.execution import Executor
 from stele.gateway.metrics import Metrics
 from stele.gateway.prepared import Portal, Prepared
@@ -41,7 +49,7 @@ class Transfer:
         try:
             copy = parse(text, offset)
         except Refusal as refusal:
-            if str(refusal).startswith("syntax error"):
+            if isinstance(refusal, WrongSyntax):
                 raise
         else:
             if copy.query:
