@@ -13,7 +13,6 @@ from stele.query.syntax import tree
 from stele.query.values.decimals import decimal_in
 from stele.query.values.model import Exact, Value
 from stele.query.values.names import fold, words
-from stele.query.values.routines import Routine
 
 STATEMENT_LENGTH_MAX = 512
 TREE_NODES_MAX = 64
@@ -137,7 +136,7 @@ def _is_cheap_postgres(statement: str, parameter_types: Sequence[str]) -> bool:
 
 
 def _is_resolved_call(node: tree.Node) -> bool:
-    return isinstance(node, tree.Call) and (isinstance(node.function, Routine) or node.function == "UTCNOW")
+    return isinstance(node, tree.Call) and (node.routine is not None or node.function == "UTCNOW")
 
 
 def _is_lookup(reading: Reading) -> bool:

@@ -82,7 +82,6 @@ from stele.query.values.model import (
 )
 from stele.query.values.number_texts import COMPARED, MISORDERED, are_mixed, is_wrong_extreme, samples
 from stele.query.values.order import equals
-from stele.query.values.routines import Routine
 from stele.query.values.static_types import coercion, with_scale
 from stele.query.values.wrong_types import check_single, typed
 
@@ -646,8 +645,8 @@ class Compiler:
     # Functions.
 
     def call(self, node: Call, scope: Scope) -> Evaluate:
-        if isinstance(node.function, Routine):
-            return called(node.function, [self.compile(each, scope) for each in node.arguments])
+        if node.routine is not None:
+            return called(node.routine, [self.compile(each, scope) for each in node.arguments])
         if node.function == "TXID" and not node.arguments:
             return lambda row: row[0].context.transaction
         function = overloads.function_of(self.binder, node)
@@ -659,8 +658,7 @@ class Compiler:
 
     def aggregated(self, function: str, argument: Evaluate, node: Node, scope: Scope) -> Evaluate:
         """The argument `node` of an aggregate."""
-        checks_itself = function == "STRING_AGG" or isinstance(function, Routine)
-        if not self.dialect.refuses_wrong_types or checks_itself:
+        if not self.dialect.refuses_wrong_types or function == "STRING_AGG":
             return argument
         check = typed(
             lambda value: aggregate(function, [value], distinct=False),
@@ -677,7 +675,7 @@ class Compiler:
 
     def aggregating(self, node: Aggregate, scope: Scope) -> Callable[[list[Value], Row], Value]:
         """The aggregate of a group's known values."""
-        if isinstance(routine := node.function, Routine):
+        if (routine := node.routine) is not None:
             return lambda values, row: routine.compute(values)
         compute = overloads.aggregating(self.binder, node.function, node, distinct=node.distinct)
         doubt = None
@@ -727,8 +725,8 @@ def _once(evaluate: Evaluate, node: Node) -> Evaluate:
 def _is_constant(node: object) -> bool:
     """A routine may be volatile."""
     return all(
-        isinstance(each, Call) and not isinstance(each.function, Routine) and _is_constant(each.arguments)
-        for each in outermost(node, (Name, Select, SetOperation, Aggregate, Window, WorkingTable, Call))
+        isinstance(part, Call) and part.routine is None and _is_constant(part.arguments)
+        for part in outermost(node, (Name, Select, SetOperation, Aggregate, Window, WorkingTable, Call))
     )
 
 

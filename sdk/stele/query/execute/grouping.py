@@ -21,7 +21,6 @@ from stele.query.values.functions import EXTREMES
 from stele.query.values.model import MISSING, Bag, Value, object_of
 from stele.query.values.number_texts import witnesses_of_order
 from stele.query.values.order import TEXT, order_key
-from stele.query.values.routines import Routine
 
 COLLECTED_ROWS = 262_144
 """The rows whose values all groups together may collect."""
@@ -147,8 +146,8 @@ def accumulator_of(
     function = node.function
     if binder.dialect.has_exact_values or binder.dialect.refuses_mixed_types or function == "STRING_AGG":
         return None
-    if isinstance(function, Routine):
-        return None if function.fold is None else partial(_Folded, function.fold, compute)
+    if node.routine is not None:
+        return None if node.routine.fold is None else partial(_Folded, node.routine.fold, compute)
     if node.distinct:
         return None if function in EXTREMES else partial(_Distinct, compute)
     if function == "COUNT":

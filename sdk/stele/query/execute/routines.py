@@ -11,8 +11,7 @@ from stele.query.values.routines import Routine
 
 
 def shortcut_of(node: Call) -> Call | None:
-    routine = node.function
-    return routine.shortcut(node) if isinstance(routine, Routine) and routine.shortcut else None
+    return node.routine.shortcut(node) if node.routine and node.routine.shortcut else None
 
 
 def called(routine: Routine, arguments: Sequence[Evaluate]) -> Evaluate:

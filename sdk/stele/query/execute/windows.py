@@ -40,7 +40,7 @@ class _Function(NamedTuple):
 
 def windowed(node: Window, rows: Rows, scope: Scope, compiler: Compiler) -> tuple[Rows, Scope]:
     """Append the value of a window function to each row. Raises QueryInvalid."""
-    function = _Function(_routine, 1, 1) if isinstance(node.function, Routine) else _FUNCTIONS[node.function]
+    function = _FUNCTIONS[node.function] if node.routine is None else _Function(_routine, 1, 1)
     overloads.check_count(compiler.binder, node, function.least, function.most)
     arguments = [
         compiler.aggregated(node.function, compiler.operand(each, scope), each, scope)
@@ -205,13 +205,13 @@ def _aggregate(node: Window, arguments: Sequence[Evaluate], frames: Frames, comp
 
 def _routine(node: Window, arguments: Sequence[Evaluate], frames: Frames, compiler: Compiler) -> _Compute:
     """An aggregate that cannot add to a previous total."""
-    routine = cast("Routine", node.function)
+    routine = cast("Routine", node.routine)
 
     def compute(whole: Partition) -> Iterable[Value]:
         values, spans = [*map(arguments[0], whole.rows)], frames(whole)
         if sum(end - start for start, end in set(spans)) > _FRAMED_VALUES_MAX:
-            message = f"the frames of {routine} have more than {_FRAMED_VALUES_MAX} values: use smaller ones"
-            raise compiler.binder.failed(message, node)
+            message = f"the frames of {routine.name} have more than {_FRAMED_VALUES_MAX} values"
+            raise compiler.binder.failed(f"{message}: use smaller ones", node)
         found = {span: routine.compute([*filter(is_known, values[slice(*span)])]) for span in set(spans)}
         return [found[span] for span in spans]
 

@@ -12,7 +12,6 @@ from stele.query.bind.scope import Scope
 from stele.query.execute.run import Evaluate, Row, Rows
 from stele.query.syntax.tree import Aggregate, Window
 from stele.query.values.model import Value, is_known
-from stele.query.values.routines import Routine
 
 Place = Callable[[Row], tuple[int | str, ...]]
 """The keys of a row's documents, in the order of FROM. Call it for the rows in the order of their arrival."""
@@ -21,7 +20,7 @@ Compute = Callable[[list[Value], Row], Value]
 
 
 def depends_on_order(calls: Iterable[Aggregate | Window]) -> bool:
-    return any(isinstance(each.function, Routine) for each in calls)
+    return any(call.routine is not None for call in calls)
 
 
 def place_of(scope: Scope) -> Place | None:

@@ -72,13 +72,17 @@ class _Call:
     where: Node | None
     over: Window | None
 
-    def of_engine(self, function: str, value: Node | None, result: Type, *, distinct: bool) -> Typed:
+    def of_engine(
+        self, function: str | Routine, value: Node | None, result: Type, *, distinct: bool
+    ) -> Typed:
+        name, routine = (function, None) if isinstance(function, str) else (function.name, function)
         if self.where is not None:
             value = Case(None, ((self.where, value or Literal_(1)),), None, at=self.at)
         if self.over is None:
-            return Typed(Aggregate(function, value, distinct, at=self.at), result)
+            return Typed(Aggregate(name, value, distinct, routine=routine, at=self.at), result)
         arguments = () if value is None else (value,)
-        return Typed(replace(self.over, function=function, arguments=arguments, at=self.at), result)
+        window = replace(self.over, function=name, arguments=arguments, routine=routine, at=self.at)
+        return Typed(window, result)
 
     def native(self, function: str, value: Typed | None, result: Type) -> Typed:
         return self.of_engine(function, value.node if value else None, result, distinct=self.distinct)

@@ -67,7 +67,7 @@ def applied(
     except Failed as error:
         raise Invalid(error.sqlstate, str(error), at) from None
     signature = f"{name}({', '.join([str(each.type) for each in arguments])}) {result}"
-    return Typed(Call(Routine(signature, compute, passing), nodes, at=at), result)
+    return Typed(Call.of(Routine(signature, compute, passing), nodes, at=at), result)
 
 
 def same(value: Value) -> Value:

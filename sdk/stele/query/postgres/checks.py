@@ -11,6 +11,7 @@ from typing import cast
 
 from stele.query.postgres import floats, syntax, times
 from stele.query.postgres.expressions import ExpressionAnalyzer
+from stele.query.postgres.intervals import Interval
 from stele.query.postgres.scopes import Column, Namespace, Range, Relation, Scope, exact
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, Invalid
 from stele.query.postgres.types import Typed, of_field
@@ -61,6 +62,8 @@ def _term(node: tree.Node, fields: Mapping[str, Field], compared: Sequence[tree.
             return Condition("true" if value else "false")
         case tree.Literal_(value=int() | float() | Decimal() as value):
             return Condition("number", value=f"{Decimal(str(value)):f}")
+        case tree.Literal_(value=Interval() as value):
+            return Condition("number", value=str(value.length_us))
         case tree.Literal_(value=str() as value):
             return Condition("text", value=value)
         case tree.Literal_(value=Timestamp() as value):

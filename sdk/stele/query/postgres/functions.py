@@ -391,7 +391,7 @@ def call(name: str, arguments: Sequence[Typed], at: int = 0) -> Typed:
         convert = partial(times.to_day if _CLOCKS[name] == DATE else times.to_local, zone)
         return applied("now", convert, [now], _CLOCKS[name], at)
     if name in SESSION_FUNCTIONS and not arguments:
-        return Typed(Call(Routine(name, SESSION_FUNCTIONS[name], "context"), (), at=at), TEXT)
+        return Typed(Call.of(Routine(name, SESSION_FUNCTIONS[name], "context"), (), at=at), TEXT)
     if name in GENERIC and GENERIC[name][0] <= len(arguments) <= GENERIC[name][1]:
         return GENERIC[name][2](name, arguments, at)
     if name in ("nextval", "currval", "lastval", "setval"):
@@ -412,5 +412,5 @@ def default_call(name: str) -> Typed:
     Only that can be random, because the engine may evaluate other expressions once, or several times a row.
     """
     if name == "gen_random_uuid":
-        return Typed(Call(Routine(name, lambda: str(uuid.uuid4())), ()), UUID)
+        return Typed(Call.of(Routine(name, lambda: str(uuid.uuid4())), ()), UUID)
     return call(name, ())

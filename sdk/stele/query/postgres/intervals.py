@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable
-from decimal import Decimal
+from dataclasses import dataclass
 
 from stele.query.postgres.numeric import SPACES, truncated_quotient
 from stele.query.postgres.sqlstates import (
@@ -15,6 +15,7 @@ from stele.query.postgres.sqlstates import (
     invalid_text,
     unsupported_value,
 )
+from stele.query.values.order import NUMBER, Opaque
 
 SECOND_US = 1_000_000
 MINUTE_US = 60 * SECOND_US
@@ -60,22 +61,22 @@ _iso = re.compile(
 ).fullmatch
 
 
-class Interval(Decimal):
-    """As a number it is its length in microseconds, by which the engine sorts and groups it."""
+@dataclass(frozen=True, slots=True, eq=False)
+class Interval(Opaque):
+    months: int = 0
+    days: int = 0
+    time_us: int = 0
 
-    months: int
-    days: int
-    time_us: int
-
-    def __new__(cls, months: int = 0, days: int = 0, time_us: int = 0) -> Interval:
-        if max(abs(months), abs(days)) >> 31 or abs(time_us) >> 63:
+    def __post_init__(self) -> None:
+        if max(abs(self.months), abs(self.days)) >> 31 or abs(self.time_us) >> 63:
             raise Failed(TIME_OUT_OF_RANGE, "interval out of range")
-        made = super().__new__(cls, (months * MONTH_DAYS + days) * DAY_US + time_us)
-        made.months, made.days, made.time_us = months, days, time_us
-        return made
 
-    def __repr__(self) -> str:
-        return f"Interval({self.months}, {self.days}, {self.time_us})"
+    @property
+    def length_us(self) -> int:
+        return (self.months * MONTH_DAYS + self.days) * DAY_US + self.time_us
+
+    def order_key(self) -> tuple[int, int]:
+        return NUMBER, self.length_us
 
 
 def split(count: int, unit: int) -> tuple[int, int]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from decimal import Decimal
 from typing import Final
 
@@ -21,15 +22,23 @@ from stele.query.postgres.sqlstates import (
 )
 from stele.query.postgres.texts import bounded, check_work
 from stele.query.values.decimals import DeclaredDecimal, decimal_text, digits_of, json_number
-from stele.query.values.model import Bag, Value, is_number
-from stele.query.values.order import order_key
+from stele.query.values.model import Value, is_number
+from stele.query.values.order import OTHER, Opaque, order_key
 from stele.query.values.timestamps import Timestamp
 
-NULL: Final = Bag()
-"""The engine groups and compares it, and no JSON value is equal to it."""
+
+@dataclass(frozen=True, slots=True, eq=False)
+class JsonNull(Opaque):
+    """JSON's null as a whole value."""
+
+    def order_key(self) -> tuple[int]:
+        return (OTHER,)
+
+
+NULL: Final = JsonNull()
 
 _DEPTH_MAX = 100
-_KINDS = {dict: "object", list: "array", str: "string", bool: "boolean", Bag: "null"}
+_KINDS = {dict: "object", list: "array", str: "string", bool: "boolean", JsonNull: "null"}
 
 
 def kind(value: Value) -> str:
@@ -42,7 +51,7 @@ def _outer(value: Value) -> Value:
 
 def inner(value: Value) -> Value:
     """A value for an array or object."""
-    return None if type(value) is Bag else value
+    return None if type(value) is JsonNull else value
 
 
 def _mapped(convert: Callable[[Value], Value], value: Value, depth: int = 0) -> Value:
@@ -69,7 +78,7 @@ def for_document(value: Value) -> Value:
     """Raises Failed for a value that would not be read back the same."""
 
     def scalar(each: Value) -> Value:
-        if type(each) is Bag:
+        if type(each) is JsonNull:
             raise unsupported_value("storing a JSON null as a whole value")
         if not is_number(each):
             return each

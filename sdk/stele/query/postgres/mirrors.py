@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from datetime import UTC
 
 from stele.query.postgres import text_forms, zones
@@ -25,6 +25,7 @@ _CONVERTED = ("float4", "numeric", "bpchar", "interval", "jsonb")
 """The types whose stored values may differ from those of the engine."""
 
 
+@dataclass(eq=False, kw_only=True)
 class _Reading(Routine):
     """Converts a field. The member UNFIT is a second argument, if values can be set aside."""
 
@@ -66,15 +67,17 @@ def column(stored: Typed, field: Field, unfit: Node) -> Typed:
     is_held = type_.name in _NEVER_SET_ASIDE
     if is_held and convert is same:
         return Typed(stored.node, type_)
-    reading = _Reading(f"mirrored({stored.type} {field.name}) {type_}", compute, "all")
-    reading.field, reading.keeps_order = field, convert in (same, int)
-    return Typed(Call(reading, (stored.node,) if is_held else (stored.node, unfit)), type_)
+    name = f"mirrored({stored.type} {field.name}) {type_}"
+    reading = _Reading(name, compute, "all", field=field, keeps_order=convert in (same, int))
+    return Typed(Call.of(reading, (stored.node,) if is_held else (stored.node, unfit)), type_)
 
 
 def with_texts_set_aside(cast: Typed) -> Typed:
     """Let the cast of a column to text give the values that are set aside as texts, such as NaN."""
     match cast.node:
-        case Call(Routine() as write, (Call(_Reading() as reading, (_, _)),)) if cast.type == TEXT:
+        case Call(_, (Call(_, (_, _), routine=_Reading() as reading),), routine=Routine() as write) if (
+            cast.type == TEXT
+        ):
             field = reading.field
         case _:
             return cast
@@ -87,16 +90,18 @@ def with_texts_set_aside(cast: Typed) -> Typed:
             return note
         return None if (found := reading.compute(value, unfit)) is None else write.compute(found)
 
-    if write.startswith("cut(") and field.mirrors != "_interval":  # Intervals are stored in another style.
-        routine = Routine(f"text of {reading}", compute, "all")
-        write.shortcut = lambda node: Call(routine, node.arguments[0].arguments)
+    if (
+        write.name.startswith("cut(") and field.mirrors != "_interval"
+    ):  # Intervals are stored in another style.
+        routine = Routine(f"text of {reading.name}", compute, "all")
+        write.shortcut = lambda node: Call.of(routine, node.arguments[0].arguments)
     return cast
 
 
 def stored_key(node: Node) -> Node:
     """The field of a column, if it sorts as the column does in every row. An index can answer a field."""
     match node:
-        case Call(_Reading(keeps_order=True), (stored,)):
+        case Call(_, (stored,), routine=_Reading(keeps_order=True)):
             return stored
     return node
 
@@ -111,10 +116,12 @@ def indexable(condition: Node) -> Node:
             return first
         case Operation("NOT", (operand,)):
             return replace(condition, operands=(indexable(operand),))
-        case IsType(Call(_Reading() as reading, (stored, *unfit))):
+        case IsType(Call(_, (stored, *unfit), routine=_Reading() as reading)):
             is_null = replace(condition, operand=stored)
-            holds = Routine(f"holds {reading}", lambda each: _set_aside(reading.field, each) is None, "all")
-            return Operation("AND", (is_null, Call(holds, (*unfit,)))) if unfit else is_null
+            holds = Routine(
+                f"holds {reading.name}", lambda each: _set_aside(reading.field, each) is None, "all"
+            )
+            return Operation("AND", (is_null, Call.of(holds, (*unfit,)))) if unfit else is_null
         case Operation(operator, (left, right)) if operator in COMPARISONS:
             left, right = stored_key(left), stored_key(right)
             found = replace(condition, operands=(left, right))
@@ -129,6 +136,6 @@ def indexable(condition: Node) -> Node:
 def _narrowed(condition: Node, operand: Node, test: Callable[[Node], Node]) -> Node:
     """Add the test of a column's field. It keeps the nulls, whose values may be set aside."""
     match operand:
-        case Call(_Reading(keeps_order=True), (stored, _)) if not has_query(condition):
+        case Call(_, (stored, _), routine=_Reading(keeps_order=True)) if not has_query(condition):
             return Operation("AND", (Operation("OR", (test(stored), IsType(stored, "NULL"))), condition))
     return condition

@@ -214,20 +214,20 @@ def operator(name: str, operands: Sequence[Typed], at: int = 0) -> Typed:
     if name.startswith(("->", "#>")) and operands[0].type == UNKNOWN:
         raise Invalid("42725", f"operator {name} is not unique: cast its left side to jsonb", at)
     found = resolved(name, OPERATORS.get(name, ()), operands, at)
-    if name == "->>" and isinstance(found.node, Call) and isinstance(found.node.function, Routine):
-        found.node.function.shortcut = _text_of_stored_member
+    if name == "->>" and isinstance(found.node, Call) and found.node.routine is not None:
+        found.node.routine.shortcut = _text_of_stored_member
     return found
 
 
 def _text_of_stored_member(node: Call) -> Call | None:
     """`column ->> 'name'` as a path, so that a scan neither decodes nor converts the other members."""
     match node.arguments:
-        case Call(function=Routine(compute=jsonb.of_document), arguments=(stored,)), Literal_(
+        case Call(routine=Routine(compute=jsonb.of_document), arguments=(stored,)), Literal_(
             value=str() as name
         ):
             root, steps = (stored.root, stored.steps) if isinstance(stored, Path) else (stored, ())
             member = Path(root, (*steps, Field(Name(name, is_quoted=True, text=name))), at=node.at)
-            return Call(_STORED_AS_TEXT, (member,), at=node.at) if isinstance(root, Name) else None
+            return Call.of(_STORED_AS_TEXT, (member,), at=node.at) if isinstance(root, Name) else None
     return None
 
 

@@ -166,7 +166,7 @@ class QueryAnalyzer(SourceAnalyzer):
         found = casts.coerce(given, INT8, "assignment").node
         if isinstance(found, tree.Literal_) and found.value is not None and found.value >= 0:
             return found
-        return tree.Call(Routine(clause, partial(_checked_count, clause), "all"), (found,), at=node.at)
+        return tree.Call.of(Routine(clause, partial(_checked_count, clause), "all"), (found,), at=node.at)
 
     # VALUES and set operators.
 

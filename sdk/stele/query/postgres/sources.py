@@ -237,13 +237,15 @@ class SourceAnalyzer(ExpressionAnalyzer):
                 "a function in FROM other than unnest, or generate_series of integers,", node.at
             )
         alias = node.alias or syntax.Alias(name)
-        source = self.source(tree.Call(rows, tuple([each.node for each in given]), at=node.at), alias.name)
+        source = self.source(tree.Call.of(rows, tuple([each.node for each in given]), at=node.at), alias.name)
         return source, _entry(source, alias, [Column(alias.name, Typed(read(source), type_))])
 
     def _side_by_side(self, node: syntax.FunctionTable, arrays: Sequence[Typed]) -> tuple[From, Namespace]:
         """`unnest` of several arrays."""
         alias, rows = node.alias or syntax.Alias("unnest"), Routine("unnest of several", _zipped, "all")
-        source = self.source(tree.Call(rows, tuple([each.node for each in arrays]), at=node.at), alias.name)
+        source = self.source(
+            tree.Call.of(rows, tuple([each.node for each in arrays]), at=node.at), alias.name
+        )
         columns = [
             Column("unnest", Typed(read(source, column_key(place)), each.type.element.bare))
             for place, each in enumerate(arrays)

@@ -72,7 +72,7 @@ class _Writes:
         """The value of a column in a document. None is DEFAULT."""
         if value is None and field.name in self._identities:
             take = partial(_next_number, self._table.name, field.name)
-            return tree.Call(Routine(f"nextval({field.name})", take, "context"), ())
+            return tree.Call.of(Routine(f"nextval({field.name})", take, "context"), ())
         given = default_of(field) if value is None else value
         try:
             return casts.stored(assigned(given, field))
@@ -219,7 +219,7 @@ class _Writes:
             if value is not None and name in self._identities and self._identities[name].kind == "always":
                 raise Invalid(_GENERATED_ALWAYS, f'column "{name}" can only be updated to DEFAULT')
         if self._is_declared:
-            return tree.Call(
+            return tree.Call.of(
                 Routine(f"SET {', '.join(names)}", partial(_with_fields, names), "all"),
                 (read(self._source), *values),
             )

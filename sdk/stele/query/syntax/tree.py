@@ -11,6 +11,7 @@ from typing import Any, Literal, TypeVar
 
 from stele.query.syntax.schema import SchemaChange
 from stele.query.values.names import fold
+from stele.query.values.routines import Routine
 from stele.query.values.static_types import ANY, Type
 
 
@@ -182,12 +183,18 @@ class Coerced(Node):
 class Call(Node):
     """A function call.
 
-    `option` is a keyword among the arguments, such as LEADING in TRIM or YEAR in EXTRACT.
+    `option` is a keyword among the arguments, such as LEADING in TRIM or YEAR in EXTRACT. A call with a
+    `routine` is resolved already, as an aggregate or window with one is. `function` is then its name.
     """
 
     function: str
     arguments: tuple[Node, ...]
     option: str = ""
+    routine: Routine | None = field(default=None, compare=False, repr=False)
+
+    @classmethod
+    def of(cls, routine: Routine, arguments: tuple[Node, ...], at: int = 0) -> Call:
+        return cls(routine.name, arguments, routine=routine, at=at)
 
 
 @dataclass(frozen=True, slots=True)
@@ -202,6 +209,7 @@ class Aggregate(Node):
     argument: Node | None
     distinct: bool = False
     order: tuple[tuple[bool, bool], ...] = ()
+    routine: Routine | None = field(default=None, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -330,6 +338,7 @@ class Window(Node):
     partition: tuple[Node, ...] = ()
     order: tuple[Sort, ...] = ()
     frame: Frame | None = None
+    routine: Routine | None = field(default=None, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,6 +7,7 @@ where texts stand for times, these four derive from `sort_key`.
 from __future__ import annotations
 
 import re
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from decimal import Decimal
 from operator import ge, gt, le, lt
@@ -19,7 +20,7 @@ from stele.query.values.timestamps import Timestamp, shortest_utc
 
 Key = Callable[[Value], tuple[Any, ...]]
 
-BOOLEAN, NUMBER, TIME, TEXT, ARRAY, OBJECT, BAG, ABSENT = range(8)
+BOOLEAN, NUMBER, TIME, TEXT, ARRAY, OBJECT, BAG, OTHER, ABSENT = range(9)
 _SCALAR_KINDS = {bool: BOOLEAN, Timestamp: TIME, str: TEXT} | dict.fromkeys(NUMBER_TYPES, NUMBER)
 SCALARS = frozenset(_SCALAR_KINDS.values())
 """The types of scalars, as in the first part of `order_key`."""
@@ -33,6 +34,21 @@ _in_utc = re.compile(
     re.ASCII,
 ).fullmatch
 """Most times in UTC, which need no calendar to be valid."""
+
+
+class Opaque(ABC):
+    """A value of a dialect's own type. The engine only groups and sorts it."""
+
+    __slots__ = ()
+
+    @abstractmethod
+    def order_key(self) -> tuple[Any, ...]: ...
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Opaque) and self.order_key() == other.order_key()
+
+    def __hash__(self) -> int:
+        return hash(self.order_key())
 
 
 class _Digits(Decimal):
@@ -88,6 +104,8 @@ def order_key(value: Value) -> tuple[Any, ...]:
         # As a float where one is equal, so that the hashes are.
         found = None if isinstance(value, float) else float_of(value)
         return NUMBER, _Digits(digits_of(value)) if found is None or abs(found) > INTEGER_MAX else found
+    if kind is not list and isinstance(value, Opaque):
+        return value.order_key()
     return ARRAY, tuple(map(order_key, value))
 
 
