@@ -450,6 +450,21 @@ def test_hanging_and_older_replicas(cluster):
         assert caught.value.slug == "upgrade-incomplete"
 
 
+def test_a_replica_that_knows_no_time_limit_is_asked_again(cluster):
+    _, second, third = map(answers, cluster.nodes)
+    refusals, sign = [Problem("unknown-parameter", "no such parameter")], second.sign
+
+    async def older(*arguments):
+        if refusals:
+            raise refusals.pop()
+        return await sign(*arguments)
+
+    busy = Problem("overloaded", "it is busy")
+    with patch.object(second, "sign", older), patch.object(third, "sign", side_effect=busy):
+        assert cluster.books.query("1", cosigned=True, timeout_s=20).cosigned_by == ("stele/n0", "stele/n1")
+    assert not refusals
+
+
 def test_commands(cluster, tmp_path):
     policy, file = cluster.root / "trust.policy", tmp_path / "receipt.json"
     environment = {**cluster.environment, "STELE_POLICY": policy}
