@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from stele.query.plan.statement import plan
+from stele.query.syntax.parser import parse
 from stele.query.values.model import MISSING, Bag, time_in
 from stele.query.values.timestamps import Timestamp
 
@@ -420,3 +421,13 @@ def test_no_long_text_is_kept_as_a_time() -> None:
     """The memory of times that were parsed is bounded."""
     text = "2026-12-24T18:00:00." + "0" * 100
     assert time_in(text) is text
+
+
+def test_literals_of_equal_value_keep_their_own_aggregates() -> None:
+    statement = (
+        "SELECT MAX(1) AS a, MAX(TRUE) AS b, STRING_AGG(DISTINCT CAST(n + 1 AS STRING), ',' "
+        "ORDER BY CAST(n + 1.0 AS STRING)) AS c FROM [2, 1] AS n"
+    )
+    (row,) = plan(statement, []).rows({})
+    assert (type(row["a"]), row["b"], row["c"]) == (int, True, "2,3")
+    assert parse("1").tree != parse("TRUE").tree

@@ -153,8 +153,8 @@ class _StatementBinder:
         """The keys of GROUP BY, and the scope after it. The planner resolves numbers and names of columns."""
         given, named = node.group or (), node.columns if isinstance(node.columns, tuple) else ()
         shown = [each.expression for each in named]
-        unnamed = [each.expression for each in given if each.name is None and each.expression not in shown]
-        self.expressions.check_keys("GROUP BY", unnamed)
+        unnamed = [key.expression for key in given if key.name is None]
+        self.expressions.check_keys("GROUP BY", [key for key in unnamed if not tree.is_among(key, shown)])
         keys = [clauses.with_column(self._binder, each, clauses.numbered(node)) for each in given]
         found = [
             each.expression

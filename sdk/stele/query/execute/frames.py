@@ -67,7 +67,7 @@ def compile_frames(node: Window, scope: Scope, compiler: Compiler) -> Frames:
 def _bound(node: FrameBound, unit: str, window: Window, scope: Scope, compiler: Compiler) -> _Bound:
     if node.distance is None:
         return lambda whole, place: (0, len(whole.rows))
-    if node.distance == Literal_(0) and unit != "ROWS":
+    if isinstance(node.distance, Literal_) and node.distance.value == 0 and unit != "ROWS":
         return lambda whole, place: whole.groups[whole.group_of[place]]
     if unit == "RANGE" and len(window.order) != 1:
         raise compiler.binder.wrong(

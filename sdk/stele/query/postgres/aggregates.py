@@ -33,7 +33,7 @@ from stele.query.postgres.types import (
     Type,
     Typed,
 )
-from stele.query.syntax.tree import Aggregate, Case, Literal_, Node, Window
+from stele.query.syntax.tree import Aggregate, Case, Literal_, Node, Window, is_among
 from stele.query.values.model import Value
 from stele.query.values.order import order_key, unique
 from stele.query.values.routines import Routine
@@ -197,7 +197,8 @@ def _joined(rows: list[list[Value]]) -> str | None:
 
 def _collected(name: str, arguments: Sequence[Typed], call: _Call) -> Typed:
     value = arguments[0]
-    if call.distinct and any(key.node not in [each.node for each in arguments] for key, _, _ in call.order):
+    nodes = [argument.node for argument in arguments]
+    if call.distinct and not all(is_among(key.node, nodes) for key, _, _ in call.order):
         message = "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list"
         raise Invalid("42P10", message, call.at)
     if name == "string_agg":

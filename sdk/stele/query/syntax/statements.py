@@ -40,6 +40,7 @@ from stele.query.syntax.tree import (
     Star,
     Window,
     column_names,
+    is_among,
     sources_in,
 )
 from stele.query.values.model import Literals
@@ -350,12 +351,12 @@ class QueryParser(Parser):
         given = value, self.expression()
         sorts = self.order()
         self.need(")")
-        for each in sorts:
-            if distinct and each.expression not in given:
+        for sort in sorts:
+            if distinct and not is_among(sort.expression, given):
                 raise QueryInvalid(
-                    "with DISTINCT, STRING_AGG can only be ordered by its value", self.text, each.at
+                    "with DISTINCT, STRING_AGG can only be ordered by its value", self.text, sort.at
                 )
-        argument = self.filtered(Collection((*given, *[each.expression for each in sorts]), at=token.at))
+        argument = self.filtered(Collection((*given, *[sort.expression for sort in sorts]), at=token.at))
         self.depth -= 1
         if self.next_is("OVER") and self.next_is("(", ahead=1):
             raise QueryInvalid("STRING_AGG takes no OVER: write GROUP BY", self.text, self.token.at)

@@ -5,7 +5,7 @@ Nodes with the same meaning are equal, regardless of their positions.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, fields
 from typing import Any, Literal, TypeVar
 
@@ -25,7 +25,14 @@ class Node:
 
 @dataclass(frozen=True, slots=True)
 class Literal_(Node):
+    """1, 1.0 and TRUE are different literals, and so are 1.0 and 1.00 as decimals."""
+
     value: Any
+
+    def __eq__(self, other: object) -> bool:
+        if not isinstance(other, Literal_):
+            return False
+        return (self.value, repr(self.value)) == (other.value, repr(other.value))
 
     def __hash__(self) -> int:
         return hash(repr(self.value))
@@ -502,6 +509,22 @@ def outermost(node: object, kinds: type | tuple[type, ...]) -> Iterator[Any]:
             rest += reversed(each)
         elif isinstance(each, Node) and not isinstance(each, Field):
             rest += [getattr(each, part.name) for part in reversed(fields(each))]
+
+
+def are_alike(left: object, right: object) -> bool:
+    """As `==` for trees, but literals are compared by their values: `a + 1` is like `a + 1.0`."""
+    if isinstance(left, Literal_) and isinstance(right, Literal_):
+        return bool(left.value == right.value)
+    if isinstance(left, tuple) and isinstance(right, tuple):
+        return len(left) == len(right) and all(map(are_alike, left, right))
+    if isinstance(left, Node) and type(left) is type(right):
+        names = [part.name for part in fields(left) if part.compare]
+        return all(are_alike(getattr(left, name), getattr(right, name)) for name in names)
+    return left == right
+
+
+def is_among(node: Node, others: Iterable[Node]) -> bool:
+    return any(are_alike(node, other) for other in others)
 
 
 def names_in(node: object) -> Iterator[Name]:
