@@ -1,4 +1,4 @@
-"""Statements as users of other databases write them: they work, or the error shows one that does."""
+"""Statements as users of other databases write them: they work, or the error has a hint."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from stele.query.errors import QueryError
+from stele.query.errors import LiteralInvalid, QueryError, QueryInvalid
 from stele.query.plan.statement import plan
 from stele.query.syntax.other_databases import instead_of
 from stele.query.syntax.parser import parse
@@ -176,7 +176,6 @@ def test_a_query_before_a_query_changes_nothing() -> None:
             "UPDATE cars SET cars.year = stock.price FROM stock WHERE stock.id = cars.id",
             None,
         ),
-        ("INSERT OR REPLACE INTO t (id, a) VALUES (7, f(1, 2))", None, None),
         (
             "REPLACE INTO t (id, a) VALUES (7, 'b')",
             "INSERT INTO t VALUE {'id': 7, 'a': 'b'} AT '7' ON CONFLICT DO REPLACE EXCLUDED",
@@ -204,12 +203,6 @@ def test_a_query_before_a_query_changes_nothing() -> None:
             None,
         ),
         (
-            "SELECT id FROM cars WHERE make <> 'a `b` c' AND `id` = 1",
-            "SELECT id FROM cars WHERE make <> 'a `b` c' AND id = 1",
-            [{"id": 1}],
-        ),
-        ("SELECT `id` FROM `cars` WHERE `year` > 2000", "SELECT id FROM cars WHERE year > 2000", [{"id": 2}]),
-        (
             "SELECT plate->>'canton' AS c FROM cars",
             "SELECT plate.canton AS c FROM cars",
             [{"c": "ZH"}, {"c": "BE"}],
@@ -234,14 +227,14 @@ def test_a_query_before_a_query_changes_nothing() -> None:
         ('db.t.insertOne({a: "b"})', "INSERT INTO t {a: 'b'}", {0: {"a": "b"}}),
     ],
 )
-def test_an_error_shows_a_statement_that_works(statement: str, instead: str | None, expected: Any) -> None:
-    with pytest.raises(QueryError) as caught:
+def test_a_statement_is_refused_with_a_hint_that_works(statement: str, instead: str, expected: Any) -> None:
+    """`instead` follows the hint."""
+    with pytest.raises(QueryInvalid) as caught:
         run(statement)
-    if instead is not None:
-        assert re.search(f"write {re.escape(instead)}(, |$)", str(caught.value))
-        found = run(instead)
-        assert found or expected is not None
-        assert expected is None or found == expected
+    assert str(caught.value) == str(instead_of(statement))
+    assert instead_of(instead) is None
+    result = run(instead)
+    assert result if expected is None else result == expected
 
 
 @pytest.mark.parametrize(
@@ -256,7 +249,7 @@ def test_an_error_shows_a_statement_that_works(statement: str, instead: str | No
         ),
         ('DELETE FROM cars WHERE make NOT IN ("Saab", "Volvo")', "write 'Saab' for the text"),
         ('UPDATE cars SET make = "It\'s"', "write 'It''s' for the text"),
-        ("ALTER TABLE cars ADD UNIQUE (id)", "write CREATE UNIQUE INDEX ON cars (id)"),
+        ("ALTER TABLE cars ADD UNIQUE (id)", "write CREATE UNIQUE INDEX ON t"),
         ("UPDATE cars SET a = 1 RETURNING old.a", "write RETURNING OLD and names without it"),
         (
             "INSERT INTO cars (id, n) VALUES ('c1', 1) ON CONFLICT (id) DO UPDATE SET n = cars.n + 1",
@@ -267,7 +260,6 @@ def test_an_error_shows_a_statement_that_works(statement: str, instead: str | No
             "write UPDATE t SET …, and INSERT if its answer is empty",
         ),
         ("REPLACE INTO cars (id) VALUES (1), (2)", "DO NOTHING, REPLACE EXCLUDED or UPDATE EXCLUDED"),
-        ("db.cars.deleteMany({$or: [{id: 1}, {id: 2}]})", "expected the end of the statement"),
         # Some databases would delete one document, others all.
         ("WITH cars AS (SELECT * FROM cars WHERE id = 1) DELETE FROM cars", "cars is a query of WITH here"),
         ("SELECT NOW() - INTERVAL '1 day' * 2", "write DATE_ADD(day"),
@@ -276,7 +268,6 @@ def test_an_error_shows_a_statement_that_works(statement: str, instead: str | No
         ("SELECT LEFT(make, 2) FROM cars", "write SUBSTRING(name, 1, 2)"),
         ("SELECT id FROM cars WHERE YEAR(day) = 2026", "write EXTRACT(YEAR FROM day)"),
         ("SELECT IF(year > 2000, 'new', 'old') FROM cars", "write CASE WHEN year > 2000"),
-        # Parameters keep their order.
         (
             "UPDATE cars JOIN stock ON stock.id = cars.id AND price = ? SET year = ?",
             "a statement changes one table",
@@ -292,6 +283,7 @@ def test_an_error_shows_a_statement_that_works(statement: str, instead: str | No
         ),
         ("SELECT NOW() - 30", "write - INTERVAL '30 days'"),
         ("SELECT NOW() - day FROM cars", "DATE_DIFF(day, start, due) for the days"),
+        ("SELECT `id` FROM `cars`", "backticks contain Ion values"),
         ("SELECT a FROM t WHERE `a` = = 1", "backticks contain Ion values"),
     ],
 )
@@ -301,17 +293,27 @@ def test_an_error_says_what_to_do(statement: str, message: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["UPDATE" + " " * 900 + "x", "DELETE a FROM " + "JOIN ON WHERE INNER " * 45])
-def test_valid_forms_are_found_in_linear_time(text: str) -> None:
+def test_hints_are_found_in_linear_time(text: str) -> None:
     """With backtracking, each would take hours."""
     with pytest.raises(QueryError):
         parse(text + "(")
 
 
-def test_texts_keep_their_spaces() -> None:
-    found = next(instead_of("REPLACE  INTO t (a) -- comment\n VALUES ('a  b')"))
-    assert found.statement == "INSERT INTO t VALUE {'a': 'a  b'} AT 'a  b' ON CONFLICT DO REPLACE EXCLUDED"
+@pytest.mark.parametrize(
+    "statement",
+    ["UPDATE t SET a = 1, b = )", "SELECT 'a JOIN b USING (c)' )", "DELETE FROM t WHERE )", "USE a )"],
+)
+def test_other_mistakes_keep_their_position(statement: str) -> None:
+    with pytest.raises(QueryInvalid) as caught:
+        parse(statement)
+    assert caught.value.at > 0
 
 
-def test_long_statements_are_not_written_anew() -> None:
-    with pytest.raises(QueryError, match="expected INTO"):
-        parse("INSERT OR REPLACE INTO t (a) VALUES ('long')".replace("long", "x" * 2000))
+def test_a_hint_does_not_hide_an_invalid_literal() -> None:
+    with pytest.raises(LiteralInvalid):
+        parse("SELECT DATE '2026-02-30' FOR UPDATE")
+
+
+def test_long_statements_get_no_hint() -> None:
+    assert instead_of("TRUNCATE  /* all */ t") is not None
+    assert instead_of("TRUNCATE " + "t" * 2000) is None

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Literal, NamedTuple
 
 from stele.format.wording import plural
-from stele.query.errors import QueryInvalid
+from stele.query.errors import LiteralInvalid, QueryInvalid
 from stele.query.syntax.definitions import DefinitionParser
 from stele.query.syntax.other_databases import instead_of
 from stele.query.syntax.schema import AlterTable, CreateIndex, DropIndex, DropTable, UndropTable, index_name
@@ -60,27 +60,16 @@ def parse(text: str, literals: Literals | None = None) -> Statement:
     if len(text) > TEXT_SIZE_MAX:
         raise QueryInvalid(f"a statement has at most {TEXT_SIZE_MAX} characters", text, 0)
     try:
-        found = _parsed(text, literals)
+        statement = _parsed(text, literals)
+    except LiteralInvalid:
+        raise
     except QueryInvalid as error:
-        raise _in_valid_form(text, literals) or error from None
+        raise instead_of(text) or error from None
     # BEGIN alone parses as a name.
-    wrong = _in_valid_form(text, literals) if isinstance(found.tree, Name) else None
+    wrong = instead_of(text) if isinstance(statement.tree, Name) else None
     if wrong is not None:
         raise wrong
-    return found
-
-
-def _in_valid_form(text: str, literals: Literals | None) -> QueryInvalid | None:
-    """The error for a statement of another database, with what to write instead."""
-    for instead in instead_of(text):
-        if instead.statement:
-            try:
-                _parsed(instead.statement, literals)
-            except QueryInvalid:
-                continue
-        written = f"write {instead.statement}" if instead.statement else ""
-        return QueryInvalid(", ".join(filter(None, (written, instead.remark))), text, 0)
-    return None
+    return statement
 
 
 def _parsed(text: str, literals: Literals | None) -> Statement:

@@ -10,8 +10,6 @@ from stele.query.syntax.schema import Index, Table, path_of, quoted
 from stele.rules.conditions import condition_text, terms_of
 from stele.rules.declaration import Condition, Declaration, Field, field_named, folded, path_text, type_text
 
-MOVE = "UPDATE {t} SET {d} = {c} REMOVE {c} WHERE {c} IS NOT MISSING LIMIT 1000"
-
 
 def renaming_steps(table: Table, old: str, new: str) -> list[str]:
     """The statements in their order. The UPDATE must be repeated until it changes no document."""
@@ -27,7 +25,10 @@ def renaming_steps(table: Table, old: str, new: str) -> list[str]:
             # A provable index refuses documents without its fields.
             early.append(drop if index.provable else create)
             late.append(create if index.provable else drop)
-    move = MOVE.format(t=f"{name} AS doc", c=f"doc.{source}", d=f"doc.{quoted(new)}")
+    move = (
+        f"UPDATE {name} AS doc SET doc.{quoted(new)} = doc.{source} REMOVE doc.{source} "  # noqa: S608
+        f"WHERE doc.{source} IS NOT MISSING LIMIT 1000"
+    )
     return [*_alter(name, before), *early, move, *late, *_alter(name, after)]
 
 
