@@ -42,6 +42,11 @@ def numbered(node: Select) -> list[Node]:
     return [] if any(each.spread for each in named) else [each.expression for each in named]
 
 
+def key_names(keys: Sequence[GroupKey]) -> list[str]:
+    """The names of the variables that hold the keys of GROUP BY."""
+    return [name or "" for name in column_names(tuple([Column(key.expression, key.name) for key in keys]))]
+
+
 def column_named_by(key: GroupKey, columns: Sequence[Column]) -> Column | None:
     """The column whose alias a GROUP BY key may be, unless a column reads a field of that name."""
     wanted, values = key.expression, tuple([each.expression for each in columns])

@@ -14,6 +14,7 @@ from stele.query.syntax.schema import quoted
 from stele.query.syntax.tree import (
     Aggregate,
     AsTime,
+    Binding,
     Call,
     Case,
     Cast,
@@ -150,6 +151,18 @@ class Scope:
             self, levels=((*inner, *variables), *outer), width=self.width + len(variables), in_from=False
         )
 
+    def with_let(self, binding: Binding, type_: Type = ANY) -> Scope:
+        """The scope after a binding of LET."""
+        return self.bound(Variable(binding.name.text, self.width, has_fields=False, is_let=True, type=type_))
+
+    def after_group(self, own: Sequence[Variable], width: int, keys: Sequence[tuple[int, Node]]) -> Scope:
+        """The scope after GROUP BY, in which `own` replace the query's variables. `keys` have their slots."""
+        slots = {
+            normal(key, self, is_exact=is_exact): slot for is_exact in (False, True) for slot, key in keys
+        }
+        levels = tuple(own), *self.levels[1:]
+        return Scope(self.tables, levels, width, grouped=slots, ungrouped=self, around=self.around)
+
     def with_working_table(self, recursion: int, type_: Type = ANY) -> Scope:
         """The scope of the repeated part of a recursive query, with a slot for the previous level."""
         rows = Variable("", self.width, has_fields=False, origin=recursion, type=type_)
@@ -160,6 +173,10 @@ class Scope:
 
     def in_from_clause(self) -> Scope:
         return replace(self, in_from=True)
+
+    def for_source(self, node: Source) -> Scope:
+        """The scope of a source's expression. A closed one sees only tables."""
+        return Scope(self.tables, width=self.width) if node.is_closed else self.in_from_clause()
 
     def for_sibling(self) -> Scope:
         """The scope for later sources in FROM.

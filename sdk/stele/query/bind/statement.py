@@ -17,7 +17,7 @@ from stele.query.bind.binder import Binder, Role
 from stele.query.bind.expressions import ExpressionBinder
 from stele.query.bind.inference import common, member, rows_of, type_of
 from stele.query.bind.mistakes import misspelt
-from stele.query.bind.scope import Scope, Variable, normal, variables
+from stele.query.bind.scope import Scope, Variable, variables
 from stele.query.syntax import tree
 from stele.query.syntax.tree import Node
 from stele.query.values.static_types import ANY, BOOL, CHANGE, INT, STRING, Type, of_declaration
@@ -53,7 +53,7 @@ def bind(node: Node, binder: Binder, scope: Scope, past_tables: Mapping[str, tre
 
 
 class _StatementBinder:
-    """Builds the same scopes as the planner. The `inferred` of a statement is an array of its rows."""
+    """Its scopes have types, and the planner's have slots. A statement's type is an array of its rows."""
 
     def __init__(self, binder: Binder, past_tables: Mapping[str, tree.PastTable]) -> None:
         self._binder = binder
@@ -97,8 +97,7 @@ class _StatementBinder:
     def _source(self, node: tree.Source, scope: Scope) -> tuple[tree.Source, list[Variable]]:
         table = scope.table(scope.unscoped(node.expression))
         if table is None:
-            around = Scope(scope.tables, width=scope.width) if node.is_closed else scope.in_from_clause()
-            node = replace(node, expression=self.expressions.bound(node.expression, around))
+            node = replace(node, expression=self.expressions.bound(node.expression, scope.for_source(node)))
         elements = rows_of(node.expression) if table is None else self._documents(table)
         first, *others = variables(node, scope.width)
         return node, [
@@ -121,10 +120,9 @@ class _StatementBinder:
         if node.source is not None:
             source, own = self._from(node.source, inner, inner)
             inner = inner.bound(*own)
-        for each in node.let:
-            let.append(replace(each, expression=self.expressions.bound(each.expression, inner)))
-            type_ = type_of(let[-1].expression)
-            inner = inner.bound(Variable(each.name.text, inner.width, False, is_let=True, type=type_))
+        for binding in node.let:
+            let.append(replace(binding, expression=self.expressions.bound(binding.expression, inner)))
+            inner = inner.with_let(binding, type_of(let[-1].expression))
         where, group = self.expressions.optional(node.where, inner, BOOL), node.group
         if group is not None or node.group_name is not None or clauses.aggregates_of(node):
             group, inner = self._grouped(node, inner)
@@ -132,10 +130,10 @@ class _StatementBinder:
         named = columns if isinstance(columns, tuple) else ()
         having = self.expressions.optional(node.having, replace(inner, columns=named), BOOL)
         order = [
-            self.expressions.sorts([each], inner)[0]
-            if clauses.with_column_name(each, named) is each
-            else each
-            for each in node.order
+            self.expressions.sorts([sort], inner)[0]
+            if clauses.with_column_name(sort, named) is sort
+            else sort
+            for sort in node.order
         ]
         return replace(
             node,
@@ -152,42 +150,32 @@ class _StatementBinder:
     def _grouped(self, node: tree.Select, scope: Scope) -> tuple[tuple[tree.GroupKey, ...] | None, Scope]:
         """The keys of GROUP BY, and the scope after it. The planner resolves numbers and names of columns."""
         given, named = node.group or (), node.columns if isinstance(node.columns, tuple) else ()
-        shown = [each.expression for each in named]
+        shown = [column.expression for column in named]
         unnamed = [key.expression for key in given if key.name is None]
         self.expressions.check_keys("GROUP BY", [key for key in unnamed if not tree.is_among(key, shown)])
-        keys = [clauses.with_column(self._binder, each, clauses.numbered(node)) for each in given]
-        found = [
-            each.expression
-            if clauses.column_named_by(each, named) is not None
-            else self.expressions.bound(each.expression, scope)
-            for each in keys
+        keys = [clauses.with_column(self._binder, key, clauses.numbered(node)) for key in given]
+        expressions = [
+            key.expression
+            if clauses.column_named_by(key, named) is not None
+            else self.expressions.bound(key.expression, scope)
+            for key in keys
         ]
         first = len(self.expressions.keys)
-        self.expressions.keys += found
-        names = tree.column_names(tuple([tree.Column(each.expression, each.name) for each in keys]))
+        slots = [(first + n, form) for n, key in enumerate(keys) for form in (key.expression, expressions[n])]
+        self.expressions.keys += expressions
         own = [
-            Variable(name or "", scope.width, has_fields=False, type=type_of(each))
-            for name, each in zip(names, found, strict=True)
+            Variable(name, scope.width, has_fields=False, type=type_of(expression))
+            for name, expression in zip(clauses.key_names(keys), expressions, strict=True)
         ]
         if node.group_name is not None:
-            members = {each.name: each.type for each in scope.levels[0] if each.is_in_star}
+            members = {variable.name: variable.type for variable in scope.levels[0] if variable.is_in_star}
             type_ = Type("ARRAY", items=Type("OBJECT", fields=members))
             own.append(Variable(node.group_name.text, scope.width, has_fields=False, type=type_))
-        slots = {
-            normal(each, scope, is_exact=is_exact): first + number
-            for is_exact in (False, True)
-            for number, key in enumerate(keys)
-            for each in (key.expression, found[number])
-        }
-        levels = tuple(own), *scope.levels[1:]
-        after = Scope(
-            scope.tables, levels, scope.width + 1, grouped=slots, ungrouped=scope, around=scope.around
-        )
         group = [
-            replace(each, expression=expression) if each is key else each
-            for each, key, expression in zip(given, keys, found, strict=True)
+            replace(written, expression=expression) if written is key else written
+            for written, key, expression in zip(given, keys, expressions, strict=True)
         ]
-        return node.group and tuple(group), after
+        return node.group and tuple(group), scope.after_group(own, scope.width + 1, slots)
 
     def _columns(self, columns: _Columns, scope: Scope) -> tuple[_Columns, Type]:
         """The columns, and the type of a row."""

@@ -54,7 +54,6 @@ from stele.query.syntax.tree import (
     Sort,
     Source,
     Window,
-    column_names,
     has_query,
     own_parts,
     terms_of,
@@ -311,15 +310,15 @@ class QueryPlanner:
     def _with_bindings(self, let: Sequence[Binding], rows: Rows, scope: Scope) -> tuple[Rows, Scope]:
         """Append the values of LET to each row. Each can use those before it."""
         values: list[Evaluate] = []
-        for each in let:
-            values.append(self.compiler.compile(each.expression, scope))
-            scope = scope.bound(Variable(each.name.text, scope.width, has_fields=False, is_let=True))
+        for binding in let:
+            values.append(self.compiler.compile(binding.expression, scope))
+            scope = scope.with_let(binding)
 
         def bound(row: Row) -> Iterator[Row]:
-            for found in rows(row):
+            for extended in rows(row):
                 for value in values:
-                    found = (*found, value(found))
-                yield found
+                    extended = (*extended, value(extended))
+                yield extended
 
         return bound, scope
 
@@ -382,58 +381,40 @@ class QueryPlanner:
         return table if is_count and table not in self._past_tables else None
 
     def _grouped(
-        self, node: Select, rows: Rows, scope: Scope, found: tuple[Aggregate, ...], place: Place | None
+        self, node: Select, rows: Rows, scope: Scope, calls: tuple[Aggregate, ...], place: Place | None
     ) -> tuple[Rows, Scope]:
         """Rows with the group's keys, its aggregates, and the group itself if it is named."""
-        keys = node.group or ()
-        base = _width_before(scope)
-        names = column_names(tuple([Column(key.expression, key.name) for key in keys]))
-        variables = [Variable(name or "", base + n, has_fields=False) for n, name in enumerate(names)]
-        by_tree = {
-            normal(key.expression, scope, is_exact=is_exact): base + n
-            for is_exact in (False, True)
-            for n, key in enumerate(keys)
-        }
-        wanted = _once_each(found, scope)
-        found_once = wanted.values()
+        keys = [key.expression for key in node.group or ()]
+        base, names = _width_before(scope), clauses.key_names(node.group or ())
+        variables = [Variable(name, slot, has_fields=False) for slot, name in enumerate(names, base)]
+        wanted = _once_each(calls, scope)
         arguments = [
             None
-            if each.argument is None
+            if call.argument is None
             else self.compiler.aggregated(
-                each.function,
-                self._argument(each, each.argument, scope),
-                each.argument,
-                scope,
+                call.function, self._argument(call, call.argument, scope), call.argument, scope
             )
-            for each in found_once
+            for call in wanted.values()
         ]
         width = base + len(keys) + len(wanted)
-        members = [(each.name, each.slot) for each in scope.levels[0] if each.is_in_star]
+        members = [(variable.name, variable.slot) for variable in scope.levels[0] if variable.is_in_star]
         if node.group_name is not None:
             variables.append(Variable(node.group_name.text, width, has_fields=False))
-        outer = scope.levels[1:]
-        after = Scope(
-            scope.tables,
-            (tuple(variables), *outer),
-            width + (node.group_name is not None),
-            grouped=by_tree,
-            aggregates={each: base + len(keys) + n for n, each in enumerate(wanted)},
-            ungrouped=scope,
-            around=scope.around,
-        )
-        computing = [self.compiler.aggregating(each, scope) for each in found_once]
+        after = scope.after_group(variables, width + (node.group_name is not None), [*enumerate(keys, base)])
+        slots: dict[Node, int] = {call: slot for slot, call in enumerate(wanted, base + len(keys))}
+        computing = [self.compiler.aggregating(call, scope) for call in wanted.values()]
         aggregates = [
             Aggregation(*aggregated_in_key_order(compute, argument, place))
-            if place and argument and depends_on_order([each])
-            else Aggregation(compute, argument, accumulator_of(self.binder, each, scope, compute))
-            for each, compute, argument in zip(found_once, computing, arguments, strict=True)
+            if place and argument and depends_on_order([call])
+            else Aggregation(compute, argument, accumulator_of(self.binder, call, scope, compute))
+            for call, compute, argument in zip(wanted.values(), computing, arguments, strict=True)
         ]
         grouping = Grouping(
-            [self.compiler.compile(each.expression, scope) for each in keys],
+            [self.compiler.compile(key, scope) for key in keys],
             aggregates,
             members if node.group_name is not None else None,
         )
-        return lambda row: grouping.rows(row, rows(row)), after
+        return lambda row: grouping.rows(row, rows(row)), replace(after, aggregates=slots)
 
     def _argument(self, aggregate: Aggregate, node: Node, scope: Scope) -> Evaluate:
         """Only the result of a sum is rounded."""

@@ -282,7 +282,7 @@ class SourcePlanner:
                 lambda row: row[0].tables[table], frozenset()
             )
             return self._table(node, table, scope, inner, wishes)
-        around = Scope(scope.tables, width=scope.width) if node.is_closed else scope.in_from_clause()
+        around = scope.for_source(node)
         if is_recursion(node) and scope.width == 1 and not node.unpivot:  # It is read only once.
             values = self._streamed(node.expression, around)
             rows = _binding(node, lambda row: ((each, MISSING, MISSING) for each in values(row)))
