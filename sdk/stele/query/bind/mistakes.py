@@ -55,7 +55,7 @@ class Mistakes:
     def __init__(self, text: str, dialect: Dialect) -> None:
         self._text = text
         self._dialect = dialect
-        self._doubts: dict[str, None] = {}
+        self._type_warnings: dict[str, None] = {}
         self._warnings: dict[str, None] = {}
         self._expected: list[_Expected] = []
         self.suspects: dict[int | None, list[Suspect]] = {}
@@ -63,22 +63,22 @@ class Mistakes:
 
     def report(self, parameters: Sequence[Value], warn: Callable[[str], None]) -> None:
         """Raises EvaluationFailed for an impossible date as a bound, and in strict mode for a wrong type."""
-        doubts, warnings = [*self._doubts], [*self._warnings]
+        type_warnings, warnings = [*self._type_warnings], [*self._warnings]
         for number, declared, node, is_compared, is_list in self._expected:
             given = parameters[number]
-            for each in map(of_value, given if is_list and isinstance(given, list) else [given]):
-                if fact := _impossible(declared, each):
+            for type_ in map(of_value, given if is_list and isinstance(given, list) else [given]):
+                if fact := _impossible(declared, type_):
                     error = EvaluationFailed(f"parameter {number + 1}: {fact}", self._text, node.at)
                     if is_ordering(node):
                         raise error
                     warnings.append(str(error))
                     break
-                if is_compared and (fact := _mismatch(declared, each)):
-                    doubts.append(self._placed(fact, node))
+                if is_compared and (fact := _mismatch(declared, type_)):
+                    type_warnings.append(self._placed(fact, node))
                     break
-        if doubts and self._dialect.refuses_missing:
-            raise EvaluationFailed(doubts[0])
-        for text in (*doubts, *warnings):
+        if type_warnings and self._dialect.refuses_missing:
+            raise EvaluationFailed(type_warnings[0])
+        for text in (*type_warnings, *warnings):
             warn(text)
 
     def _placed(self, message: str, node: Node) -> str:
@@ -90,7 +90,7 @@ class Mistakes:
     def wrong_type(self, declared: Type, consequence: str, node: Node) -> None:
         """Warn of a use that a declared type does not have. In strict mode, it is an error."""
         if self._dialect.reports_mistakes:
-            self._doubts[self._placed(f"{_described(declared)}, {consequence}", node)] = None
+            self._type_warnings[self._placed(f"{_described(declared)}, {consequence}", node)] = None
 
     def beside(
         self, declared: Type, other: Type, node: Node, *, is_compared: bool, is_list: bool = False
@@ -108,7 +108,7 @@ class Mistakes:
                 raise LiteralInvalid(fact, self._text, node.at)
             self.warn(fact, node)
         elif is_compared and (fact := _mismatch(declared, other)):
-            self._doubts[self._placed(fact, node)] = None
+            self._type_warnings[self._placed(fact, node)] = None
 
     def suspect(self, origins: Iterable[int | None], names: tuple[Name, ...], message: str) -> None:
         """Warn unless a matching document has a field at this path, from one of these variables."""

@@ -35,7 +35,7 @@ from stele.query.execute.routines import called
 from stele.query.execute.run import Evaluate, Holds, Row, Run, Step, once_a_run
 from stele.query.execute.sorting import SortKey
 from stele.query.execute.strict import Strict
-from stele.query.execute.type_warnings import WATCHED, Watch, doubt_of, doubt_of_order, watch_of
+from stele.query.execute.type_warnings import WATCHED, Watch, order_warning_of, type_warning_of, watch_of
 from stele.query.syntax.comparisons import is_one_parameter, is_row
 from stele.query.syntax.tree import (
     Aggregate,
@@ -223,8 +223,8 @@ class Compiler:
 
     def sort_key(self, node: Node, scope: Scope) -> SortKey:
         """As `compile`, for ORDER BY."""
-        doubt = doubt_of_order(self.binder, node, node, scope)
-        return SortKey(self.compile(node, scope), self.dialect.sort_key, doubt)
+        type_warning = order_warning_of(self.binder, node, node, scope)
+        return SortKey(self.compile(node, scope), self.dialect.sort_key, type_warning)
 
     def unwrapped(self, evaluate: Evaluate) -> Evaluate:
         return (lambda row: plain(evaluate(row))) if self.dialect.has_exact_values else evaluate
@@ -560,14 +560,14 @@ class Compiler:
         )
         is_checked = self.dialect.refuses_wrong_types or is_row(node.operand)
         is_checked |= all(is_decided(given, each) for each in [*map(type_of, listed)] or [among])
-        doubt = None if is_checked else doubt_of(self.binder, node, (node.operand,), scope)
+        type_warning = None if is_checked else type_warning_of(self.binder, node, (node.operand,), scope)
 
         def look_up(members: Any, examples: Sequence[Value], value: Value, row: Row) -> Value:
-            found = has(members, value)
-            for each in examples:
-                if type(each) is not type(value) and doubt and found is not True and are_mixed(value, each):
-                    doubt(row, COMPARED)
-            return found
+            is_member = has(members, value)
+            for example in () if is_member is True else examples:
+                if type_warning and type(example) is not type(value) and are_mixed(value, example):
+                    type_warning(row, COMPARED)
+            return is_member
 
         if isinstance(node.collection, Collection) and not is_row(node.operand):
             values = [each.value for each in node.collection.items if isinstance(each, Literal_)]
@@ -678,15 +678,15 @@ class Compiler:
         if (routine := node.routine) is not None:
             return lambda values, row: routine.compute(values)
         compute = overloads.aggregating(self.binder, node.function, node, distinct=node.distinct)
-        doubt = None
+        type_warning = None
         if node.argument is not None and node.function in EXTREMES:
-            doubt = doubt_of_order(self.binder, node, node.argument, scope)
+            type_warning = order_warning_of(self.binder, node, node.argument, scope)
 
         def checked(values: list[Value], row: Row) -> Value:
-            found = compute(values)
-            if doubt is not None and is_wrong_extreme(node.function, found, values):
-                doubt(row, MISORDERED)
-            return found
+            result = compute(values)
+            if type_warning is not None and is_wrong_extreme(node.function, result, values):
+                type_warning(row, MISORDERED)
+            return result
 
         return checked
 

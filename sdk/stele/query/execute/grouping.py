@@ -14,7 +14,7 @@ from stele.query.bind import overloads
 from stele.query.bind.binder import Binder
 from stele.query.bind.scope import Scope
 from stele.query.execute.run import Evaluate, Row
-from stele.query.execute.type_warnings import doubt_of_order
+from stele.query.execute.type_warnings import order_warning_of
 from stele.query.syntax.tree import Aggregate
 from stele.query.values.arithmetic import RunningSum, mean
 from stele.query.values.functions import EXTREMES
@@ -156,7 +156,7 @@ def accumulator_of(
     of_values = overloads.aggregating(binder, "SUM" if is_sum else function, node, distinct=False)
     if is_sum:
         return partial(_Sum, of_values, is_mean=function == "AVG")
-    if function in EXTREMES and node.argument and doubt_of_order(binder, node, node.argument, scope):
+    if function in EXTREMES and node.argument and order_warning_of(binder, node, node.argument, scope):
         return partial(
             _Folded, lambda values: [of_values(values), *witnesses_of_order(function, values)], compute
         )

@@ -32,7 +32,7 @@ class SortKey:
 
     value: Evaluate
     key: Key = sort_key
-    doubt: TypeWarning | None = None
+    type_warning: TypeWarning | None = None
 
     def __call__(self, row: Row) -> Value:
         return self.value(row)
@@ -47,19 +47,19 @@ def sort(found: list[Keyed], order: Sequence[Sort]) -> None:
             found.sort(key=lambda each: (each[0][place] == _ABSENT_KEY) != sort.nulls_first)
 
 
-def check_order(found: Sequence[Keyed], keys: Sequence[SortKey], row: Row) -> None:
+def check_order(rows: Sequence[Keyed], keys: Sequence[SortKey], row: Row) -> None:
     """Report texts that have put sorted rows in another order than their numbers would."""
-    for place, doubt in enumerate(each.doubt for each in keys):
-        if doubt is None or not any(
-            each[place][0] == TEXT and is_numeric(each[place][1]) for each, _ in found
+    for place, type_warning in enumerate(key.type_warning for key in keys):
+        if type_warning is None or not any(
+            own[place][0] == TEXT and is_numeric(own[place][1]) for own, _ in rows
         ):
             continue
-        for (before, _), (after, _) in pairwise(found):
+        for (before, _), (after, _) in pairwise(rows):
             left, right = before[place][-1], after[place][-1]
             if _ABSENT_KEY in (before[place], after[place]) or before[:place] != after[:place]:
                 continue
             if are_misordered(left, right) if type(left) is type(right) is str else are_mixed(left, right):
-                doubt(row, MISORDERED)
+                type_warning(row, MISORDERED)
                 break
 
 
@@ -67,11 +67,11 @@ def with_order_check(rows: Rows, keys: Sequence[SortKey], order: Sequence[Sort])
     """Rows that an index has sorted. If it holds numbers as texts, all are read and checked as in a sort."""
 
     def checked(row: Row) -> Iterable[Row]:
-        found = iter(rows(row))
-        found = chain([*islice(found, 1)], found)
-        return ordered(found, lambda each: each, keys, order, None) if row[0].orders_number_texts else found
+        rest = iter(rows(row))
+        begun = chain([*islice(rest, 1)], rest)
+        return ordered(begun, lambda same: same, keys, order, None) if row[0].orders_number_texts else begun
 
-    return checked if any(each.doubt for each in keys) else rows
+    return checked if any(key.type_warning for key in keys) else rows
 
 
 ROWS_MAX = 1 << 60
@@ -117,14 +117,14 @@ def ordered(
     return [each for _, each in found[:end]]
 
 
-def _limits(found: Sequence[Keyed], keys: Sequence[SortKey]) -> dict[type, Any]:
+def _limits(rows: Sequence[Keyed], keys: Sequence[SortKey]) -> dict[type, Any]:
     """The first key of the last row, for the types of numbers that compare with it as their keys do.
 
     Empty if a dropped row could cause a warning about the order of a later key.
     """
-    if not found or any(each.doubt for each in keys[1:]):
+    if not rows or any(key.type_warning for key in keys[1:]):
         return {}
-    last = found[-1][0][0]
+    last = rows[-1][0][0]
     if last[0] != NUMBER or abs(last[1]) > INTEGER_MAX:
         return {}
     return {int: last[1], float: last[1], DeclaredDecimal: digits_of(last[1])}

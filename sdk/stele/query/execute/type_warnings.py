@@ -40,25 +40,25 @@ _ORDERINGS = frozenset(("<", ">", "<=", ">="))
 _COMPARISONS = _ORDERINGS | {"=", "<>"}
 
 
-def doubt_of(binder: Binder, node: Node, operands: Sequence[Node], scope: Scope) -> TypeWarning | None:
+def type_warning_of(binder: Binder, node: Node, operands: Sequence[Node], scope: Scope) -> TypeWarning | None:
     """How to report the use of these operands in `node`. None if there will be nothing to report."""
-    if not binder.dialect.converts_texts or any(_is_text(binder, each, scope) for each in operands):
+    if not binder.dialect.converts_texts or any(_is_text(binder, operand, scope) for operand in operands):
         return None
     places: dict[str, str] = {}
 
-    def doubt(row: Row, message: str) -> None:
+    def type_warning(row: Row, message: str) -> None:
         if binder.dialect.refuses_wrong_types:
             raise binder.failed(message, node)
         if message not in places:
             places[message] = str(binder.failed(message, node))
         row[0].context.warn(places[message])
 
-    return doubt
+    return type_warning
 
 
-def doubt_of_order(binder: Binder, node: Node, operand: Node, scope: Scope) -> TypeWarning | None:
-    """As `doubt_of`, for the order of an operand's values."""
-    return None if type_of(operand).is_declared else doubt_of(binder, node, (operand,), scope)
+def order_warning_of(binder: Binder, node: Node, operand: Node, scope: Scope) -> TypeWarning | None:
+    """As `type_warning_of`, for the order of an operand's values."""
+    return None if type_of(operand).is_declared else type_warning_of(binder, node, (operand,), scope)
 
 
 def _is_text(binder: Binder, node: Node, scope: Scope) -> bool:
@@ -76,21 +76,21 @@ def watch_of(
     sides = [*map(type_of, operands)]
     if operator != "IS DISTINCT FROM" and (operator not in _COMPARISONS or is_decided(*sides)):
         return None
-    orders = operator in _ORDERINGS and not any(each.is_declared for each in sides)
+    orders = operator in _ORDERINGS and not any(side.is_declared for side in sides)
     warns = not binder.dialect.refuses_wrong_types
     # Where types are checked, the comparison itself refuses a text and a number.
-    doubt = doubt_of(binder, node, operands, scope) if orders or warns else None
-    if doubt is None:
+    type_warning = type_warning_of(binder, node, operands, scope) if orders or warns else None
+    if type_warning is None:
         return None
 
     def watch(row: Row, left: Value, right: Value) -> None:
         if type(left) is not type(right):
             if warns and are_mixed(left, right):
-                doubt(row, COMPARED)
+                type_warning(row, COMPARED)
             elif warns and is_unfit(left, right):
-                doubt(row, UNFIT)
+                type_warning(row, UNFIT)
         elif orders and type(left) is str and are_misordered(left, right):
-            doubt(row, MISORDERED)
+            type_warning(row, MISORDERED)
 
     return watch
 

@@ -81,7 +81,7 @@ def _with_check(
 
     def checked(whole: Partition) -> Iterable[Value]:
         values = [*filter(is_known, map(argument, whole.rows))]
-        if key.doubt is not None and str in map(type, values):
+        if key.type_warning is not None and str in map(type, values):
             check_order(
                 sorted([([key.key(each)], None) for each in values], key=itemgetter(0)), [key], whole.rows[0]
             )
