@@ -86,7 +86,7 @@ class Members:
                     env=environment_of(tree),
                 )
 
-    def join(self, node_id: str, known: str) -> dict[str, str]:
+    def join(self, node_id: str, known: str, **own: object) -> dict[str, str]:
         """Starts a node beside the others that knows one of the founders; returns what to add it with."""
         http, raft = free_port(), free_port()
         founder = (self.root / f"{known}.toml").read_text().splitlines()
@@ -98,6 +98,7 @@ class Members:
             "raft_port": raft,
             "join": True,
             "peers": [peer for peer in settings["peers"] if peer.startswith(f"{known},")],
+            **own,
         }
         lines = [f"{name} = {json.dumps(value)}\n" for name, value in settings.items()]
         (self.root / f"{node_id}.toml").write_text("".join(lines))

@@ -1,4 +1,4 @@
-"""A cluster of 0.2.0 that uses its features is upgraded under writes. programs/features.py is its client."""
+"""A release's cluster that uses its features is upgraded under writes. programs/features.py is its client."""
 
 import json
 import os
@@ -10,7 +10,9 @@ import subprocess
 import sys
 from collections import defaultdict
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
+from urllib.request import Request, urlopen
 
 import pytest
 from pyrage import x25519
@@ -21,7 +23,7 @@ from chaos.lab.clock import Clock
 from stele.client import BlockingClient, ConstraintViolation
 from stele.common.files import write_private
 from storage.check import fsck
-from tests import commands
+from tests import commands, postgres_server
 from tests.cluster.members import Members
 from tests.hardware.softhsm import MODULE, SoftHsm
 from tests.node.provider import Provider
@@ -31,15 +33,16 @@ from tests.node.qldb.journals import SETTINGS, use_account
 from tests.node.trust.test_timestamping import Authority
 from tests.ports import free_port
 from tests.qldb.export.synthetic import write_sample
-from tests.releases import environment_of, outside, python, tree_of
+from tests.releases import V0_2, V0_3, environment_of, outside, python, services, tree_of
 from tests.releases.record import PROGRAMS
+from tests.releases.services import MIRROR, PAYMENTS
 from tests.required import lacking
 from tests.sink.test_events import SECRETS, mock_brokers, receiving
 from tests.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 
-RELEASE = "4deb6e8f"
+STANDBY = "n4"
 DAY_S = 86_400
 NOT_FOUND, CONFLICT, KEPT = 3, 4, 8
 STELED = (
@@ -51,10 +54,10 @@ STELED = (
 class Secured(Members):
     """Nodes with TLS and access control, which share a clock and look for expired contents often."""
 
-    def __init__(self, root, clock):
+    def __init__(self, root, clock, release):
         super().__init__(root, insecure=False, access_control=True, first_token=FIRST_TOKEN)
-        self.clock = clock
-        self.trees = dict.fromkeys(self.http, tree_of(RELEASE))
+        self.clock, self.release, self.voters = clock, release, tuple(self.http)
+        self.trees = dict.fromkeys(self.http, tree_of(release))
         self.configure(
             **{f"{each}_ca_file": f"{root}/tls/ca.pem" for each in ("raft", "http", "http_client")},
             **{f"{each}_certificate_file": f"{root}/tls/NODE.pem" for each in ("raft", "http")},
@@ -73,7 +76,7 @@ class Secured(Members):
     def start(self, *node_ids):
         for node_id in node_ids or self.http:
             tree = self.trees.get(node_id)
-            program = STELED.format("expiring" if tree else "retention_expiry")
+            program = STELED.format("expiring" if tree and self.release == V0_2 else "retention_expiry")
             with (self.root / f"{node_id}.log").open("ab") as log:
                 self._processes[node_id] = subprocess.Popen(
                     [sys.executable, "-Pc", program, "serve", "--config", self.root / f"{node_id}.toml"],
@@ -86,6 +89,22 @@ class Secured(Members):
     def until_whole(self):
         stele("cluster status --wait --wait-s 90")
 
+    def add_standby(self):
+        self.trees[STANDBY] = tree_of(self.release)
+        own = {"read_log_file": f"{self.root}/{STANDBY}.reads"}
+        for protocol in ("raft", "http"):
+            own[f"{protocol}_certificate_file"] = f"{self.root}/tls/{STANDBY}.pem"
+            own[f"{protocol}_key_file"] = f"{self.root}/tls/{STANDBY}-key.pem"
+        place = "{id} --zone {zone} --raft {raft} --http {http}".format_map(self.join(STANDBY, "n0", **own))
+        old(self.release, "stele.cli", f"cluster add {place} --standby")
+
+    def journal(self, node_id, ledger):
+        """The blocks that this node has itself."""
+        address = f"{self.url(node_id)}/v1/ledgers/{ledger}/export?consistency=snapshot"
+        request = Request(address, headers={"Authorization": f"Bearer {TOKEN}"})  # noqa: S310
+        with urlopen(request, context=ssl.create_default_context(cafile="tls/ca.pem")) as response:  # noqa: S310
+            return response.readlines()[1:]
+
 
 def stele(command, code=0):
     done = commands.stele(*shlex.split(command))
@@ -93,8 +112,8 @@ def stele(command, code=0):
     return done.out
 
 
-def old(module, command):
-    return python(tree_of(RELEASE), "-m", module, *shlex.split(command))
+def old(release, module, command):
+    return python(tree_of(release), "-m", module, *shlex.split(command))
 
 
 def features(release, *steps):
@@ -102,9 +121,9 @@ def features(release, *steps):
 
 
 @contextmanager
-def old_process(*arguments, **options):
+def old_process(release, *arguments, **options):
     command = [sys.executable, "-P", *map(str, arguments)]
-    with subprocess.Popen(command, env=environment_of(tree_of(RELEASE)), **options) as process:
+    with subprocess.Popen(command, env=environment_of(tree_of(release)), **options) as process:
         try:
             yield process
         finally:
@@ -117,23 +136,23 @@ def rotate_keys(steled):
     steled("keys rotate-log --config n0.toml")
 
 
-def add_other_keys(hsm):
+def add_other_keys(release, hsm):
     """Give each node an ML-DSA key, and move the other key of n2 into hardware."""
     uri = hsm.uri(hsm.token(), "n2")
-    old("node.cli.main", f"keys create {uri}")
+    old(release, "node.cli.main", f"keys create {uri}")
     for options in ("n0.toml", "n1.toml", f"n2.toml --uri {uri}"):
-        old("node.cli.main", f"keys rotate-replica --ml-dsa --config {options}")
+        old(release, "node.cli.main", f"keys rotate-replica --ml-dsa --config {options}")
     with Path("n2.toml").open("a") as file:
         file.write(f"cosigner_key_file = {json.dumps(uri)}\n")
-    old("stele.cli", "policy make bank --required 3 -o all.policy")
-    old("stele.cli", "policy make bank --required 3 --ml-dsa -o ml-dsa.policy")
+    old(release, "stele.cli", "policy make bank --required 3 -o all.policy")
+    old(release, "stele.cli", "policy make bank --required 3 --ml-dsa -o ml-dsa.policy")
 
 
-def start_witness(stack):
+def start_witness(release, stack):
     """Returns the line of a policy that names it."""
     port, name = free_port(), "witness.example/w1"
     command = f"-m stele.cli witness --name {name} --logs policy --data witness --port {port}"
-    witness = stack.enter_context(old_process(*command.split(), stderr=subprocess.PIPE, text=True))
+    witness = stack.enter_context(old_process(release, *command.split(), stderr=subprocess.PIPE, text=True))
     key = re.search(rf"{name}\S+", witness.stderr.readline())[0]
     return f"witness w1 {key} http://127.0.0.1:{port}\n"
 
@@ -146,17 +165,17 @@ def aws(monkeypatch):
 
 
 @pytest.fixture
-def members(tmp_path, monkeypatch, aws):
+def members(release, tmp_path, monkeypatch, aws):
     """The old cluster after a key rotation, with contents that are three days old."""
     library = shim.build(tmp_path)
     if library is None or shutil.which("openssl") is None or MODULE is None:
         lacking("needs a C compiler, openssl and softhsm2")
     hsm = SoftHsm(tmp_path)
     clock = Clock(library, tmp_path / "clock")
-    members = Secured(tmp_path, clock)
+    members = Secured(tmp_path, clock, release)
     (tmp_path / "other").mkdir()
     other = Members(tmp_path / "other", ids=["n9"], cluster="other")
-    other.trees = {"n9": tree_of(RELEASE)}
+    other.trees = {"n9": tree_of(release)}
     monkeypatch.chdir(tmp_path)
     for name, value in {
         "XDG_STATE_HOME": tmp_path / "memory",
@@ -177,24 +196,27 @@ def members(tmp_path, monkeypatch, aws):
     with monkeypatch.context() as earlier:
         for name, value in clock.environment.items():
             earlier.setenv(name, value)
-        hosts = ",".join(f"{each}=127.0.0.1" for each in members.http)
+        nodes = *members.http, STANDBY
+        hosts = ",".join(f"{each}=127.0.0.1" for each in nodes)
         old(
-            "node.cli.main", f"certificates create --cluster stele --out tls --nodes n0,n1,n2 --hosts {hosts}"
+            release,
+            "node.cli.main",
+            f"certificates create --cluster stele --out tls --nodes {','.join(nodes)} --hosts {hosts}",
         )
-    old("node.cli.main", "certificates client loader --cluster stele --out tls")
+    old(release, "node.cli.main", "certificates client loader --cluster stele --out tls")
 
     with ExitStack() as stack:
         stack.enter_context(other.running())
         stack.enter_context(members.running())
-        features(RELEASE, "past")
+        features(release, "past")
         members.stop_everything()
         clock.set(0)
         members.start()
-        rotate_keys(lambda command: old("node.cli.main", command))
-        add_other_keys(hsm)
-        old("stele.cli", "policy update policy -o policy")
+        rotate_keys(lambda command: old(release, "node.cli.main", command))
+        add_other_keys(release, hsm)
+        old(release, "stele.cli", "policy update policy -o policy")
 
-        witness = start_witness(stack)
+        witness = start_witness(release, stack)
         Path("witnesses").write_text(f"{witness}quorum w1\n")
         replicas, _, _ = Path("policy").read_text().rpartition("quorum ")
         Path("witnessed.policy").write_text(f"{replicas}{witness}group both all replicas w1\nquorum both\n")
@@ -226,8 +248,11 @@ def aws_credentials():
 
 def upgrade_under_writes(members):
     log = Path("acknowledged")
-    arguments = PROGRAMS / "writer.py", "policy", *map(members.url, members.http)
-    with log.open("w") as output, old_process(*arguments, stdin=subprocess.PIPE, stdout=output) as writer:
+    arguments = PROGRAMS / "writer.py", "policy", *map(members.url, members.voters)
+    with (
+        log.open("w") as output,
+        old_process(members.release, *arguments, stdin=subprocess.PIPE, stdout=output) as writer,
+    ):
 
         def write_more():
             wanted = log.read_text().count("\n") + 30
@@ -238,7 +263,8 @@ def upgrade_under_writes(members):
             members.stop(node_id)
             del members.trees[node_id]
             members.start(node_id)
-            lead(node_id)
+            if node_id != STANDBY:
+                lead(node_id)
             write_more()
             yield
         writer.stdin.close()
@@ -262,7 +288,7 @@ def lead(node_id):
             client.transfer_leadership(node_id)
 
 
-def use_new_features():
+def use_features_of_0_3():
     for statement in (
         "CREATE TABLE fees (id INT, account STRING REFERENCES accounts, PRIMARY KEY (id))",
         "INSERT INTO fees (id, account) VALUES (1, 'ada')",
@@ -327,8 +353,11 @@ def destinations():
         yield receiver, brokers
 
 
-def test_every_feature_survives_an_upgrade_under_writes(members, aws, destinations, tmp_path):
-    before = json.loads(features(RELEASE, "use", "answers"))
+@contextmanager
+def features_in_use(members, aws, destinations):
+    """Use the features of 0.2.0 before and after an upgrade. Yields a check for the time between."""
+    release = members.release
+    before = json.loads(features(release, "use", "answers"))
     shutil.copytree("backups", "restored/backups")
     shutil.copy("log-key.pem", "restored")
     session = driver.Driver(members.url("n0"), "dmv", **aws_credentials())
@@ -337,14 +366,16 @@ def test_every_feature_survives_an_upgrade_under_writes(members, aws, destinatio
     people = session.run("SELECT * FROM _ql_committed_Person")
     begun = [
         outside.approve_by_passkey(members.url("n0")),
-        outside.send_events(tree_of(RELEASE), *destinations),
+        outside.send_events(tree_of(release), *destinations),
         outside.export_and_stream(members.url("n0"), aws, aws_credentials()),
     ]
     for each in begun:
         next(each)
 
-    for _ in upgrade_under_writes(members):
-        assert json.loads(features(RELEASE, "answers")) == before
+    def check_answers():
+        assert json.loads(features(release, "answers")) == before
+
+    yield check_answers
     reads = Path("n2.reads").stat().st_size
     assert json.loads(features(None, "answers")) == before
     assert Path("n2.reads").stat().st_size > reads
@@ -352,14 +383,110 @@ def test_every_feature_survives_an_upgrade_under_writes(members, aws, destinatio
     assert session.run("SELECT * FROM _ql_committed_Person") == people
     session.run("UPDATE Person SET height = 1.66")
 
-    features(RELEASE, "finish")
+    features(release, "finish")
     for each in begun:
         next(each, None)
-    features(RELEASE, "verify")
+    features(release, "verify")
     features(None, "verify")
-    use_new_features()
+    use_features_of_0_3()
     revert_and_encrypt()
     for node_id in members.http:
         members.stop(node_id)
-        assert fsck.check(tmp_path / node_id).findings == []
-    restore(tmp_path / "restored")
+        assert fsck.check(members.root / node_id).findings == []
+    restore(members.root / "restored")
+
+
+@pytest.mark.parametrize("release", [V0_2])
+def test_every_feature_survives_an_upgrade_under_writes(members, aws, destinations):
+    with features_in_use(members, aws, destinations) as check_answers:
+        for _ in upgrade_under_writes(members):
+            check_answers()
+
+
+def write_files_of_0_3():
+    """Write receipts, and encrypted exports and backups. Returns functions that verify them."""
+    identity = x25519.Identity.generate()
+    write_private(Path("old.identity"), str(identity).encode())
+    recipient, reader = f"--recipient {identity.to_public()}", "--identity old.identity --policy policy"
+    released = partial(old, V0_3, "stele.cli")
+    released(f"backup create old.vault --token-file backup.token {recipient}")
+    checks = [partial(commands.steled, "check-backup", "old.vault", *reader.split())]
+    for ledger in (MIRROR, PAYMENTS):
+        total = "'SELECT SUM(amount) FROM transfers'"
+        released(f"receipt query {ledger} {total} --cosigned -o {ledger}.cosigned --policy policy")
+        released(f"receipt get {ledger} accounts 1 --history -o {ledger}.receipt --policy policy")
+        released(f"export {ledger} -o {ledger}.age {recipient} --policy policy")
+        checks += [
+            partial(stele, f"verify {ledger}.cosigned --policy policy"),
+            partial(stele, f"verify {ledger}.receipt --policy policy"),
+            partial(stele, f"verify --file {ledger}.age {reader}"),
+        ]
+    return checks
+
+
+def use_features_of_0_4(payer):
+    payer.sql("CREATE TABLE tickets (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, n int)")
+    assert payer.sql("INSERT INTO tickets (n) VALUES (7), (8) RETURNING id") == [(1,), (2,)]
+    with connect() as client:
+        inserted = "SELECT VALUE key FROM changes() WHERE table_name = 'transfers' AND operation = 'insert'"
+        assert set(client.ledger(PAYMENTS).query(inserted)) >= set(map(str, payer.acknowledged))
+        (opened,) = json.loads(stele("period rotate audit --by year -o json"))
+        client.ledger(opened["ledger"]).put("events", "first", {"upgraded": True})
+    stele("period verify audit --policy policy")
+
+
+@pytest.mark.parametrize("release", [V0_3])
+def test_a_source_a_gateway_and_a_standby_are_upgraded_under_writes(members, aws, destinations):
+    members.add_standby()
+    old(V0_3, "stele.cli", f"ledger create {PAYMENTS}")
+    with (
+        features_in_use(members, aws, destinations) as check_answers,
+        postgres_server.running() as postgres,
+        services.source(tree_of(V0_3), postgres) as (source, shop),
+        services.gateway(tree_of(V0_3)) as (gateway, payer),
+        connect() as client,
+    ):
+
+        def check_services(comparing_release):
+            for service, application in ((source, shop), (gateway, payer)):
+                application.transfer_more()
+                service.check()
+            compare = "source", "compare", MIRROR, postgres.dsn, "--policy", "policy", "-o", "json"
+            tree = comparing_release and tree_of(comparing_release)
+            assert json.loads(python(tree, "-m", "stele.cli", *compare))["rows"] > 1
+
+        def is_copied():
+            source.check()
+            return commands.stele("document", "get", MIRROR, "accounts", "1").code == 0
+
+        eventually(is_copied, "the source has copied its tables")
+        check_services(V0_3)
+        file_checks = write_files_of_0_3()
+        for _ in upgrade_under_writes(members):
+            check_services(V0_3)
+            check_answers()
+        for service in (source, gateway):
+            service.upgrade()
+            check_services(None)
+        shop.stop()
+        payer.stop()
+        stele(f"source compare {MIRROR} {postgres.dsn} --policy policy")
+        shop.check_transfers(client.ledger(MIRROR))
+        payer.check_transfers(client.ledger(PAYMENTS))
+        for check in file_checks:
+            check()
+        use_features_of_0_4(payer)
+
+        def standby_has_the_journals():
+            ledgers = MIRROR, PAYMENTS, "books", "bank", "audit-periods"
+            return all(
+                members.journal(STANDBY, name) == members.journal("n0", name) != [] for name in ledgers
+            )
+
+        eventually(
+            lambda: client.cluster(consistency="strong").member(STANDBY).lag_s == 0, "it has caught up"
+        )
+        eventually(standby_has_the_journals, "the standby has the same journals")
+        assert client.cluster(consistency="strong").member(STANDBY).role == "standby"
+        for ledger in (MIRROR, PAYMENTS):
+            old(V0_3, "stele.cli", f"verify {ledger} --policy policy")
