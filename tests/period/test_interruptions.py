@@ -13,7 +13,8 @@ from stele.client import Conflict, NotFound
 from stele.period.deletion import Archive
 from stele.period.names import is_open, periods_among
 from stele.period.rotation import rotate
-from tests.period.conftest import connect
+from tests.node.served import ServedNode
+from tests.period.conftest import ANY_TIME, Calendar, Log, connect
 
 
 class Killed(Exception):
@@ -131,29 +132,29 @@ def test_killed_in_its_first_run(log, tmp_path, reads, stride):
 
 
 @pytest.mark.parametrize(
-    ("days", "reads", "moments"),
+    ("days", "moment"),
     [
-        pytest.param(0, False, [0], id="closes the open period"),
-        pytest.param(2, False, [0], id="creates a deleted period"),
-        pytest.param(1, False, [10], id="opens an ended period"),
-        *[
-            pytest.param(
-                days,
-                True,
-                range(first, 1_000, 3),
-                id=f"every third moment, {days} days",
-                marks=pytest.mark.slow,
-            )
-            for first, days in enumerate((0, 1, 3))
-        ],
+        pytest.param(0, 0, id="closes the open period"),
+        pytest.param(2, 0, id="creates a deleted period"),
+        pytest.param(1, 10, id="opens an ended period"),
     ],
 )
-def test_a_slow_run_wakes_after_other_runs(log, tmp_path, days, reads, moments):
-    series = log.name
-    for moment in moments:
-        log.name = f"{series}x{moment}"
-        if not overtaken(log, Archive(tmp_path / log.name), moment, days, reads=reads):
-            break
+def test_a_slow_run_wakes_after_other_runs(log, tmp_path, days, moment):
+    assert overtaken(log, Archive(tmp_path / "exports"), moment, days, reads=False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first", range(3))
+@pytest.mark.parametrize("days", [0, 1, 3])
+def test_a_slow_run_wakes_at_each_request(tmp_path, days, first):
+    """Each moment needs a series, so three nodes share the moments to stay within the limit of ledgers."""
+    with ServedNode(tmp_path, ANY_TIME) as node, connect(node) as client:
+        calendar = Calendar(node)
+        for moment in range(first, 1_000, 3):
+            log = Log(node, calendar, client)
+            if not overtaken(log, Archive(tmp_path / log.name), moment, days, reads=True):
+                break
+    assert 16 <= moment < 990
 
 
 def overtaken(log, archive, moment, days, *, reads):

@@ -67,7 +67,8 @@ def rotate_series(
     export_to
         A folder to export each period to before its deletion. From then on, deletions need this option.
     adopt
-        Accept a ledger that has the present period's name and documents. It is deleted like any period.
+        Accept a ledger that has the present period's name and documents. It gets the series' deletion
+        protection in place of its own, and is deleted like any period.
     """
     if recipient and export_to is None:
         raise UsageError("--recipient is for exports: give --export-to")

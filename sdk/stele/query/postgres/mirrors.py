@@ -90,9 +90,8 @@ def with_texts_set_aside(cast: Typed) -> Typed:
             return note
         return None if (found := reading.compute(value, unfit)) is None else write.compute(found)
 
-    if (
-        write.name.startswith("cut(") and field.mirrors != "_interval"
-    ):  # Intervals are stored in another style.
+    # Intervals are stored in another style.
+    if write.name.startswith("cut(") and field.mirrors != "_interval":
         routine = Routine(f"text of {reading.name}", compute, "all")
         write.shortcut = lambda node: Call.of(routine, node.arguments[0].arguments)
     return cast
