@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from chaos.lab.access import TOKEN
 from chaos.model.exchange import Answer, Wrong
@@ -32,7 +33,6 @@ from node.cli import main as server
 from stele.cli import main as command_line
 from stele.client import BlockingClient, TrustPolicy
 from stele.format.api_token import key_id_of, token_hash
-from stele.key_files.private_keys import encode_private_key
 
 TIMEOUT_S = 30.0
 _POLL_S = 0.05
@@ -112,7 +112,7 @@ class Node:
             "steled.toml": "".join(
                 f"{key} = {json.dumps(each)}\n" for key, each in settings.items()
             ).encode(),
-            "log-key.pem": log_key or encode_private_key(Ed25519PrivateKey.generate()),
+            "log-key.pem": log_key or _new_key(),
             "token": TOKEN.encode(),
         }.items():
             (folder / name).touch(0o600)
@@ -186,6 +186,10 @@ def _serve(folder: Path) -> None:
     if find_spec(_EXPIRY_MODULE):  # A release may be under test.
         vars(import_module(_EXPIRY_MODULE))["EXPIRY_INTERVAL_S"] = _EXPIRY_INTERVAL_S
     server.main(["serve", "--config", str(folder / "steled.toml")])
+
+
+def _new_key() -> bytes:
+    return Ed25519PrivateKey.generate().private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 
 
 def _end_with_parent() -> None:

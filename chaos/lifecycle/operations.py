@@ -5,14 +5,19 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
+from importlib.util import find_spec
 
 from chaos.checkers.traces import search_bytes
 from chaos.lifecycle import checks, expiry, steps
 from chaos.lifecycle.nodes import stele
 from chaos.lifecycle.world import LEDGER, Backup, Consumer, Copy, Impossible, Proof, World
 from stele.client import TrustPolicy
-from stele.common.observer import Meter, Observer
 from stele.journal import Until, VerifiedExport, export_journal, import_export, move_ledger
+
+if find_spec("stele.common"):
+    from stele.common.observer import Meter, Observer
+else:  # A release is under test.
+    from stele.observer import Meter, Observer  # type: ignore[attr-defined, no-redef]
 
 
 def rotate_keys(world: World) -> None:
