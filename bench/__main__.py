@@ -65,6 +65,7 @@ def compare(
     rounds: Annotated[int, Parameter(validator=validators.Number(gte=1, lte=20))] | None = None,
     documents: Documents | None = None,
     only: str | None = None,
+    against: str | None = None,
     insecure: bool = False,
     seals: bool = True,
     data: Path | None = None,
@@ -78,6 +79,7 @@ def compare(
     rounds: how often Stele and etcd take turns in each case
     documents: number of documents in a bulk load
     only: measure only this one, stele or etcd
+    against: also measure the nodes of this commit
     insecure: let Stele's nodes replicate over plain TCP instead of mutual TLS
     seals: let Stele write seals, which proofs of state need
     data: folder for the clusters' data; by default a temporary one under var/
@@ -96,7 +98,7 @@ def compare(
         report.save(rows, notes, path)
         print(f"\nSaved as {path}")
 
-    _with_clusters(measured, data, only, insecure=insecure, seals=seals)
+    _with_clusters(measured, data, only, against=against, insecure=insecure, seals=seals)
 
 
 @app.command(name="bank")
@@ -520,6 +522,7 @@ def _with_clusters(
     data: Path | None,
     only: str | None,
     *,
+    against: str | None = None,
     nodes: int = NODES,
     insecure: bool = False,
     seals: bool = True,
@@ -527,9 +530,8 @@ def _with_clusters(
     """Start the clusters, print the environment, measure, and end every process that was started."""
     Path("var").mkdir(exist_ok=True)
     folder = data or Path(tempfile.mkdtemp(prefix="bench-", dir="var"))
-    kinds: dict[str, Callable[[Path], Peer]] = {
-        "stele": partial(Stele, nodes=nodes, insecure=insecure, seals=seals)
-    }
+    stele = partial(Stele, nodes=nodes, insecure=insecure, seals=seals)
+    kinds: dict[str, Callable[[Path], Peer]] = {"stele": stele}
     if etcd.installed():
         kinds["etcd"] = etcd.Etcd
     if only is not None:
@@ -539,6 +541,9 @@ def _with_clusters(
     peers: list[Peer] = []
 
     async def run() -> None:
+        if against is not None:
+            python_path = builds.python_path(builds.of_commit(against, folder / "build"))
+            kinds["other"] = partial(stele, python_path=python_path, commit=against)
         for name, kind in kinds.items():
             (folder / name).mkdir(parents=True)
             peers.append(kind(folder / name))

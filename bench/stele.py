@@ -38,8 +38,9 @@ class Stele:
         insecure: bool = False,
         seals: bool = True,
         python_path: str | None = None,
+        commit: str | None = None,
     ) -> None:
-        """`python_path` has the packages of another build."""
+        """`python_path` has the packages of another build, and `commit` names that build in reports."""
         self._python_path = python_path
         self.folder = folder
         self._nodes = nodes
@@ -51,6 +52,8 @@ class Stele:
         self._demo: subprocess.Popen[bytes] | None = None
         self._loads = 0
         self.version = version("stele-server")
+        if commit is not None:
+            self.name, self.version = f"stele at {commit}", "from git"
         command = f"steled demo --nodes {nodes} --data … --port {self._port}"
         self.command = " ".join([command, *self._flags])
 

@@ -68,10 +68,13 @@ async def run(peers: Sequence[Peer], plan: Plan, report: Callable[[Row], None]) 
             for peer in peers:
                 add(row_of(case, connections, peer, results[peer.name]))
     for turn in zip_longest(*(peer.loads for peer in peers)):
-        for peer, load in zip(peers, turn, strict=True):
-            if load is not None:
-                await rest(peers)
-                add(await load_turn(peer, load, plan))
+        loads = {peer: load for peer, load in zip(peers, turn, strict=True) if load is not None}
+        samples: dict[Peer, list[Row]] = {peer: [] for peer in loads}
+        for peer in in_turns(list(loads), plan.rounds):
+            await rest(peers)
+            samples[peer].append(await load_turn(peer, loads[peer], plan))
+        for peer_samples in samples.values():
+            add(median_row(peer_samples))
     return rows
 
 
@@ -114,6 +117,10 @@ async def load_turn(peer: Peer, load: Load, plan: Plan) -> Row:
         generator_cores=(process_time() - generator_s) / loaded.elapsed_s,
         peer_cores=(peer_cpu_s(peer) - peer_s) / loaded.elapsed_s,
     )
+
+
+def median_row(rows: Sequence[Row]) -> Row:
+    return sorted(rows, key=lambda row: row.per_s)[len(rows) // 2]
 
 
 def peer_cpu_s(peer: Peer) -> float:
