@@ -301,7 +301,13 @@ def test_hints_are_found_in_linear_time(text: str) -> None:
 
 @pytest.mark.parametrize(
     "statement",
-    ["UPDATE t SET a = 1, b = )", "SELECT 'a JOIN b USING (c)' )", "DELETE FROM t WHERE )", "USE a )"],
+    [
+        "UPDATE t SET a = 1, b = )",
+        "SELECT 'a JOIN b USING (c)' )",
+        "DELETE FROM t WHERE )",
+        "USE a )",
+        "INSERT INTO t VALUE {'id': 1,, 'a': 2} ON CONFLICT (id) DO NOTHING",
+    ],
 )
 def test_other_mistakes_keep_their_position(statement: str) -> None:
     with pytest.raises(QueryInvalid) as caught:

@@ -34,7 +34,7 @@ _HINTS: Mapping[str, str] = {
         "write INSERT INTO t VALUE {…} AT 'key' ON CONFLICT DO UPDATE EXCLUDED to set all new fields; for "
         "other changes, write UPDATE t SET …, and INSERT if its answer is empty"
     ),
-    r"(MERGE|REPLACE|UPSERT|INSERT OR|INSERT IGNORE)\b|INSERT .* ON CONFLICT ?\(": UPSERT,
+    r"(MERGE|REPLACE|UPSERT|INSERT OR|INSERT IGNORE)\b": UPSERT,
     r"EXEC\b": "contents are erased with `stele erasure create`, or by a driver of Amazon QLDB",
     # Changes of tables.
     r"ALTER TABLE \S+ ADD INDEX( \S+)? ?\(": "write CREATE INDEX ON t (a, b)",
