@@ -272,6 +272,26 @@ async def test_a_cosigned_answer_covers_the_time_zone(cluster, sql):
         verify_query_receipt(json.dumps(receipt | {"time_zone": "America/Lima"}).encode(), policy)
 
 
+@pytest.mark.parametrize("field", ["dialect", "time_zone"])
+async def test_replicas_that_lack_a_member_of_the_statement_need_an_upgrade(cluster, sql, field):
+    refusal = Problem("invalid-field", f"Object contains unknown field `{field}`", field=field)
+    _, second, third = map(answers, cluster.nodes)
+    with (
+        patch.object(second, "sign", side_effect=refusal),
+        patch.object(third, "sign", side_effect=refusal),
+        pytest.raises(SteleError) as caught,
+    ):
+        await sql.cosigned(Statement("SELECT no FROM invoices WHERE no = 7", time_zone="Europe/Berlin"))
+    assert caught.value.slug == "upgrade-incomplete"
+
+
+async def test_an_index_of_the_past_keeps_the_rules_of_the_dialect(client, sql, table):
+    await run(sql, f"CREATE INDEX ON {table} (n)")
+    seq = (await client.ledger("books").table(table)).read_seq
+    text = f"SELECT (SELECT id FROM {table}) FROM {table} AS OF SEQ {seq} WHERE n = 10"
+    assert await sqlstate(run(sql, text)) == "21000"
+
+
 async def test_a_default_keeps_the_instant_of_the_session_that_defined_it(sql):
     async def run_in(zone, text):
         return [row async for each in sql.run(Statement(text, time_zone=zone)) for row in each.rows]

@@ -117,6 +117,12 @@ def test_the_past_is_readable():
     assert [*planned("SELECT id, n FROM t AS OF SEQ $1").rows(node.tables, ["3"])] == [["2", "8"]]
 
 
+def test_the_null_of_json_is_not_the_null_of_sql():
+    values = "(VALUES ('null'::jsonb), (NULL), ('[]'), ('null')) AS v (j)"
+    rows = answer(f"SELECT j, count(*) FROM {values} GROUP BY j")  # noqa: S608
+    assert dict(rows) == {"null": "2", None: "1", "[]": "1"}
+
+
 def test_a_revision_that_does_not_fit_the_declaration_is_an_error():
     node = ledger()
     node.history["t"] = [("2", {"id": 2, "n": "eight"})]
