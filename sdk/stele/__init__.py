@@ -1,6 +1,10 @@
 """Stele, a ledger database: formats, verifier, client and command line.
 
-Importing this package loads nothing else: import what you need from its subpackages.
+A subpackage is loaded when it is imported or first used.
 """
 
+from stele.format.lazy import export_lazily
+
 __version__ = "0.4.0"
+
+export_lazily(__name__)

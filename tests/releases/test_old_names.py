@@ -1,5 +1,7 @@
 """Settings, parameters and functions of the first release do what they did."""
 
+import subprocess
+import sys
 from pkgutil import resolve_name
 
 import pytest
@@ -104,3 +106,12 @@ def test_a_moved_name_is_found_and_warns(old, new):
         assert resolve_name(old) is resolve_name(new)
     with pytest.raises(AttributeError):
         resolve_name(f"{old}_misspelt")
+
+
+def test_modules_that_an_import_once_loaded_are_attributes_of_their_packages():
+    program = (
+        "import stele.journal\n"
+        "stele.text.restored, stele.observer.Observer, stele.format.merkle, stele.verify.export\n"
+        "assert not hasattr(stele, 'misspelt') and not hasattr(stele.verify, '__main__')"
+    )
+    subprocess.run([sys.executable, "-c", program], check=True)

@@ -5,18 +5,22 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 from importlib import import_module
+from importlib.util import find_spec
 
 
 def export_lazily(package: str, **modules: Sequence[str]) -> None:
-    """Let `package` find names in its `modules`, so that importing one module does not import the others."""
+    """Let `package` find its modules, and the names that `modules` lists for them.
+
+    Importing one module then need not import the others, although programs use them as attributes.
+    """
     homes = {name: module for module, names in modules.items() for name in names}
     members = vars(sys.modules[package])
 
     def find(name: str) -> object:
-        if name in modules:
+        if name in homes:
+            return getattr(import_module(f"{package}.{homes[name]}"), name)
+        if name.isidentifier() and not name.startswith("_") and find_spec(f"{package}.{name}"):
             return import_module(f"{package}.{name}")
-        if name not in homes:
-            raise AttributeError(f"module {package!r} has no attribute {name!r}")
-        return getattr(import_module(f"{package}.{homes[name]}"), name)
+        raise AttributeError(f"module {package!r} has no attribute {name!r}")
 
     members.update(__getattr__=find, __dir__=lambda: sorted({*members, *homes}))
