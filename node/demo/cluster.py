@@ -24,6 +24,7 @@ from node.demo.demo_words import policy_text, ready_text
 from node.demo.drill_desk import DrillDesk, wipe_what_drills_left
 from node.demo.supervisor import OWN_VARIABLES, NodeProcess, Supervisor
 from node.trust.keys.signing_keys import create_log_key, load_log_keys
+from stele.common.extras import install_advice
 
 _RAFT_PORT_OFFSET = 100
 _HOST = "127.0.0.1"
@@ -316,6 +317,8 @@ class DemoCluster:
         if has_gateway:
             # Only now, so that the kernel cannot choose the port of a node.
             self._gateway.listen(_HOST, self._postgres_port)
+        elif self._postgres_port:
+            _say(f"warning: --postgres-port needs the gateway: {install_advice('gateway')}")
         await self._desk.start()
         self._write_ready_file()
         sys.stdout.write(ready_text(self._peers, verifier_key, self._policy_file, self._gateway.address))

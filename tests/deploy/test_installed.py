@@ -8,6 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from stele.common.extras import install_advice
 from tests.house.tree import ROOT, relative, repository_files
 from tests.ports import free_demo_port
 from tests.waiting import eventually
@@ -39,7 +40,7 @@ def follow_readme(commands, port):
     assert b"100.50" in subprocess.check_output(["bash", "-euc", script], env=environment)
 
 
-def test_demo_query_verify_and_backup(tmp_path, monkeypatch):
+def test_demo_query_verify_and_backup(tmp_path, monkeypatch, capfd):
     monkeypatch.delenv("PYTHONPATH", raising=False)
     commands = install(tmp_path)
     port, project = free_demo_port(), tmp_path / "project"
@@ -57,7 +58,8 @@ def test_demo_query_verify_and_backup(tmp_path, monkeypatch):
 
     for unknown in ("help", "documnt"):
         assert "document" in stele(unknown, code=2)
-    with subprocess.Popen([commands / "steled", "demo", f"--port={port}", "--ready-file=ready"]) as demo:
+    options = f"--port={port}", f"--postgres-port={port + 50}", "--ready-file=ready"
+    with subprocess.Popen([commands / "steled", "demo", *options]) as demo:
         try:
             eventually(lambda: demo.poll() or Path("ready").exists(), "the demo is ready")
             follow_readme(commands, port)
@@ -70,3 +72,4 @@ def test_demo_query_verify_and_backup(tmp_path, monkeypatch):
         finally:
             demo.terminate()
     assert demo.returncode == 0
+    assert install_advice("gateway") in capfd.readouterr().err
