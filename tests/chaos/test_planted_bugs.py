@@ -24,7 +24,10 @@ BUGS = {
         ["a strong read is never stale", "registers are linear"],
     ),
     "skipped_condition_check": ("leadership transfer", ["money is neither", "registers are linear"]),
-    "lost_idempotency_record": ("kill;isolate;power loss of all", ["a write happens once"]),
+    "lost_idempotency_record": (
+        "kill;isolate;power loss of all",
+        ["a write happens once", "a repeated request has the first answer"],
+    ),
     "replica_skips_a_block": (
         "leadership transfer",
         ["a healed cluster", "journals are the same", "a node ends"],
