@@ -1,6 +1,7 @@
 """A payments service: the books over HTTP."""
 
 import argparse
+import os
 from decimal import Decimal
 from pathlib import Path
 from typing import Annotated
@@ -126,11 +127,13 @@ def main() -> None:
     parser.add_argument("--policy", type=Path, required=True, help="a file from `stele policy make`")
     parser.add_argument("--endpoints", default="http://127.0.0.1:7400", help="URLs of nodes, with commas")
     parser.add_argument("--port", type=int, default=8080)
+    parser.add_argument("--token-file", type=Path, default=os.environ.get("STELE_TOKEN_FILE"))
     options = parser.parse_args()
+    token = options.token_file.read_text().strip() if options.token_file else os.environ.get("STELE_TOKEN")
     trust = TrustPolicy.parse(options.policy.read_text())
 
     async def start() -> web.Application:
-        client = Client(options.endpoints.split(","), trust=trust)
+        client = Client(options.endpoints.split(","), trust=trust, token=token)
         app = await create_app(client.ledger(options.ledger))
         app.on_cleanup.append(lambda _: client.close())
         return app

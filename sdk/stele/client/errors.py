@@ -106,7 +106,7 @@ class CommittedEarlier(IdempotencyKeyReused):
 class IdempotencyKeyExpired(Conflict):
     """The Idempotency-Key has expired. An earlier request with it may have been carried out.
 
-    Look whether it was. If not, send the request with a new key. If the key is new, correct the client's
+    Check whether it was. If not, send the request with a new key. If the key is new, correct the client's
     clock; if the nodes' clocks were ahead, give an `idempotency_key` that does not expire.
     """
 

@@ -54,7 +54,7 @@ def refusal_of(error: Refusal | SteleError | CatalogueError, offset: int = 0) ->
     if sqlstate == OUTCOME_UNKNOWN:
         tx = error.tx if isinstance(error, OutcomeUnknown) else None
         fields["H"] = (
-            f"Look whether {f'transaction {tx}' if tx else 'it'} was committed before you repeat it."
+            f"Check whether {f'transaction {tx}' if tx else 'it'} was committed before you repeat it."
         )
     kind = WrongSyntax if problem is not None and is_unparsable(problem) else Refusal
     return kind(sqlstate, str(error), **fields)
