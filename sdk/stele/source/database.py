@@ -6,6 +6,7 @@ import asyncio
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any, TypeVar
 
 import psycopg2
@@ -112,12 +113,26 @@ def query(connection: Connection, text: str, *parameters: object) -> list[Any]:
 
 async def blocking(connection: Connection, call: Callable[..., T], *arguments: Any) -> T:
     """Run `call(connection, …)` in a thread. Cancelling also cancels its statement."""
-    running = asyncio.ensure_future(asyncio.to_thread(call, connection, *arguments))
+
+    def cancel() -> None:
+        with suppress(psycopg2.Error):  # The statement then fails by itself.
+            connection.cancel()
+
+    return await in_thread(partial(call, connection, *arguments), cancel)
+
+
+async def in_thread(call: Callable[[], T], interrupt: Callable[[], None]) -> T:
+    """Run `call` in a thread. Cancelling interrupts it, and waits for its end.
+
+    Closing a connection that a thread still uses can crash the process.
+    """
+    running = asyncio.ensure_future(asyncio.to_thread(call))
     try:
         return await asyncio.shield(running)
     except asyncio.CancelledError:
-        while not (await asyncio.wait([running], timeout=0.1))[0]:
-            with suppress(psycopg2.Error):  # The statement then fails by itself.
-                connection.cancel()
+        while not running.done():
+            with suppress(asyncio.CancelledError):  # The first one is raised below.
+                if not (await asyncio.wait([running], timeout=0.1))[0]:
+                    interrupt()
         running.exception()
         raise

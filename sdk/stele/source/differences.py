@@ -2,23 +2,24 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
 from hashlib import sha256
-from typing import Literal, NamedTuple, Self
+from typing import Any, Literal, NamedTuple, Self, TypeVar
 
 from stele.client import Ledger
 from stele.common.temporary_database import file_errors, temporary_database
 from stele.source import erasures
-from stele.source.database import blocking
+from stele.source.database import blocking, in_thread
 from stele.source.pgoutput import Texts
 from stele.source.reasons import Reason
 from stele.source.rows import Converter, ValueMissing
 from stele.source.snapshots import Snapshot
 from stele.source.state import Followed
+
+T = TypeVar("T")
 
 HASH_LENGTH = 32
 """Of the end of a key in an insert-only table."""
@@ -142,6 +143,10 @@ class Differences:
     def __exit__(self, *_: object) -> None:
         self._database.close()
 
+    async def in_thread(self, call: Callable[..., T], *arguments: Any) -> T:
+        """Run a call that reads the differences. It has ended when a cancellation is raised."""
+        return await in_thread(partial(call, *arguments), self._database.interrupt)
+
     async def read_table(
         self, snapshot: Snapshot, name: str, entry: Followed, key_secret: bytes | None, has_erasures: bool
     ) -> None:
@@ -193,10 +198,10 @@ class Differences:
         """Pair both sides of these tables. The ledger's side must include the erasures of their relatives."""
         database = self._database
         with file_errors(_WHAT):
-            for name, key, _, is_erased, is_marked in await asyncio.to_thread(database.execute, _LAST_PUTS):
+            for name, key, _, is_erased, is_marked in await self.in_thread(database.execute, _LAST_PUTS):
                 if is_erased or (is_marked and await erasures.has_erasure(ledger, name, key)):
                     database.execute("INSERT INTO erased VALUES (?, ?)", (name, key))
-            await asyncio.to_thread(self._pair, entries)
+            await self.in_thread(self._pair, entries)
 
     def _pair(self, entries: dict[str, Followed]) -> None:
         database = self._database

@@ -168,9 +168,9 @@ class Reconciler:
         """Hold the reconcile if a missing row may be an erased one under a key that cannot be traced."""
         if reason.hold != "possible":
             return False
-        has_missing = await asyncio.to_thread(any, (each.kind == "missing" for each in differences))
+        has_missing = await differences.in_thread(any, (each.kind == "missing" for each in differences))
         lost = (each.key for each in differences if has_missing and each.is_lost)
-        if keys := await asyncio.to_thread(list, islice(lost, _NAMED_KEYS_MAX)):
+        if keys := await differences.in_thread(lambda: [*islice(lost, _NAMED_KEYS_MAX)]):
             self._observer.warn(f"erased rows of {name} had these keys, among others: {keys}")
             await self._watcher.change_entry(
                 name, lambda each: replace(each, reason=each.reason and replace(each.reason, hold="held"))
@@ -178,7 +178,9 @@ class Reconciler:
         return bool(keys)
 
     async def _check_explained(self, differences: Differences, name: str, reason: Reason) -> None:
-        unexplained = await asyncio.to_thread(sum, (not _is_explained(each, reason) for each in differences))
+        unexplained = await differences.in_thread(
+            sum, (not _is_explained(each, reason) for each in differences)
+        )
         if unexplained:
             text = f"{unexplained:,} rows of {name} differ in a way that this does not explain: {reason}"
             await self._watcher.change(lambda settings: replace(settings, gap=text))
