@@ -51,5 +51,8 @@ def test_a_standby_takes_over_and_the_cluster_moves_back(hosts: Hosts) -> None:
         for each in json.loads(line).get("revisions", ())
     ]
     assert later == ["lost"]
-    hosts.follow(parts["Move back"])
-    hosts.run("stele document get accounts balances alan --policy accounts.policy")
+    first_voter, others, leaving = parts["Move back"].partition("Add the other voters")
+    assert others
+    hosts.follow(first_voter + first_voter.replace("n4", "n5").replace("10.0.1.15", "10.0.1.16") + leaving)
+    hosts.run("stele document put accounts balances back {}")
+    hosts.run("stele document get accounts balances back --policy accounts.policy")
