@@ -10,6 +10,7 @@ ROUNDS: Final = 4
 # A peer is idle when it uses less than this for so long; Stele's nodes start compactions after one idle
 # second.
 REST_CORES_MAX: Final = 0.3
+"""Of each peer, because idle nodes of Stele scrub."""
 REST_S: Final = 2.0
 REST_PERIOD_S: Final = 0.25
 REST_TIMEOUT_S: Final = 60.0

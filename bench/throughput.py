@@ -87,7 +87,7 @@ async def rest(peers: Sequence[Peer]) -> None:
             raise BenchmarkError(f"the peers were still busy after {limits.REST_TIMEOUT_S:g} s")
         await asyncio.sleep(limits.REST_PERIOD_S)
         before_s, used_s = used_s, [peer_cpu_s(peer) for peer in peers]
-        cores = sum(now - before for now, before in zip(used_s, before_s, strict=True)) / limits.REST_PERIOD_S
+        cores = max(now - before for now, before in zip(used_s, before_s, strict=True)) / limits.REST_PERIOD_S
         rested_s = rested_s + limits.REST_PERIOD_S if cores <= limits.REST_CORES_MAX else 0.0
 
 
