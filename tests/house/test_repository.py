@@ -74,8 +74,9 @@ def test_lock_names_every_declared_dependency(manifest: str) -> None:
     assert names <= locked
 
 
-def test_pysyncobj_is_pinned_exactly() -> None:
-    assert "pysyncobj==0.3.17" in project("pyproject.toml")["project"]["dependencies"]
+@pytest.mark.parametrize("pin", ["pysyncobj==0.3.17", "rocksdict==0.3.29"])
+def test_a_dependency_is_pinned_exactly(pin: str) -> None:
+    assert pin in project("pyproject.toml")["project"]["dependencies"]
 
 
 @pytest.fixture(scope="module")
