@@ -12,8 +12,8 @@ from tempfile import TemporaryDirectory
 from tests.house.tree import ROOT
 from tests.required import lacking
 
-RELEASES = ("573f9a10", "25dc6615", "4deb6e8f", "23afcceb")
-FIRST, V0_2, V0_3 = RELEASES[0], RELEASES[2], RELEASES[3]
+RELEASES = ("573f9a10", "25dc6615", "4deb6e8f", "23afcceb", "c7659dbe")
+FIRST, V0_2, V0_3, V0_4 = RELEASES[0], RELEASES[2], RELEASES[3], RELEASES[4]
 PREVIOUS = RELEASES[-1]
 ROLLING = RELEASES[1:]
 """The releases whose nodes can share a cluster with today's."""

@@ -1,4 +1,4 @@
-"""Generated statements have the outcomes of 0.2.0 and 0.3.0, unless the upgrade page says otherwise."""
+"""Generated statements have the outcomes of each release since 0.2.0, except as the upgrade page says."""
 
 import pytest
 
@@ -27,7 +27,7 @@ REGRESSIONS = {
 def between(tmp_path_factory):
     """The differences between two engines."""
     scripts, scratch = [*map(script_of, SEEDS)], tmp_path_factory.mktemp("engines")
-    outcomes = {each: outcomes_of(each, scripts, scratch) for each in (V0_2, V0_3, None)}
+    outcomes = {each: outcomes_of(each, scripts, scratch) for each in (*EXPLAINING, None)}
     return lambda old, new: differences(scripts, outcomes[old], outcomes[new])
 
 

@@ -3,7 +3,6 @@
 import json
 import subprocess
 import sys
-from collections import defaultdict
 from contextlib import closing
 from decimal import Decimal
 from http.client import HTTPConnection
@@ -15,8 +14,9 @@ from stele.client import BlockingClient, Conflict, Put, TrustPolicy
 from storage.check import fsck
 from tests.cluster.cluster import Cluster
 from tests.cluster.members import LEDGER, Members
-from tests.releases import FIRST, RELEASES, ROLLING, V0_3, environment_of, python, tree_of
+from tests.releases import FIRST, RELEASES, ROLLING, V0_2, V0_3, V0_4, environment_of, python, tree_of
 from tests.releases.record import PROGRAMS
+from tests.releases.writing import stored_writes, writing
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
@@ -25,6 +25,7 @@ POSTINGS = {f"p{n}": {"account": f"a{n % 3}", "amount": (n - 100) / 4} for n in 
 """More than one step of a build takes."""
 PROVABLE = "CREATE PROVABLE INDEX by_account ON postings (account) SUM (amount)"
 WITHOUT_PROVABLE = "25dc6615"
+WITHOUT_SERIAL = (WITHOUT_PROVABLE, V0_2, V0_3)
 SERIAL = "CREATE TABLE tickets (id serial PRIMARY KEY, n int UNIQUE)"
 NUMBERED = "INSERT INTO tickets (n) SELECT NULL FROM generate_series(1, 40)"
 
@@ -70,7 +71,7 @@ def test_released_clients_verify_declared_and_restored_tables(tmp_path):
             )
         for statement in (SERIAL, NUMBERED, NUMBERED):
             assert in_postgres_dialect(url, statement).get("tag")
-        for tree in (tree_of(V0_3), None):
+        for tree in (tree_of(V0_3), tree_of(V0_4), None):
             python(tree, *stele, "verify", LEDGER, "--policy", policy, *where)
 
 
@@ -90,7 +91,7 @@ def one_by_one(members):
         lead(members, node_id)
         if tree_of(WITHOUT_PROVABLE) in members.trees.values():
             refuse_provable_index(members, node_id)
-        if members.trees:
+        if any(tree.name in WITHOUT_SERIAL for tree in members.trees.values()):
             assert in_postgres_dialect(members.url(node_id), SERIAL)["sqlstate"] == "0A000"
         yield
 
@@ -137,8 +138,8 @@ def all_at_once(members):
     [*((each, each, one_by_one) for each in ROLLING), (FIRST, None, all_at_once)],
 )
 def test_an_upgrade_under_writes_loses_and_doubles_nothing(release, client, upgrade, tmp_path):
-    policy, log, tree = tmp_path / "policy", tmp_path / "acknowledged", client and tree_of(client)
-    with cluster_of(release, tmp_path) as members, log.open("w") as output:
+    policy = tmp_path / "policy"
+    with cluster_of(release, tmp_path) as members:
         members.create(members.settled())
         urls = [members.url(each) for each in members.http]
         with BlockingClient(urls) as loader:
@@ -146,27 +147,13 @@ def test_an_upgrade_under_writes_loses_and_doubles_nothing(release, client, upgr
             loader.ledger(LEDGER).write([Put("postings", *each) for each in POSTINGS.items()])
         stele = "-m", "stele.cli"
         python(tree_of(release), *stele, "policy", "make", LEDGER, "-o", policy, "--endpoints", urls[0])
-        command = [sys.executable, "-P", PROGRAMS / "writer.py", policy, *urls]
-        with subprocess.Popen(
-            command, stdin=subprocess.PIPE, stdout=output, env=environment_of(tree)
-        ) as writer:
-
-            def write_more():
-                wanted = log.read_text().count("\n") + 30
-                eventually(lambda: writer.poll() or log.read_text().count("\n") >= wanted, "it writes")
-
-            write_more()
+        with writing(client and tree_of(client), policy, urls) as writer:
             for _ in upgrade(members):
-                write_more()
+                writer.write_more()
             prove_balance(urls, policy)
-            write_more()
-        assert writer.returncode == 0
-        acknowledged = defaultdict(list)
-        for key, number in map(json.loads, log.read_text().splitlines()):
-            acknowledged[key].insert(0, number)
+            writer.write_more()
         with BlockingClient(urls) as reader:
-            for key, numbers in acknowledged.items():
-                assert [each.data["n"] for each in reader.ledger(LEDGER).history("cars", key)] == numbers
+            assert stored_writes(reader.ledger(LEDGER)) == writer.acknowledged()
         python(tree_of(release), *stele, "verify", LEDGER, "--policy", policy, "--endpoints", urls[0])
         members.settled()
         assert members.export("n0") == members.export("n1") == members.export("n2")
