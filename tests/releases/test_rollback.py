@@ -1,0 +1,139 @@
+"""A cluster moves from 0.4.0 to this code, back and forward again, under writes.
+
+A tree is the folder with a release's code, or None for this checkout.
+"""
+
+import json
+import random
+import shutil
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from stele.client import BlockingClient
+from storage.check import fsck
+from tests.cluster.members import LEDGER, NODE_MODULE, Members
+from tests.releases import V0_4, python, tree_of
+from tests.releases.writing import stored_writes, writing
+from tests.waiting import eventually
+
+pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
+
+INSTALLING = "installing a snapshot"
+PADDING = {"text": random.Random(1).randbytes(50_000).hex()}
+
+
+class Backup(NamedTuple):
+    place: Path
+    writes: int
+    """How many writes were acknowledged before it began."""
+
+
+def stele(tree, *arguments):
+    return python(tree, "-m", "stele.cli", *arguments)
+
+
+def steled(tree, *arguments):
+    return python(tree, "-m", NODE_MODULE, *arguments)
+
+
+def outgrow(members, absent):
+    """Write until no other node has the log entries that a stopped node needs."""
+    others = [each for each in members.http if each != absent]
+    with BlockingClient([*map(members.url, others)]) as client:
+        ledger = client.ledger(LEDGER)
+        ledger.put("padding", "p", PADDING)
+        missed = client.cluster(consistency="strong").commit_index
+
+        def is_compacted():
+            ledger.put("padding", "p", PADDING)
+            return all(members.first_index(each) > missed for each in others)
+
+        eventually(is_compacted, "the logs are compacted")
+
+
+def lead(members, node_id):
+    def leads():
+        members.ask(node_id, "POST", "/v1/cluster/transfer", json.dumps({"target": node_id}).encode())
+        return members.leader() == node_id
+
+    eventually(leads, f"{node_id} leads")
+
+
+def move(members, writer, tree, order):
+    """Restart each node with the code in `tree`, and let it follow and lead.
+
+    The first node needs a snapshot, which only nodes of the other version can send.
+    """
+    for node_id in order:
+        members.stop(node_id)
+        installed = members.log(node_id).count(INSTALLING)
+        if node_id == order[0]:
+            outgrow(members, node_id)
+        members.trees[node_id] = tree
+        members.start(node_id)
+        members.until_whole()
+        writer.write_more()
+        lead(members, node_id)
+        writer.write_more()
+        if node_id == order[0]:
+            assert members.log(node_id).count(INSTALLING) > installed
+
+
+def back_up(members, writer, name):
+    """Add a backup to the destination that both versions share, and copy it."""
+    writes, place = len(writer.acknowledged()), members.root / "backups"
+    stele(members.trees["n2"], "backup", "create", place, "--node", "n2", "--endpoints", members.url("n2"))
+    folder = members.root / name
+    shutil.copytree(place, folder / "backups")
+    shutil.copy(members.root / "log-key.pem", folder)
+    return Backup(folder / "backups", writes)
+
+
+def check_restore(backup, tree, writer, policy):
+    """Make a cluster of a backup with the code in `tree`, and write to it."""
+    folder = backup.place.parent
+    restored = Members(folder, ids=["n3"])
+    restored.trees["n3"] = tree
+    steled(tree, "check-backup", backup.place, "--policy", policy)
+    stele(tree, "backup", "restore", backup.place, folder / "n3")
+    steled(tree, "recover", "--config", folder / "n3.toml", "--reason", "a fire")
+    with restored.running(), BlockingClient(restored.url(restored.settled())) as client:
+        ledger = client.ledger(LEDGER)
+        stored = stored_writes(ledger)
+        assert len(stored) >= backup.writes
+        assert stored == writer.acknowledged()[: len(stored)]
+        ledger.put("cars", "restored", {"n": 1})
+        assert ledger.get("cars", "restored").data == {"n": 1}
+
+
+def test_a_cluster_moves_forward_back_and_forward_under_writes(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "memory"))
+    old, new, policy = tree_of(V0_4), None, tmp_path / "policy"
+    members = Members(tmp_path, log_retained_mib=1)
+    members.trees = dict.fromkeys(members.http, old)
+    urls = [*map(members.url, members.http)]
+    with members.running():
+        members.create(members.settled())
+        assert members.stele("table", "create", LEDGER, "padding").code == 0
+        stele(old, "policy", "make", LEDGER, "-o", policy, "--endpoints", urls[0])
+        with writing(old, policy, urls) as writer:
+            old_backup = back_up(members, writer, "of-old")
+            # n2 needs no snapshot, so each version keeps working on the files of the other.
+            move(members, writer, new, ["n0", "n1", "n2"])
+            new_backup = back_up(members, writer, "of-new")
+            move(members, writer, old, ["n1", "n2", "n0"])
+            move(members, writer, new, ["n0", "n2", "n1"])
+        with BlockingClient(urls) as client:
+            assert stored_writes(client.ledger(LEDGER)) == writer.acknowledged()
+        for tree in (old, new):
+            stele(tree, "verify", LEDGER, "--policy", policy, "--endpoints", urls[0])
+        eventually(
+            lambda: members.export("n0") == members.export("n1") == members.export("n2"),
+            "the nodes have the same journal",
+        )
+    for node_id in members.http:
+        assert fsck.check(tmp_path / node_id).findings == []
+    check_restore(old_backup, new, writer, policy)
+    check_restore(new_backup, old, writer, policy)
