@@ -18,6 +18,10 @@ from stele.client import (
     Invalid,
     Ledger,
     NotFound,
+    OutcomeUnknown,
+    ServerFailed,
+    SteleError,
+    TransactionEnded,
     TrustPolicy,
     Unavailable,
 )
@@ -102,15 +106,23 @@ async def errors(request: web.Request, handler: Handler) -> web.StreamResponse:
         return await handler(request)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         return respond({"error": str(error)}, 400)
-    except NotFound as error:
-        return respond({"error": str(error)}, 404)
-    except (Unavailable, ConditionFailed) as error:
-        # The payment may have been booked. Its reference makes a repeat safe.
+    except books.Refused as error:
+        return respond({"error": str(error)}, 409 if isinstance(error, books.AlreadyUsed) else 422)
+    except SteleError as error:
+        return response_to(error)
+
+
+def response_to(error: SteleError) -> web.Response:
+    """A status below 500 promises that the request has booked nothing."""
+    if error.may_have_happened or isinstance(error, OutcomeUnknown):
+        # The payment's reference makes a repeat safe.
+        return respond({"error": "the outcome is unknown; repeat the request unchanged"}, 503)
+    if isinstance(error, (Unavailable, ConditionFailed, TransactionEnded, ServerFailed)):
         return respond({"error": f"{error}; repeat the request"}, 503)
-    except (books.AlreadyUsed, Conflict) as error:
-        return respond({"error": str(error)}, 409)
-    except (books.Refused, Invalid) as error:
-        return respond({"error": str(error)}, 422)
+    for kind, status in ((NotFound, 404), (Conflict, 409), (Invalid, 422)):
+        if isinstance(error, kind):
+            return respond({"error": str(error)}, status)
+    raise error
 
 
 async def create_app(ledger: Ledger) -> web.Application:
@@ -126,6 +138,7 @@ def main() -> None:
     parser.add_argument("ledger", help="the name of an existing ledger")
     parser.add_argument("--policy", type=Path, required=True, help="a file from `stele policy make`")
     parser.add_argument("--endpoints", default="http://127.0.0.1:7400", help="URLs of nodes, with commas")
+    parser.add_argument("--only-these", action="store_true", help="use no other addresses, as behind a proxy")
     parser.add_argument("--port", type=int, default=8080)
     parser.add_argument("--token-file", type=Path, default=os.environ.get("STELE_TOKEN_FILE"))
     options = parser.parse_args()
@@ -133,7 +146,7 @@ def main() -> None:
     trust = TrustPolicy.parse(options.policy.read_text())
 
     async def start() -> web.Application:
-        client = Client(options.endpoints.split(","), trust=trust, token=token)
+        client = Client(options.endpoints.split(","), trust=trust, token=token, only_these=options.only_these)
         app = await create_app(client.ledger(options.ledger))
         app.on_cleanup.append(lambda _: client.close())
         return app

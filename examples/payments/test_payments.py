@@ -11,7 +11,14 @@ from aiohttp.test_utils import TestClient, TestServer
 
 import books
 import service
-from stele.client import ConstraintViolation, WriteOnceViolation
+from stele.client import (
+    ConstraintViolation,
+    Invalid,
+    NotFound,
+    OutcomeUnknown,
+    Unauthenticated,
+    WriteOnceViolation,
+)
 
 pytestmark = pytest.mark.asyncio
 
@@ -64,6 +71,23 @@ async def test_a_reference_is_booked_once(http):
     assert await pay(http, "rent", "60.51") == 409
     assert await pay(http, "rent", "60.50", payer="bank") == 409
     assert await balances(http) == ["-100.00", "39.50", "60.50"]
+
+
+@pytest.mark.parametrize("kind", [OutcomeUnknown, NotFound, Invalid, Unauthenticated])
+async def test_a_payment_in_doubt_can_be_repeated(http, monkeypatch, kind):
+    transfer = books.transfer
+
+    async def lose_response(*arguments):
+        await transfer(*arguments)
+        error = kind("the attempt after a lost response has failed")
+        error.may_have_happened = True
+        raise error
+
+    with monkeypatch.context() as patch:
+        patch.setattr(books, "transfer", lose_response)
+        assert await pay(http, "rent", "10") == 503
+    assert await pay(http, "rent", "10") == 200
+    assert await balances(http) == ["-100.00", "90.00", "10.00"]
 
 
 async def test_a_restart_and_a_reopened_account_keep_the_books(http, stele_ledger):
