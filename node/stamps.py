@@ -10,6 +10,8 @@ import time
 from collections.abc import Callable
 from io import BytesIO
 
+from stele.wire.transactions import transaction_id
+
 _POOL_SIZE_BYTES = 8 << 10
 _SALT_SIZE_BYTES = 32
 _ID_ENTROPY_SIZE_BYTES = 10
@@ -47,12 +49,7 @@ class Stamps:
         return self._take(_LEDGER_ID_SIZE_BYTES)
 
     def transaction_id(self, at_us: int) -> bytes:
-        """A UUID version 7 (RFC 9562, section 5.7): 48 bits of time in ms, 74 random bits."""
-        random = int.from_bytes(self._take(_ID_ENTROPY_SIZE_BYTES), "big")
-        number = (
-            (at_us // 1000) << 80 | 0x7 << 76 | (random >> 68) << 64 | 0b10 << 62 | random & ((1 << 62) - 1)
-        )
-        return number.to_bytes(16, "big")
+        return transaction_id(at_us, int.from_bytes(self._take(_ID_ENTROPY_SIZE_BYTES), "big"))
 
     def _take(self, size_bytes: int) -> bytes:
         taken = self._pool.read(size_bytes)

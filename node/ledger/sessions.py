@@ -94,6 +94,9 @@ class Sessions:
     def __len__(self) -> int:
         return len(self._open)
 
+    def __contains__(self, tx: bytes) -> bool:
+        return tx in self._open
+
     def begin(
         self, tx: bytes, principal: str, view: View, *, queues: bool = False, key: Key | None = None
     ) -> Transaction:

@@ -73,7 +73,7 @@ async def test_updates_do_not_starve_those_who_read(books, add):
     async def conflict_once(transaction):
         if not first:
             await add(transaction, "a")
-            first.append(await books.update("t", "a", add={"n": 0}))
+            first.append(await asyncio.create_task(books.update("t", "a", add={"n": 0})))
 
     await books.transact(conflict_once)
     runs, updates = [], []

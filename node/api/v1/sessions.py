@@ -46,7 +46,7 @@ from stele.rules.references import erased_key_taken
 from stele.rules.updates import decode_change, updated
 from stele.wire.documents import QueryRows, TransactionDocument, TransactionPage, Types
 from stele.wire.postgres import TextRows
-from stele.wire.transactions import Begun, RevisionMade, SessionCommitted
+from stele.wire.transactions import PROPOSED_ID, Begun, RevisionMade, SessionCommitted
 from storage.errors import TableDropped, TableUnknown
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
 from storage.outcomes import Refused
@@ -62,6 +62,13 @@ _STEP = Header(
     "transaction instead of writing twice: browsers resend requests whose connection breaks.",
     "^[0-9]{1,15}$",
     "1",
+)
+
+_PROPOSED_ID = Header(
+    PROPOSED_ID,
+    "The id for the transaction: a random UUID version 7. If it is taken, the node chooses another.",
+    "^[0-9a-f]{12}7[0-9a-f]{3}[89ab][0-9a-f]{15}$",
+    "019b76daa8007c3d9e1f0a2b3c4d5e6f",
 )
 
 
@@ -187,7 +194,7 @@ class OpenTransactions:
     {201: "The transaction is open."},
     permission="verify",
     by_table=True,
-    headers=(IDEMPOTENCY_KEY,),
+    headers=(IDEMPOTENCY_KEY, _PROPOSED_ID),
     body=BeginBody,
     body_required=False,
     body_size_bytes_max=2 * limits.QUERY_SIZE_BYTES_MAX,
@@ -216,7 +223,7 @@ async def begin_session(
     await writer.reads.strong()
     if query.wanted_ledger:
         writer.store.check_identity(ledger, query.wanted_ledger)
-    tx, _ = stamp(call, writer)
+    tx = call.tx = _proposed_id(call, writer) or stamp(call, writer)[0]
     transaction = writer.begin(tx, ledger, call.principal.name, key, queues=body.queues)
     first = _key_members(call, writer.store, transaction.key)
     if body.statement or body.get is not UNSET:
@@ -231,6 +238,17 @@ async def begin_session(
     response = answer(begun, status=201)
     response.headers["Location"] = f"/v1/ledgers/{ledger}/sessions/{tx.hex()}"
     return response
+
+
+def _proposed_id(call: Call, writer: Writer) -> bytes | None:
+    """Reserve the id that the client proposes, if it is free. Raises Problem (invalid-header)."""
+    text = call.header(PROPOSED_ID)
+    if text is None:
+        return None
+    if not re.fullmatch(_PROPOSED_ID.pattern, text):
+        raise Problem("invalid-header", f"{PROPOSED_ID} must be a UUID version 7 in hex", field=PROPOSED_ID)
+    tx = bytes.fromhex(text)
+    return tx if tx not in writer.sessions and writer.reserve(call.names[0], tx) else None
 
 
 def _key_of(call: Call) -> Key | None:

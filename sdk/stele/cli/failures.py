@@ -30,7 +30,7 @@ FAILURES = (SteleError, VerificationError, HardwareKeyError, InputError, UsageEr
 def exit_of(error: Exception) -> Exit:
     """The exit code for an error."""
     match error:
-        case TokenUnavailable():
+        case TokenUnavailable() | OutcomeUnknown():
             return Exit.UNAVAILABLE
         case NotFound():
             return Exit.NOT_FOUND

@@ -13,6 +13,7 @@ from stele.client.bulk.lines import Acknowledgement, BulkLine
 from stele.client.bulk.load import BulkReport, Refusal
 from stele.client.client import Client
 from stele.client.documents.open_transaction import Transaction
+from stele.client.documents.read_conditions import UncheckedReadWarning
 from stele.client.erasure.plans import ErasurePlan, PlanApproval, PlannedDocument, SubjectErasure
 from stele.client.erasure.search import ErasureEffects
 from stele.client.errors import (
@@ -35,12 +36,14 @@ from stele.client.errors import (
     NotProvable,
     NotTrusted,
     OutcomeUnknown,
+    OwnWriteConflict,
     PositionLost,
     Problem,
     Rollback,
     ServerFailed,
     SplitView,
     SteleError,
+    TransactionCommitted,
     TransactionEnded,
     Unauthenticated,
     Unavailable,
@@ -118,6 +121,7 @@ __all__ = [
     "QueryReceiptReport",
     "verify_query_receipt",
     "QueryWarning",
+    "UncheckedReadWarning",
     "Document",
     "Revision",
     "Written",
@@ -180,6 +184,8 @@ __all__ = [
     "PositionLost",
     "Unavailable",
     "OutcomeUnknown",
+    "OwnWriteConflict",
+    "TransactionCommitted",
     "ServerFailed",
     "VerificationFailed",
     "SplitView",

@@ -8,28 +8,46 @@ import threading
 import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from concurrent.futures import Future
+from functools import wraps
 from types import TracebackType
-from typing import Any, TypeVar, overload
+from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
 from stele.client.bridge import Bridged, LoopThread, blocking, blocking_iterator, blocking_iterator_of_lists
 from stele.client.bulk.lines import Chunk, ChunkBuilder, Line
 from stele.client.bulk.load import BulkReport, Load, LoadEnded, OnAcknowledged, flush
 from stele.client.bulk.target import Following
 from stele.client.client import Client
-from stele.client.documents.open_transaction import Reruns, Transaction
-from stele.client.errors import CommittedEarlier, Invalid, SteleError
+from stele.client.documents.open_transaction import Transaction
+from stele.client.documents.reruns import Runs
+from stele.client.documents.unawaited import check_finished
+from stele.client.errors import Invalid, SteleError
 from stele.client.ledger import Ledger
 from stele.client.limits import TIMEOUT_S_DEFAULT
 from stele.client.models import Operation
+from stele.client.results.rows import Rows
 from stele.client.transport.credentials import TokenSource
 from stele.client.trust.memory import CheckpointMemory
 from stele.client.trust.policy import TrustPolicy
 from stele.format.deprecation import warn_replaced
 from stele.format.note import SigningKey
+from stele.query.syntax.tokens import may_change
 from stele.verify.policy import TrustPolicy as Policy
 from stele.wire.transactions import Committed
 
+P = ParamSpec("P")
 T = TypeVar("T")
+
+
+def _blocking_write(
+    method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]],
+) -> Callable[Concatenate[Any, P], T]:
+    """As `blocking`. If the caller stops waiting, the write may still succeed, and must not be committed."""
+
+    @wraps(method)
+    def call(self: BlockingTransaction, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return self._loop.call(method(self._inner, *args, **kwargs), self._inner.state.note_interrupted_write)
+
+    return call
 
 
 class BlockingTransaction(Bridged):
@@ -42,11 +60,16 @@ class BlockingTransaction(Bridged):
 
     @property
     def id(self) -> str:
-        return self._inner.id
+        return self._begun().id
 
     @property
     def read_seq(self) -> int:
-        return self._inner.read_seq
+        return self._begun().read_seq
+
+    def _begun(self) -> Transaction:
+        if self._inner.begun_seq < 0 and self._inner.state.phase == "open":
+            self._loop.call(self._inner.prepare_snapshot())
+        return self._inner
 
     @property
     def committed(self) -> Committed | None:
@@ -65,18 +88,21 @@ class BlockingTransaction(Bridged):
         if isinstance(error, GeneratorExit):
             # Possibly in the garbage collector, which must not wait for the loop. The transaction expires.
             return
-        try:
+        if error is None or not self._loop.is_closed:
             self._loop.call(self._inner.__aexit__(kind, error, trace))
-        except SteleError as failure:
-            if error is None or isinstance(failure, CommittedEarlier):
-                raise
+        elif self._inner.state.may_have_written:
+            self._inner.state.explain(error)
+
+    def query(self, statement: str, *parameters: object) -> Rows:
+        """As Transaction.query."""
+        abandoned = self._inner.state.note_interrupted_write if may_change(statement) else None
+        return self._loop.call(Transaction.query(self._inner, statement, *parameters), abandoned)
 
     get = blocking(Transaction.get)
-    put = blocking(Transaction.put)
-    update = blocking(Transaction.update)
-    delete = blocking(Transaction.delete)
+    put = _blocking_write(Transaction.put)
+    update = _blocking_write(Transaction.update)
+    delete = _blocking_write(Transaction.delete)
     scan = blocking_iterator(Transaction.scan)
-    query = blocking(Transaction.query)
     commit = blocking(Transaction.commit)
     abort = blocking(Transaction.abort)
 
@@ -210,7 +236,7 @@ class BlockingLedger(Bridged):
     ) -> T | Committed:
         """As Ledger.transact. `work` runs in the calling thread, and may block.
 
-        Raises Invalid for a coroutine function, which would never run.
+        Raises Invalid for a coroutine or generator function, which would never run.
         """
         if not callable(work):
             warn_replaced("transact with a list of operations", "write")
@@ -218,19 +244,21 @@ class BlockingLedger(Bridged):
         key = options.pop("idempotency_key", None)
         if options:
             raise TypeError(f"transact with a function takes no {', '.join(options)}")
-        reruns = Reruns(self._loop.timeout_s)
-        while True:
-            transaction = BlockingTransaction(self._loop.call(self._inner._next_run(key)), self._loop)
-            try:
-                with transaction:
-                    result = work(transaction)
-                    if isinstance(result, Coroutine):
-                        result.close()
-                        raise Invalid("the work is a coroutine function; pass a plain one, or use Client")
-                    return result
-            except SteleError as error:
-                wait_s = reruns.wait_s(transaction.failure, error)
-            time.sleep(wait_s)
+        with Runs(self._inner._session, None) as runs:
+            while True:
+                inner: Transaction = self._loop.call(self._inner._next_run(key))
+                try:
+                    with BlockingTransaction(inner, self._loop) as transaction:
+                        with runs.watching(inner):
+                            result = work(transaction)
+                        if isinstance(result, Coroutine):
+                            result.close()
+                            raise Invalid("the work is a coroutine function; pass a plain one, or use Client")
+                        check_finished(result, inner)
+                        return result
+                except Exception as error:
+                    wait_s = runs.wait_s(inner, error)
+                time.sleep(wait_s)
 
     def begin(self) -> BlockingTransaction:
         """As Ledger.begin."""
@@ -322,7 +350,7 @@ class BlockingClient(Bridged):
     def close(self) -> None:
         """Cancel pending calls of other threads, close all connections and end the thread.
 
-        A forked process that shares the client is not affected.
+        Those calls raise OutcomeUnknown. A forked process that shares the client is not affected.
         """
         self._loop.close()
 

@@ -15,7 +15,7 @@ import threading
 import time
 import weakref
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterator
-from concurrent.futures import Future
+from concurrent.futures import CancelledError, Future
 from functools import wraps
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, cast
 
@@ -32,6 +32,8 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 End = Callable[[], Coroutine[Any, Any, None]]
+
+_CLOSED = "the client was closed during the call"
 
 
 class _Running:
@@ -147,12 +149,24 @@ class LoopThread:
             work.close()
             raise
 
-    def call(self, work: Coroutine[Any, Any, T]) -> T:
+    @property
+    def is_closed(self) -> bool:
+        return self._closed
+
+    def call(self, work: Coroutine[Any, Any, T], abandoned: Callable[[], None] | None = None) -> T:
         """Run one call on the loop and wait for it.
 
-        Waits slightly longer than the deadline of a call.
+        Waits slightly longer than the deadline of a call. Calls `abandoned` if the caller gets neither the
+        result nor the error of `work`, as after an interrupt.
         """
-        return self.wait(self.start(work), self.timeout_s + BRIDGE_GRACE_S)
+        future: Future[T] | None = None
+        try:
+            future = self.start(work)
+            return self.wait(future, self.timeout_s + BRIDGE_GRACE_S)
+        except BaseException as error:
+            if abandoned is not None and not _has_raised(future, error):
+                abandoned()
+            raise
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Run one step of a stream on the loop and wait for it.
@@ -164,7 +178,7 @@ class LoopThread:
     def wait(self, future: Future[T], timeout_s: float = math.inf) -> T:
         """Wait for the result of a future. An interrupt of the waiting thread cancels it.
 
-        Raises OutcomeUnknown after `timeout_s`, SteleError if the client was closed meanwhile.
+        Raises OutcomeUnknown after `timeout_s`, and if the client was closed meanwhile.
         """
         until_s = time.monotonic() + timeout_s
         try:
@@ -176,11 +190,11 @@ class LoopThread:
                     return future.result()
                 running = self._running
                 if running is None or not running.thread.is_alive():
-                    raise SteleError("the client was closed during the call")
+                    raise _cut_off(_CLOSED)
                 if left_s <= 0:
-                    raise OutcomeUnknown(
-                        f"no answer within {timeout_s:g} s; if it was a write, it may have happened"
-                    )
+                    raise _cut_off(f"no answer within {timeout_s:g} s")
+        except CancelledError:
+            raise _cut_off(_CLOSED) from None
         except BaseException:
             future.cancel()
             raise
@@ -212,6 +226,16 @@ class LoopThread:
         if self._collected is not None:
             self._collected.detach()
             self._collected = None
+
+
+def _has_raised(future: Future[Any] | None, error: BaseException) -> bool:
+    return future is not None and future.done() and not future.cancelled() and future.exception() is error
+
+
+def _cut_off(reason: str) -> OutcomeUnknown:
+    """The error of a call that was cancelled, so that its own error and idempotency key are lost."""
+    advice = "repeat it only with an idempotency key that you gave it, or else check the ledger first"
+    return OutcomeUnknown(f"{reason}; if it was a write, it may have happened: {advice}", retryable=False)
 
 
 _threads: weakref.WeakSet[LoopThread] = weakref.WeakSet()

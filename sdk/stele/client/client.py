@@ -90,7 +90,7 @@ class Client(AccessControl):
         await self.close()
 
     async def close(self) -> None:
-        """Closes all connections."""
+        """Close all connections, and end the streams of `changes`."""
         await self._transport.close()
 
     @property
@@ -136,8 +136,9 @@ class Client(AccessControl):
         """
         ledger = self.ledger(name)
         info = await ledger.info()
+        request = Request("DELETE", ledger.path, {"ledger_id": ledger_id or info.id})
         try:
-            await self._transport.call(Request("DELETE", ledger.path, {"ledger_id": ledger_id or info.id}))
+            (await self._transport.call(request)).check_empty()
         except (NotFound, LedgerReplaced) as error:
             if not error.may_have_happened:
                 raise
@@ -234,7 +235,7 @@ class Client(AccessControl):
         few of the others are reachable.
         """
         try:
-            await self._transport.call(Request("DELETE", _member_path(member_id)))
+            (await self._transport.call(Request("DELETE", _member_path(member_id)))).check_empty()
         except NotFound as error:
             removed = error.slug == "member-removed"
             if not (removed and error.may_have_happened):

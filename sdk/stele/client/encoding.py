@@ -14,6 +14,7 @@ import math
 import operator
 from collections import UserString
 from collections.abc import Iterable, Mapping, Sequence
+from copy import copy
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from gc import get_referents
@@ -37,6 +38,25 @@ def encode_json(value: Any, name: str = "") -> bytes:
     buffer = bytearray()
     append_json(value, buffer, name)
     return bytes(buffer)
+
+
+def encoded_now(data: Any) -> msgspec.Raw:
+    """A document for a call that waits before it sends, while the caller may change the object."""
+    return msgspec.Raw(encode_json(data, "data"))
+
+
+def detached(parameters: tuple[object, ...]) -> tuple[object, ...]:
+    """As `encoded_now`, for the parameters of a statement, which keep their types."""
+    if _SCALARS.issuperset(map(type, parameters)):
+        return parameters
+    encode_json(parameters, "parameters")  # Raises Invalid for a value that contains itself.
+    return tuple(map(_copied, parameters))
+
+
+def _copied(value: Any) -> Any:
+    if type(value) is dict:
+        return {name: _copied(member) for name, member in value.items()}
+    return [_copied(member) for member in value] if type(value) is list else value
 
 
 def parameter_members(parameters: Iterable[object]) -> dict[str, Any]:
@@ -198,9 +218,10 @@ def _plain(value: Any, path: str) -> Any:
 
 def _container(value: Any, path: str) -> Any:
     if isinstance(value, msgspec.Struct):
-        members = {name: getattr(value, name) for name in value.__struct_fields__}
-        changed = {name: _plain(member, _join(path, name)) for name, member in members.items()}
-        return msgspec.structs.replace(value, **changed)
+        changed = copy(value)  # `replace` would run `__post_init__` again.
+        for name in value.__struct_fields__:
+            msgspec.structs.force_setattr(changed, name, _plain(getattr(value, name), _join(path, name)))
+        return changed
     if isinstance(value, Mapping):
         return _object(value.items(), path)
     if dataclasses.is_dataclass(value) and not isinstance(value, type):

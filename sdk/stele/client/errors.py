@@ -20,6 +20,9 @@ from stele.wire.errors import SteleError as SteleError
 if TYPE_CHECKING:
     from stele.wire.transactions import Committed
 
+FOREIGN_SLUG_PREFIX = "http-"
+"""Begins the slug of a response that is not a node's problem document."""
+
 
 class ConstraintViolation(Invalid):
     """A document does not obey the declaration of its table. Nothing was written.
@@ -118,6 +121,25 @@ class AlreadyCommitted(Conflict):
     """
 
 
+class TransactionCommitted(Conflict):
+    """A transaction was used after its commit. Do not repeat it.
+
+    `committed` has the block and the revisions, or is None if the transaction had no writes.
+    """
+
+    code = "transaction-committed"
+    committed: Committed | None = None
+
+
+class OwnWriteConflict(Conflict):
+    """The function of `transact` wrote outside its transaction, and conflicted with that write.
+
+    The outside write stays, and the transaction was not committed. Do not repeat the call.
+    """
+
+    code = "own-write-conflict"
+
+
 class WitnessAhead(Conflict):
     """A witness has already cosigned a larger checkpoint of the log."""
 
@@ -162,13 +184,24 @@ class Unavailable(SteleError):
 class OutcomeUnknown(Unavailable):
     """The write may or may not have been committed.
 
-    Repeat the call with `idempotency_key`, or get the outcome from Ledger.transaction(tx). `tx` is the
-    transaction's id, if known.
+    If `idempotency_key` is not None, repeat the call with that key. Otherwise a repeat could write twice:
+    get the outcome from Ledger.transaction(tx), or read the ledger. `tx` is the transaction's id, if known.
     """
 
-    def __init__(self, message: str, *, problem: Problem | None = None) -> None:
+    def __init__(self, message: str, *, problem: Problem | None = None, retryable: bool = True) -> None:
         super().__init__(message, problem=problem)
         self.tx = None if problem is None else problem.tx
+        self.may_have_happened = True
+        self._retryable = retryable
+
+    @property
+    def retryable(self) -> bool:
+        """False if a repeat would fail in the same way, or could write twice."""
+        return self._retryable
+
+    @retryable.setter
+    def retryable(self, value: bool) -> None:
+        self._retryable = value
 
 
 class VerificationFailed(SteleError):
@@ -241,7 +274,7 @@ _CLASS_OF_SLUG: dict[str, type[SteleError]] = {
     "transfer-failed": Unavailable,
     # These say nothing of the ledger: a proxy's page, or a node of another version.
     "route-unknown": ServerFailed,
-    **{f"http-{status}": ServerFailed for status in (404, 409, 410, 412)},
+    **{f"{FOREIGN_SLUG_PREFIX}{status}": ServerFailed for status in (404, 409, 410, 412)},
 }
 
 _CLASS_OF_STATUS: dict[int, type[SteleError]] = {
@@ -274,15 +307,18 @@ def parse_problem(status: int, body: bytes, request_id: str) -> Problem:
     For any other body, make one from the status. Proxies answer with pages of their own.
     """
     try:
-        return msgspec.json.decode(body, type=Problem)
+        problem = msgspec.json.decode(body, type=Problem)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        return Problem(
-            type=f"{PROBLEM_PREFIX}http-{status}",
-            status=status,
-            detail=f"the server answered with HTTP status {status} and no problem document",
-            retryable=status in {429, 502, 503, 504},
-            request_id=request_id,
-        )
+        problem = Problem("")
+    if problem.type.startswith(PROBLEM_PREFIX):
+        return problem
+    return Problem(
+        type=f"{PROBLEM_PREFIX}{FOREIGN_SLUG_PREFIX}{status}",
+        status=status,
+        detail=problem.detail or f"the server answered with HTTP status {status} and no problem document",
+        retryable=status in {429, 502, 503, 504},
+        request_id=request_id,
+    )
 
 
 def counted(number: int, noun: str) -> str:

@@ -290,8 +290,8 @@ class Ledger:
 
         Transactions are serializable: `work` reads one state of the ledger, and the commit fails if anything
         it has read has changed meanwhile. After such a conflict or a change of leader, `work` runs again from
-        the start, until the client's timeout is over. It should therefore have no other side effects.
-        A client runs 200 at once; further ones wait.
+        the start, until the client's timeout is over. It should therefore have no other side effects, and
+        must not consume an iterator that was made outside it. A client runs 200 at once; further ones wait.
 
             async def transfer(transaction):
                 payer, payee = [await transaction.get("accounts", name) for name in ("x", "y")]
@@ -304,9 +304,11 @@ class Ledger:
         `work` on the state before the first commit, and writes nothing. It returns the result if `work`
         repeats the committed writes, and otherwise raises CommittedEarlier.
 
-        Raises what `work` raises, and then writes nothing. At the timeout, it raises ConditionFailed after a
-        conflict, and Unavailable if no leader has served a whole run; neither has written anything. Only
-        OutcomeUnknown, a subclass of Unavailable, leaves open whether the transaction was committed.
+        Raises what `work` raises, and then commits nothing, unless `work` has called `commit`. At the
+        timeout, it raises ConditionFailed after a conflict, and Unavailable if no leader has served a whole
+        run; neither has committed. OutcomeUnknown, a subclass of Unavailable, leaves that open: without an
+        `idempotency_key`, do not repeat the call, but pass the error's `tx` to `transaction`. Slips in `work`
+        raise TransactionCommitted, OwnWriteConflict or Invalid.
         """
         if not callable(work):
             warn_replaced("transact with a list of operations", "write")

@@ -36,7 +36,7 @@ class ApprovalRules(RulesAnswer, frozen=True):
     erase_after_days: int | None = None
 
 
-class Revision(msgspec.Struct, frozen=True):
+class Revision(msgspec.Struct, frozen=True, weakref=True):
     """One revision in a document's history.
 
     `data` is None for a delete, and after erasure by the block `erased`. `principal` has written it, with

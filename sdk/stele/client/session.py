@@ -13,6 +13,7 @@ from typing import Any, Literal, NamedTuple, TypeVar
 
 import msgspec
 
+from stele.client.documents.outside_writes import note_request
 from stele.client.errors import (
     Conflict,
     Invalid,
@@ -75,7 +76,7 @@ class _Genesis(msgspec.Struct):
 _decoder = msgspec.json.Decoder(_Genesis)
 
 
-def idempotency_key_of(given: str | None, *, expires: bool = True) -> str:
+def idempotency_key_of(given: str | uuid.UUID | None, *, expires: bool = True) -> str:
     """The idempotency key of a write; by default a random one, which expires if `expires` is set.
 
     Raises Invalid for a malformed key.
@@ -83,6 +84,10 @@ def idempotency_key_of(given: str | None, *, expires: bool = True) -> str:
     if given is None:
         name = str(uuid.uuid4())
         return expiring_key(name, IDEMPOTENCY_KEY_DAYS) if expires else name
+    if isinstance(given, uuid.UUID):
+        return str(given)
+    if not isinstance(given, str):
+        raise Invalid(f"an idempotency key is a str or a UUID, not {type(given).__name__}")
     if not _idempotency_key.fullmatch(given):
         raise Invalid(
             f"an idempotency key has 1 to 255 visible ASCII characters and no spaces, not {given[:80]!r}"
@@ -500,14 +505,19 @@ class LedgerSession:
 
         Raises LedgerReplaced if another ledger has the name now.
         """
+        outside = note_request(self, request)
         try:
             answer = await self.transport.call(self.as_sent(request))
         except SteleError as error:
+            if outside is not None:
+                outside.note_failure(error)
             self.note_ledger(error.ledger_id)
             if isinstance(error, LedgerReplaced) and self.trust is not None:
                 key = None if self._known_guard is None else self._known_guard.verifier_key
                 error.args = (f"{error}. {forget_hint(self.name, key)}",)
             raise
+        if outside is not None:
+            outside.note_response(request, answer.body)
         self.note_ledger(answer.headers.get(LEDGER_ID))
         return answer
 

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import ssl
+import threading
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from difflib import get_close_matches
 from itertools import islice, repeat
 from typing import Any, NamedTuple, Self
 
@@ -18,6 +21,10 @@ from stele.sql.errors import InterfaceError, NotSupportedError, ProgrammingError
 from stele.sql.transaction import ImplicitTransaction
 
 Row = tuple[Any, ...]
+
+_WRITING_WORDS = ("INSERT", "UPDATE", "DELETE", "UPSERT", "MERGE", "REPLACE", "TRUNCATE", "COPY")
+_WORDS_OF_WRITES = frozenset(("SET", "INTO", "DELETE"))
+_LIKENESS_MIN = 0.7
 
 
 class Description(NamedTuple):
@@ -76,6 +83,8 @@ class Connection:
         self._client = client
         self._autocommit = autocommit
         self._transaction: ImplicitTransaction | None = None
+        self._lock = threading.RLock()
+        """Threads that share the connection take turns, in one transaction."""
         self.ledger = client.ledger(ledger)
         self.query_timeout_s = query_timeout_s
         self.closed = False
@@ -106,13 +115,13 @@ class Connection:
 
     def commit(self) -> None:
         """Commit the transaction. It has ended also if this raises an error."""
-        if (transaction := self._take_transaction()) is not None:
-            with translated():
+        with self._lock, translated():
+            if (transaction := self._take_transaction()) is not None:
                 transaction.commit()
 
     def rollback(self) -> None:
-        if (transaction := self._take_transaction()) is not None:
-            with translated():
+        with self._lock, translated():
+            if (transaction := self._take_transaction()) is not None:
                 transaction.abort()
 
     def close(self) -> None:
@@ -124,6 +133,24 @@ class Connection:
                 self.closed = True
                 self._client.close()
 
+    def _current(self) -> ImplicitTransaction:
+        self._transaction = self._transaction or ImplicitTransaction(self.ledger)
+        return self._transaction
+
+    @contextmanager
+    def _executing(self, statement: str) -> Iterator[None]:
+        """Context manager: any failure of a statement that was meant to write prevents the commit."""
+        if self._autocommit:
+            yield
+            return
+        with self._lock:
+            try:
+                yield
+            except BaseException as error:
+                if not isinstance(statement, str) or _may_mean_write(statement):
+                    self._current().note_failed_write(error)
+                raise
+
     def _run(self, statement: str, parameters: Sequence[object], *, has_rows: bool) -> ResultTable:
         defines = first_word(statement) in DEFINING
         if defines:
@@ -131,8 +158,7 @@ class Connection:
         timeout_s = None if may_change(statement) else self.query_timeout_s
         with translated(defines=defines):
             if not defines and not self._autocommit:
-                self._transaction = self._transaction or ImplicitTransaction(self.ledger)
-                return self._transaction.run(statement, parameters, has_rows=has_rows, timeout_s=timeout_s)
+                return self._current().run(statement, parameters, has_rows=has_rows, timeout_s=timeout_s)
             if has_rows:
                 return self.ledger.tabulate(statement, *parameters, timeout_s=timeout_s)
             return ResultTable({}, self.ledger.query(statement, *parameters))
@@ -190,10 +216,13 @@ class Cursor:
         """Run a statement. `parameters` replace its question marks."""
         self._check_open()
         self._reset()
-        if isinstance(parameters, str | bytes) or not isinstance(parameters or (), Sequence):
-            raise ProgrammingError("parameters must be a tuple or list, with a value for each question mark")
-        has_rows = _has_rows(operation)
-        table = self.connection._run(operation, parameters or (), has_rows=has_rows)
+        with self.connection._executing(operation):
+            if isinstance(parameters, str | bytes) or not isinstance(parameters or (), Sequence):
+                raise ProgrammingError(
+                    "parameters must be a tuple or list, with a value for each question mark"
+                )
+            has_rows = _has_rows(operation)
+            table = self.connection._run(operation, parameters or (), has_rows=has_rows)
         self.erased = table.erased
         if first_word(operation) not in DEFINING:
             self.rowcount = len(table)
@@ -208,7 +237,8 @@ class Cursor:
     def executemany(self, operation: str, seq_of_parameters: Iterable[Sequence[object]]) -> Self:
         """Run a statement once for each set of parameters, and discard any rows."""
         self._check_open()
-        count = sum(self.execute(operation, each).rowcount for each in seq_of_parameters)
+        with self.connection._executing(operation):
+            count = sum(self.execute(operation, each).rowcount for each in seq_of_parameters)
         self._reset()
         self.rowcount = count
         return self
@@ -236,6 +266,17 @@ class Cursor:
         self.connection._check_open()
         if self._is_closed:
             raise InterfaceError("the cursor is closed")
+
+
+def _may_mean_write(statement: str) -> bool:
+    """Whether a failed statement was a write of documents, perhaps misspelt or of another database."""
+    word = first_word(statement)
+    if may_change(statement) or word in ("SELECT", "EXPLAIN"):
+        return may_change(statement) and word not in DEFINING
+    # Tools try statements such as PRAGMA and SHOW, and go on if those fail.
+    words = [statement[begin:end].upper() for kind, begin, end in spans(statement) if kind != "space"]
+    is_alike = get_close_matches(word, _WRITING_WORDS, cutoff=_LIKENESS_MIN)
+    return bool(is_alike) or not _WORDS_OF_WRITES.isdisjoint(words[1:])
 
 
 def _has_rows(statement: str) -> bool:

@@ -81,8 +81,11 @@ def translated(*, defines: bool = False) -> Iterator[None]:
     try:
         yield
     except client.SteleError as error:
-        code = "outcome-unknown" if isinstance(error, client.OutcomeUnknown) else error.slug
-        raise _class_of(error, defines)(str(error), code) from error
+        if isinstance(error, client.OutcomeUnknown):
+            raise OperationalError(str(error), "outcome-unknown") from error
+        if error.may_have_happened:
+            raise OperationalError(f"{error}; the write may have happened", "outcome-unknown") from error
+        raise _class_of(error, defines)(str(error), error.slug) from error
 
 
 def _class_of(error: client.SteleError, defines: bool) -> type[Error]:

@@ -9,37 +9,46 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import cached_property
 
-from stele.client import BlockingLedger, SteleError, TransactionEnded, Unavailable
+from stele.client import BlockingLedger, BlockingTransaction, SteleError, TransactionEnded, Unavailable
 from stele.client.results.table import ResultTable
 from stele.query.bind.result_columns import Columns, result_columns
 from stele.query.syntax.tokens import may_change, may_read_past
 from stele.rules.declaration import Declaration
-from stele.sql.errors import NotSupportedError, TransactionRollbackError
+from stele.sql.errors import Error, NotSupportedError, TransactionRollbackError
 
 
 class ImplicitTransaction:
-    """Begins at once. Its methods raise SteleError, and the errors of PEP 249."""
+    """Begins with its first statement. Its methods raise SteleError, and the errors of PEP 249."""
 
     def __init__(self, ledger: BlockingLedger) -> None:
         self._ledger = ledger
-        self._open = ledger.begin()
+        self._open: BlockingTransaction | None = None
         self._refusal: Exception | None = None
-        """The error for a write, once the node's transaction has ended."""
+        """The error for a write and for the commit, once the transaction can no longer write."""
 
         self.has_writes = False
+
+    def note_failed_write(self, error: BaseException) -> None:
+        """Prevent the commit. pandas commits even after an error, which would keep a part of a frame."""
+        self.has_writes = True
+        if self._refusal is None:
+            message = f"a write has failed with {type(error).__name__}: roll back, and repeat the transaction"
+            self._refusal = error if isinstance(error, Error) else TransactionRollbackError(message)
 
     def run(
         self, statement: str, parameters: Sequence[object], *, has_rows: bool, timeout_s: float | None = None
     ) -> ResultTable:
         """Run a statement. `has_rows`: the caller needs its columns. `timeout_s` is for the snapshot."""
-        writes = may_change(statement)
-        self.has_writes |= writes
+        self.has_writes |= may_change(statement)
+        if self.has_writes and self._refusal is not None:
+            raise self._refusal
+        self._open = self._open or self._ledger.begin()
         if self._refusal is None:
             try:
                 columns = self._columns(statement, parameters) if has_rows else {}
                 return ResultTable(columns, self._open.query(statement, *parameters))
             except SteleError as error:
-                self._refusal = self._refusal_after(error, writes=writes)
+                self._refusal = self._refusal_after(error)
                 if self._refusal is None:
                     raise
                 self._open.abort()
@@ -49,8 +58,8 @@ class ImplicitTransaction:
             statement, *parameters, as_of_seq=self._open.read_seq, timeout_s=timeout_s
         )
 
-    def _refusal_after(self, error: SteleError, *, writes: bool) -> Exception | None:
-        """Why the transaction can no longer write after a failed statement; None if it can."""
+    def _refusal_after(self, error: SteleError) -> Exception | None:
+        """The error for later writes if the node's transaction cannot go on; otherwise None."""
         if isinstance(error, TransactionEnded | Unavailable):
             message = f"the transaction has ended, and wrote nothing: roll back, and repeat it ({error})"
             return TransactionRollbackError(message, error.slug)
@@ -59,8 +68,7 @@ class ImplicitTransaction:
             return NotSupportedError(message, error.slug)
         if error.slug == "transaction-too-large":
             return NotSupportedError(f"{error}; commit in parts, or use autocommit", error.slug)
-        # pandas commits even after an error, which would keep the first part of a frame.
-        return error if writes else None
+        return None
 
     def _columns(self, statement: str, parameters: Sequence[object]) -> Columns:
         if may_read_past(statement):
@@ -72,7 +80,7 @@ class ImplicitTransaction:
         return {each.name: each.declaration for each in self._ledger.tables()}
 
     def commit(self) -> None:
-        if self.has_writes and self._refusal is None:
+        if self.has_writes and self._refusal is None and self._open is not None:
             self._open.commit()
             return
         self.abort()
@@ -80,4 +88,5 @@ class ImplicitTransaction:
             raise self._refusal
 
     def abort(self) -> None:
-        self._open.abort()
+        if self._open is not None:
+            self._open.abort()

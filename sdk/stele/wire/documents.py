@@ -20,7 +20,7 @@ Types = Annotated[
 ]
 
 
-class Document(Response, frozen=True, kw_only=True):
+class Document(Response, frozen=True, kw_only=True, weakref=True):
     """One revision of a document, written by block `seq`.
 
     Lists leave out `tx` and `signers`, the verifier keys of its signers. `proof` is set if requested.

@@ -47,10 +47,9 @@ class SteleError(Exception):
     """Base of all errors that this package raises.
 
     `problem` is the server's problem document, or None for an error found by the client.
-    `idempotency_key` is the key the write was sent with: repeating the call with this key settles an
-    unknown outcome without writing twice. `ledger_id` is the id of the ledger that the answer was about.
-    `may_have_happened`: the answer to an earlier attempt of the same call was lost, or a write with this key
-    was committed that the cluster cannot compare with this one.
+    `idempotency_key` is the key the write was sent with. If it is not None, repeating the call with this key
+    settles an unknown outcome without writing twice. `ledger_id` is the id of the ledger that the answer was
+    about. `may_have_happened`: the call has written something, or may have, although it failed.
     """
 
     def __init__(self, message: str, *, problem: Problem | None = None) -> None:

@@ -8,6 +8,15 @@ from msgspec import Raw, field
 
 from stele.wire.members import Always, Count, Hex32, Omitted, ReadSeq, Response, Time
 
+PROPOSED_ID = "Stele-Proposed-Id"
+"""The header with the id that a client wants for the transaction that it opens."""
+
+
+def transaction_id(at_us: int, random: int) -> bytes:
+    """A UUID version 7 (RFC 9562, section 5.7): 48 bits of time in ms, and 74 of 80 `random` bits."""
+    number = (at_us // 1000) << 80 | 0x7 << 76 | (random >> 68) << 64 | 0b10 << 62 | random & ((1 << 62) - 1)
+    return number.to_bytes(16, "big")
+
 
 class Written(Response, frozen=True):
     """A committed put or delete of one document."""

@@ -43,7 +43,7 @@ class AccessControl:
             "expires_at": expires_at.astimezone(UTC).isoformat(),
         }
         path = f"{_PATH}/tokens/{key_id_of(token)}"
-        await self._transport.call(Request("PUT", path, body=encode_json(body)))
+        (await self._transport.call(Request("PUT", path, body=encode_json(body)))).decode(TokenInfo)
         return token
 
     async def tokens(self) -> list[TokenInfo]:
@@ -76,7 +76,7 @@ class AccessControl:
         self, principal: str, role: Role, *, ledger: str | None = None, table: str | None = None
     ) -> None:
         """Revoke a role, on exactly the scope it was granted on. Raises NotFound."""
-        await self._transport.call(_grant_request("DELETE", principal, role, ledger, table))
+        (await self._transport.call(_grant_request("DELETE", principal, role, ledger, table))).check_empty()
 
 
 def _all_grants(found: GrantList | Whoami) -> list[GrantInfo]:

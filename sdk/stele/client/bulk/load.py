@@ -49,6 +49,7 @@ from stele.client.limits import (
 from stele.client.session import LedgerSession
 from stele.client.transport import retry
 from stele.client.transport.http import LEDGER_ID, Request
+from stele.client.transport.outcome import in_doubt, is_refusal
 
 _logger = logging.getLogger("stele.client")
 
@@ -209,6 +210,8 @@ class BulkLoad(Load):
         if self._sent and isinstance(final, Unavailable) and self._next < self._end:
             known = f"lines up to {self._next - 1} are acknowledged, some after them may be committed"
             final = OutcomeUnknown(f"{final}; {known}", problem=final.problem)
+        elif self._sent and not is_refusal(final):
+            final = in_doubt(final)
         if final.problem is not None and final.problem.slug == "quota-exceeded":
             rest = "then repeat the load with the same lines and idempotency key to load the rest"
             final = Conflict(
@@ -216,6 +219,7 @@ class BulkLoad(Load):
                 problem=final.problem,
             )
         final.idempotency_key = self._key
+        final.may_have_happened |= self._sent
         return final
 
     async def _stream(self) -> bool:

@@ -19,7 +19,7 @@ import msgspec
 
 from stele.client.bulk.lines import Acknowledgement, Chunk
 from stele.client.bulk.load import BulkLoad, Load, LoadEnded, OnAcknowledged, Refusal, parse_refusal
-from stele.client.documents.open_transaction import Reruns
+from stele.client.documents.reruns import Reruns
 from stele.client.documents.signed_writes import SignedWrites
 from stele.client.errors import Problem
 from stele.client.limits import (

@@ -88,7 +88,7 @@ class Approvals:
             "PUT", self._session.table_path(table) + "/approval-rules", body=encode_json(wanted), once=True
         )
         try:
-            await self._session.call(request)
+            await self._session.fetch(request, ApprovalRules)
         except Conflict as error:
             if error.slug != "approval-required":
                 raise
@@ -231,9 +231,8 @@ class Approvals:
 
     async def withdraw(self, id: str) -> None:
         """Withdraw one's own request. Raises NotFound, Forbidden."""
-        await self._session.call(
-            Request("DELETE", f"{self._session.path}/approvals/{path_segment(id)}", repeat=False)
-        )
+        request = Request("DELETE", f"{self._session.path}/approvals/{path_segment(id)}", repeat=False)
+        (await self._session.call(request)).check_empty()
 
 
 def _check_table(approval: Approval, table_id: str) -> None:

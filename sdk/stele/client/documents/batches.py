@@ -11,14 +11,12 @@ from itertools import count
 import msgspec
 
 from stele.client.documents.operations import documents_in
+from stele.client.documents.read_conditions import warn_of_unchecked_reads
 from stele.client.encoding import encode_json
 from stele.client.errors import (
     Invalid,
-    OutcomeUnknown,
     Problem,
-    ServerFailed,
     SteleError,
-    Unavailable,
     error_of,
 )
 from stele.client.models import Write
@@ -26,6 +24,7 @@ from stele.client.proofs.authors import checked_context
 from stele.client.session import LedgerSession, idempotency_key_of
 from stele.client.transport import retry
 from stele.client.transport.http import Request
+from stele.client.transport.outcome import in_doubt, is_refusal
 from stele.client.transport.response import Answer
 from stele.format.limits import BATCH_TRANSACTIONS_MAX
 from stele.wire.transactions import Committed
@@ -72,9 +71,8 @@ async def _send(session: LedgerSession, texts: list[bytes], keys: list[str]) -> 
             uncertain.update(pending if error.may_have_happened else ())
             break
         found |= dict(zip(pending, outcomes, strict=True))
-        uncertain.update(pending if answer.follows_doubt else ())
+        uncertain.update(place for place in pending if answer.follows_doubt or _is_unknown(found[place]))
         pending = [place for place in pending if _may_pass(found[place])]
-        uncertain.update(place for place in pending if not _is_rate_limited(found[place]))
         wait_s = retry.wait_s(None, attempt)
         if not pending or time.monotonic() + wait_s > until_s:
             break
@@ -88,22 +86,20 @@ def _members(write: Write, idempotency_key: str) -> dict[str, object]:
         members["conditions"] = [*write.conditions]
     if write.read_seq is not None:
         members["read_seq"] = write.read_seq
+        if not write.conditions:
+            warn_of_unchecked_reads()
     if write.context is not None:
         members["context"] = checked_context(write.context)
     return members
 
 
 def _outcomes(answer: Answer, expected: int) -> list[Committed | SteleError]:
-    """Raises ServerFailed, after which the transactions may have been committed."""
-    try:
-        outcomes = answer.decode(_Outcomes).outcomes
-        found = [each.committed if each.problem is None else error_of(each.problem) for each in outcomes]
-        known = [each for each in found if each is not None]
-        if not len(known) == len(found) == expected:
-            raise ServerFailed(f"the response has {len(known)} outcomes for {expected} transactions")
-    except ServerFailed as error:
-        error.may_have_happened = True
-        raise
+    """Raises OutcomeUnknown."""
+    outcomes = answer.decode(_Outcomes).outcomes
+    found = [each.committed if each.problem is None else error_of(each.problem) for each in outcomes]
+    known = [each for each in found if each is not None]
+    if not len(known) == len(found) == expected:
+        raise answer.unusable(f"it has {len(known)} outcomes for {expected} transactions")
     return known
 
 
@@ -111,15 +107,12 @@ def _may_pass(outcome: Committed | SteleError) -> bool:
     return isinstance(outcome, SteleError) and outcome.retryable
 
 
-def _is_rate_limited(outcome: Committed | SteleError) -> bool:
-    return isinstance(outcome, SteleError) and outcome.slug == "rate-limited"
+def _is_unknown(outcome: Committed | SteleError) -> bool:
+    return isinstance(outcome, SteleError) and not is_refusal(outcome)
 
 
 def _final(outcome: Committed | SteleError, key: str, *, is_uncertain: bool) -> Committed | SteleError:
     if isinstance(outcome, Committed):
         return outcome
-    if is_uncertain and isinstance(outcome, Unavailable) and not isinstance(outcome, OutcomeUnknown):
-        outcome = OutcomeUnknown(f"{outcome}; the write may have happened", problem=outcome.problem)
     outcome.idempotency_key = key
-    outcome.may_have_happened = is_uncertain or bool(outcome.problem and outcome.problem.may_have_happened)
-    return outcome
+    return in_doubt(outcome) if is_uncertain else outcome

@@ -3,27 +3,31 @@
 from __future__ import annotations
 
 import asyncio
-import random
+import secrets
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
-from contextlib import aclosing, nullcontext, suppress
+from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from decimal import Decimal
-from itertools import pairwise
+from functools import partial
+from itertools import count, pairwise, repeat
 from types import TracebackType
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
+from stele.client.documents.outside_writes import ReadSet
+from stele.client.documents.reruns import Reruns as Reruns
+from stele.client.documents.transaction_state import RunAgain, TransactionState
 from stele.client.documents.updates import change_body, unsignable
-from stele.client.encoding import encode_json, parameter_members
+from stele.client.encoding import detached, encode_json, parameter_members
 from stele.client.errors import (
     CommittedEarlier,
     ConditionFailed,
+    Conflict,
     Forbidden,
     Invalid,
     NotFound,
-    OutcomeUnknown,
     Problem,
     SteleError,
     TransactionEnded,
@@ -39,13 +43,10 @@ from stele.client.limits import (
     PAGE_SIZE_MAX,
     PROOFS_AT_ONCE,
     QUERY_TIMEOUT_S,
-    RERUN_WAIT_INITIAL_S,
-    RERUN_WAIT_MAX_S,
 )
 from stele.client.models import Delete, Json, Operation, Put, QueryRows, TransactionDocument
 from stele.client.results.rows import (
     Rows,
-    decode_exactly,
     may_have_long_numbers,
     rows_of,
     typed_document,
@@ -60,7 +61,11 @@ from stele.query.syntax.tokens import DEFINING, first_word, may_change
 from stele.rules.declaration import Declaration
 from stele.wire.documents import TransactionPage
 from stele.wire.ledgers import TableInfo
-from stele.wire.transactions import Begun, Committed, SessionCommitted
+from stele.wire.transactions import PROPOSED_ID, Begun, Committed, SessionCommitted, transaction_id
+
+T = TypeVar("T")
+
+Sign = Callable[[Sequence[tuple[Operation, int | None]]], Awaitable[list[dict[str, Any]]]]
 
 ANY_KEY = "-"
 """A key to ask for, whether it exists or not, when only the table matters."""
@@ -73,8 +78,19 @@ _BUFFERED_LEVELS_MAX = 50
 _READ_SEQ = "Stele-Read-Seq"
 
 
-class _RunAgain(SteleError):
-    """`transact` must begin another transaction at once."""
+class _Call:
+    """Context manager around a read or write of the program."""
+
+    __slots__ = ("_state", "_writes")
+
+    def __init__(self, state: TransactionState, *, writes: bool) -> None:
+        self._state, self._writes = state, writes
+
+    def __enter__(self) -> None:
+        self._state.begin_call()
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        self._state.end_call(error, writes=self._writes)
 
 
 class Looked(NamedTuple):
@@ -103,10 +119,12 @@ class Transaction:
     Made by Ledger.transact and Ledger.begin. `id` is the id of the transaction, `read_seq` the block whose
     state it reads. `committed` has the result of the commit; it is None before, and for a read-only
     transaction. Reads are not verified. In `transact`, the state advances while the transaction waits for a
-    contended document, unless the function uses `read_seq`; it then runs again once. The replay of an
-    idempotency key has the `id` and the result of the first commit.
+    contended document, unless the function uses `read_seq`. The replay of an idempotency key has the `id` and
+    the result of the first commit.
 
-    After Unavailable or TransactionEnded, the transaction cannot be committed any more.
+    The transaction cannot be committed after Unavailable or TransactionEnded, or after a write that was
+    cancelled, was not awaited, or has an unknown outcome. A write that was refused is merely left out. After
+    the commit, reads and writes raise TransactionCommitted.
     """
 
     def __init__(
@@ -115,8 +133,7 @@ class Transaction:
         ledger_path: str,
         begun: Begun | Habits,
         written: Callable[[int], None],
-        sign: Callable[[Sequence[tuple[Operation, int | None]]], Awaitable[list[dict[str, Any]]]]
-        | None = None,
+        sign: Sign | None = None,
         *,
         typed: bool = True,
     ) -> None:
@@ -127,17 +144,22 @@ class Transaction:
         """
         self._habits = begun if isinstance(begun, Habits) else None
         self._id, self._read_seq = ("", -1) if isinstance(begun, Habits) else (begun.session, begun.read_seq)
-        self._beginning = asyncio.Lock()
+        self.state = TransactionState()
+        self.reads = ReadSet()
+        self.begun_seq = self._read_seq
+        self._prepared: Begun | None = None
+        self._proposed_id = ""
+        """The id that the function has seen before the transaction began."""
+        self._has_shown_seq = False
+        self._steps = count(1)
+        self._sending = asyncio.Lock()
+        """Held while the transaction begins or sends a write, so that steps arrive in order."""
         self._takes_puts = False
         """Whether the leader accepts puts with a query or the commit."""
         self._buffered: dict[tuple[str, str], bytes] = {}
-        self._is_running = True
-        self._key: str | None = None
+        self._commit_body: bytes | None = None
         self._first: Committed | None = None
         """In a replay, what the idempotency key has committed."""
-        self.committed: Committed | None = None
-        self.failure: SteleError | None = None
-        """Why the transaction cannot be committed. Nothing was written, and running it again may help."""
         self.look: Callable[[str, str, int], Awaitable[Looked]] | None = None
         """Proves whether a table exists as of a block, and the content of a document in it.
 
@@ -148,11 +170,8 @@ class Transaction:
 
         Takes them with the values that another evaluation of the statement needs.
         """
-        self._is_aborted = False
         self._turn = asyncio.Lock()
         """Serializes writes and statements, because a signed statement takes many requests."""
-        self._is_partial = False
-        """Whether a signed statement has made only some of its writes."""
         self._ledger_path = ledger_path
         self._typed = typed
         self._send = call
@@ -165,26 +184,66 @@ class Transaction:
         """The time and the new keys of the last statement that was evaluated here."""
 
     @property
+    def committed(self) -> Committed | None:
+        return self.state.committed
+
+    @property
+    def failure(self) -> SteleError | None:
+        """Why the transaction cannot be committed. It has written nothing."""
+        return self.state.failure
+
+    @failure.setter
+    def failure(self, error: SteleError) -> None:
+        self.state.spoil(error)
+
+    @property
     def id(self) -> str:
-        if not self._id:
-            self._require_snapshot()
-        return self._id if self._first is None else self._first.tx
+        self._use_prepared()
+        if not self._id and not self._proposed_id and self._habits is not None:
+            self._habits.needs_snapshot = True
+            self._proposed_id = transaction_id(time.time_ns() // 1_000, secrets.randbits(80)).hex()
+        return (self._id or self._proposed_id) if self._first is None else self._first.tx
 
     @property
     def read_seq(self) -> int:
-        self._require_snapshot()
+        self._use_prepared()
+        if self._habits is not None and self.state.phase in ("open", "spoiled"):
+            self._habits.needs_snapshot = self._has_shown_seq = True
+            if not self._id:
+                raise self._run_again("it uses read_seq before its first request")
         return self._read_seq
 
     @read_seq.setter
     def read_seq(self, seq: int) -> None:
         self._read_seq = seq
 
-    def _require_snapshot(self) -> None:
+    def _run_again(self, reason: str) -> SteleError:
         """Make `transact` run its function again, in a transaction that has begun and keeps its snapshot."""
-        if self._habits is not None and self._is_running:
+        error = self.state.spoil(RunAgain(f"transact runs a function again, because {reason}"))
+        return self.failure or error
+
+    async def prepare_snapshot(self) -> None:
+        """Open a transaction with a fixed snapshot for `id` and `read_seq`, which cannot wait for one.
+
+        If a request comes first, that transaction is aborted, and the request begins another as usual.
+        """
+        if not self._id and self._prepared is None:
+            request = Request("POST", f"{self._ledger_path}/sessions", only_reads=True)
+            self._prepared = (await self._send(request)).decode(Begun)
+
+    def _use_prepared(self) -> None:
+        if self._prepared is not None and self._habits is not None and not self._id:
+            self._id = self._prepared.session
+            self._read_seq = self.begun_seq = self._prepared.read_seq
             self._habits.needs_snapshot = True
-            self.failure = _RunAgain("the transaction runs again, because it needs its id or read_seq")
-            raise self.failure
+            self._habits = self._prepared = None
+
+    async def _check_shown_seq(self) -> None:
+        """Spoil the transaction if its snapshot has advanced past the `read_seq` that the function saw."""
+        if self._has_shown_seq and self.state.phase == "open":
+            self._has_shown_seq = False
+            if (await self._query("SELECT 1")).read_seq != self._read_seq:
+                self._run_again("it uses read_seq, and had to wait for a busy document")
 
     @property
     def path(self) -> str:
@@ -200,12 +259,12 @@ class Transaction:
         try:
             await self._end(error)
         except SteleError as refusal:
-            if refusal is not self.failure:
+            if not self.state.reason_to_rerun(refusal):
                 self._check_no_replay(f"its writes were not confirmed ({refusal})", refusal)
             raise
-        if isinstance(error, Exception) and error is not self.failure:
+        if isinstance(error, Exception) and not self.state.reason_to_rerun(error):
             self._check_no_replay(f"raised {type(error).__name__}", error)
-        elif error is None and self._is_aborted:
+        elif error is None and self.state.phase == "aborted":
             self._check_no_replay("aborted", None)
 
     def _check_no_replay(self, what: str, cause: Exception | None) -> None:
@@ -215,52 +274,69 @@ class Transaction:
                 f"the idempotency key has committed block {self._first.seq}. The function ran again on the "
                 f"state before that block, and {what}. See `committed` for what was written"
             )
-            error.committed, error.idempotency_key, error.may_have_happened = self._first, self._key, True
+            error.committed, error.may_have_happened = self._first, True
+            error.idempotency_key = self.state.idempotency_key
             raise error from cause
 
     async def _end(self, error: BaseException | None) -> None:
-        self._is_running = False
-        if isinstance(self.failure, _RunAgain):
-            await self.abort()
-            if error is None or isinstance(error, Exception):  # The function may have wrapped it.
-                raise self.failure
-        elif error is None:
-            if not self._is_aborted:
+        state = self.state
+        try:
+            if isinstance(error, Exception):
+                await self._check_shown_seq()
+            if isinstance(state.failure, RunAgain) and isinstance(error, Exception | None):
+                raise state.failure  # The function may have caught or wrapped it.
+            if error is None and state.phase != "aborted":
                 await self.commit()
-        elif self.failure is None and not isinstance(error, GeneratorExit):
-            # Also after a cancellation or an interrupt. These must not wait for a hung node, and a failed
-            # abort must not replace `error`: the transaction expires anyway.
-            with suppress(TimeoutError, SteleError):
-                async with asyncio.timeout(ABORT_TIMEOUT_S):
-                    await self.abort()
+            elif error is not None and state.may_have_written:
+                state.explain(error)
+        finally:
+            if state.phase in ("open", "spoiled") and not isinstance(error, GeneratorExit):
+                state.abort()
+                await self._release()
+
+    async def _release(self) -> None:
+        """Tell the leader that the transaction has ended. Raises nothing, because it expires anyway."""
+        failure = self.failure
+        if isinstance(failure, Unavailable) or (isinstance(failure, Conflict) and failure.problem):
+            return  # The leader is out of reach, or has ended the transaction itself.
+        # A cancellation or an interrupt must not wait for a hung node.
+        with suppress(TimeoutError, SteleError):
+            async with asyncio.timeout(ABORT_TIMEOUT_S):
+                await self._send_abort()
 
     async def get(self, table: str, key: str) -> TransactionDocument:
         """A document. Raises NotFound, also for a deleted one."""
-        return await self._get(table, key, typed=self._typed)
+        with _Call(self.state, writes=False):
+            return await self._get(table, key, typed=self._typed)
 
     async def _get(self, table: str, key: str, *, typed: bool) -> TransactionDocument:
         suffix = document_path("", table, key)
+        is_first_read = (table, key) not in self.reads.documents
+        self.reads.documents.setdefault((table, key), False)
         answer = None if self._id else await self._begin({"get": {"table": table, "key": key}})
         if answer is None:
             await self._flush((table, key))
-            answer = await self._call("GET", self.path + suffix)
-        return typed_document(answer.decode(TransactionDocument), types_in(answer) if typed else None)
+            answer = await self._request(Request("GET", self.path + suffix), _whole)
+        self.reads.documents[table, key] |= is_first_read
+        return _document(answer, typed=typed)
 
     async def put(self, table: str, key: str, data: Json) -> None:
         """Write a document."""
-        async with self._turn:
-            await self._put(table, key, data)
+        with _Call(self.state, writes=True):
+            body = encode_json(data, "data")  # The caller may change `data` during the wait.
+            async with self._turn:
+                await self._put(table, key, data, body)
 
-    async def _put(self, table: str, key: str, data: Json) -> None:
-        body = encode_json(data, "data")
+    async def _put(self, table: str, key: str, data: Json, body: bytes) -> None:
         suffix, habits = document_path("", table, key), self._habits
-        if habits is not None and table in habits.writable and self._may_buffer(data, body):
-            self._check_not_aborted()
-            await self._flush((table, key))  # The node must see both writes of a key.
+        may_buffer = habits is not None and table in habits.writable and self._may_buffer(data, body)
+        await self._flush((table, key), writes=True)  # The node must see both writes of a key.
+        if may_buffer:
+            self.state.check_usable()
             self._buffered[table, key] = body
             return
-        await self._flush((table, key))
-        await self._call("PUT", self.path + suffix, body)
+        async with self._sending:
+            await self._step("PUT", suffix, body, Answer.check_empty)
         if habits is not None:
             habits.writable.add(table)
         if self._sign is not None:
@@ -277,15 +353,15 @@ class Transaction:
             and not may_have_long_numbers(body)
         )
 
-    async def _flush(self, only: tuple[str, str] | None = None) -> None:
+    async def _flush(self, only: tuple[str, str] | None = None, *, writes: bool = False) -> None:
         """Begin the transaction, and send the buffered puts, or that of one document."""
         if not self._id:
-            await self._begin({})
+            await self._begin({}, writes=writes)
         if not self._buffered or (only is not None and only not in self._buffered):
             return
-        async with self._beginning:
+        async with self._sending:
             for place in [each for each in self._buffered if only in (None, each)]:
-                await self._call("PUT", document_path(self.path, *place), self._buffered[place])
+                await self._step("PUT", document_path("", *place), self._buffered[place], Answer.check_empty)
                 del self._buffered[place]
 
     def _puts(self) -> dict[str, Any]:
@@ -306,26 +382,34 @@ class Transaction:
         path, body = f"{self._ledger_path}/sessions", encode_json({"queues": self._habits is not None})
         answer = await self._send(Request("POST", path, body=body, idempotency_key=key, only_reads=True))
         begun = answer.decode(Begun)
-        self._id, self._read_seq, self._takes_puts = begun.session, begun.read_seq, True
+        self._id, self._takes_puts = begun.session, True
+        self._read_seq = self.begun_seq = begun.read_seq
         if begun.idempotency_key != key:
             await self.abort()
             raise Invalid("the leader ignores the idempotency key of a transaction: upgrade the nodes")
-        self._key, self._first = key, begun.committed
+        self.state.idempotency_key, self._first = key, begun.committed
         if self._first is not None:
             self._sign = None  # A replay writes nothing.
             self._written(self._first.seq)
 
-    async def _begin(self, first_read: dict[str, Any]) -> Answer | None:
+    async def _begin(self, first_read: dict[str, Any], *, writes: bool = False) -> Answer | None:
         """Begin the transaction. Returns the response to its first read, unless that is still to be made."""
-        async with self._beginning:
+        async with self._sending:
             if self._id:
                 return None
+            if self._prepared is not None:
+                await self._release()
             body = encode_json({"queues": True, **first_read})
             # A repeated request begins another transaction, so a statement that writes can be repeated.
             timeout_s = QUERY_TIMEOUT_S if "statement" in first_read else ATTEMPT_TIMEOUT_S
-            answer = await self._call("POST", f"{self._ledger_path}/sessions", body, timeout_s=timeout_s)
-            begun = answer.decode(Begun)
-            self._id, self._read_seq = begun.session, begun.read_seq
+            path = f"{self._ledger_path}/sessions"
+            headers = {PROPOSED_ID: self._proposed_id} if self._proposed_id else None
+            request = Request("POST", path, None, body, headers, attempt_timeout_s=timeout_s, only_reads=True)
+            answer, begun = await self._request(request, _begun, writes=writes)
+            self._id = begun.session
+            self._read_seq = self.begun_seq = begun.read_seq
+        if self._proposed_id not in ("", self._id):
+            raise self._run_again("the leader has not taken the id that it had seen")
         self._takes_puts = bool(begun.result or begun.problem)  # Nodes of earlier versions ignore the body.
         if begun.problem:
             raise error_of(parse_problem(answer.status, bytes(begun.problem), ""))
@@ -341,26 +425,28 @@ class Transaction:
         remove: Sequence[str] = (),
     ) -> TransactionDocument:
         """Change some fields as Ledger.update, and return the new document. This reads the document, too."""
-        if self._sign is not None:
-            raise unsignable()
-        suffix, body = document_path("", table, key), change_body(add, set, remove)
-        async with self._turn:
-            await self._flush((table, key))
-            answer = await self._call("PATCH", self.path + suffix, body, repeat=False)
-        return typed_document(answer.decode(TransactionDocument), types_in(answer) if self._typed else None)
+        with _Call(self.state, writes=True):
+            if self._sign is not None:
+                raise unsignable()
+            suffix, body = document_path("", table, key), change_body(add, set, remove)
+            self.reads.documents.setdefault((table, key), True)
+            async with self._turn:
+                await self._flush((table, key), writes=True)
+                async with self._sending:
+                    return await self._step("PATCH", suffix, body, partial(_document, typed=self._typed))
 
     async def delete(self, table: str, key: str) -> None:
         """Delete a document. Raises NotFound when it does not exist."""
-        async with self._turn:
-            await self._delete(table, key)
+        with _Call(self.state, writes=True):
+            async with self._turn:
+                await self._delete(table, key)
 
     async def _delete(self, table: str, key: str) -> None:
-        await self._flush((table, key))
-        try:
-            await self._call("DELETE", document_path(self.path, table, key))
-        except NotFound as error:
-            if not error.may_have_happened:
-                raise
+        suffix = document_path("", table, key)
+        self.reads.documents.setdefault((table, key), True)
+        await self._flush((table, key), writes=True)
+        async with self._sending:
+            await self._step("DELETE", suffix, None, Answer.check_empty)
         if self._sign is not None:
             self._writes[table, key] = Delete(table, key)
 
@@ -380,10 +466,12 @@ class Transaction:
         self, table: str, prefix: str, after: str, left: int | None, *, typed: bool
     ) -> AsyncGenerator[TransactionDocument, None]:
         query = {"prefix": prefix, "after": after}
+        suffix = table_path("", table) + "/documents"
+        self.reads.prefixes.add((table, prefix))
         while left is None or left > 0:
             await self._flush()
             query["limit"] = str(min(left or PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX))
-            answer = await self._call("GET", table_path(self.path, table) + "/documents", query=query)
+            answer = await self._request(Request("GET", self.path + suffix, query), _whole)
             page = answer.decode(TransactionPage)
             for document in page.documents:
                 yield typed_document(document, page.types if typed else None)
@@ -399,28 +487,42 @@ class Transaction:
         evaluated here, so that only their own changes are signed. They then read the whole table, unless the
         statement states the keys.
         """
-        async with self._turn:
-            if self._sign is not None and may_change(statement) and first_word(statement) not in DEFINING:
-                return await self._change(statement, parameters)
-            return await self._query(statement, parameters)
+        writes = may_change(statement)
+        with _Call(self.state, writes=writes):
+            parameters = detached(parameters)
+            async with self._turn:
+                if self._sign is not None and writes and first_word(statement) not in DEFINING:
+                    return await self._change(statement, parameters)
+                return await self._query(statement, parameters)
 
     async def _query(self, statement: str, parameters: Sequence[object] = ()) -> Rows:
-        answer = await self.send_statement({"statement": statement, **parameter_members(parameters)})
-        return rows_of(decode_exactly(answer.body, QueryRows), typed=self._typed)
+        members = {"statement": statement, **parameter_members(parameters)}
+        found = await self._statement(members, lambda answer: answer.decode_exactly(QueryRows))
+        return rows_of(found, typed=self._typed)
+
+    async def run_statement(self, members: dict[str, Any], kind: type[T]) -> T:
+        """Send the body of a statement's request, for other dialects; `query` is the usual way."""
+        with _Call(self.state, writes=may_change(members["statement"])):
+            return await self._statement(members, lambda answer: answer.decode(kind))
 
     async def send_statement(self, members: dict[str, Any]) -> Answer:
-        """Send the body of a statement's request, for other dialects; `query` is the usual way."""
-        answer = None if self._id else await self._begin(members if members["statement"] else {})
-        if answer is None:
-            # No flush may follow the statement: it would undo its writes.
-            async with self._beginning if self._buffered else nullcontext():
-                body = encode_json(members | self._puts())
-                # Not retried: the statement may write.
-                answer = await self._call(
-                    "POST", f"{self.path}/query", body, repeat=False, timeout_s=QUERY_TIMEOUT_S
-                )
-                self._buffered.clear()
-        return answer
+        """As `run_statement`, without decoding the response."""
+        with _Call(self.state, writes=may_change(members["statement"])):
+            return await self._statement(members, _whole)
+
+    async def _statement(self, members: dict[str, Any], read: Callable[[Answer], T]) -> T:
+        statement = members["statement"]
+        writes = may_change(statement)
+        self.reads.statements.add(statement)
+        answer = None if self._id else await self._begin(members if statement else {}, writes=writes)
+        if answer is not None:
+            return read(answer)
+        if not writes and not self._buffered:
+            return await self._request(self._request_to("POST", "/query", encode_json(members)), read)
+        async with self._sending:  # No flush may follow the statement: it would undo its writes.
+            found = await self._step("POST", "/query", encode_json(members | self._puts()), read)
+            self._buffered.clear()
+        return found
 
     async def _change(self, statement: str, parameters: Sequence[object]) -> Rows:
         """Evaluate a statement that writes, and write its changes. Returns as `query`."""
@@ -472,14 +574,17 @@ class Transaction:
             if problem := taken.get((each.table, each.key)):
                 raise Invalid(problem.detail)
         self._evaluated = {"now": now, "new_keys": new_keys}
-        was_partial = self._is_partial
-        for each, _ in changes:
-            if isinstance(each, Put):
-                await self._put(each.table, each.key, each.data)
-            else:
-                await self._delete(each.table, each.key)
-            self._is_partial = True
-        self._is_partial = was_partial
+        for written, (each, _) in enumerate(changes):
+            try:
+                if isinstance(each, Put):
+                    await self._put(each.table, each.key, each.data, encode_json(each.data, "data"))
+                else:
+                    await self._delete(each.table, each.key)
+            except Exception:
+                if written:
+                    detail = "a statement failed after some of its writes, so the transaction wrote nothing"
+                    self.state.spoil(Invalid(detail))
+                raise
         return Rows(row for _, row in changes)
 
     async def _declaration(self, table: str, *, is_shown: bool) -> Declaration | None:
@@ -492,7 +597,7 @@ class Transaction:
         if not is_shown:
             return None
         path, query = table_path(self._ledger_path, table), {"as_of_seq": str(self.read_seq)}
-        return (await self._call("GET", path, query=query)).decode(TableInfo).declaration
+        return (await self._request(Request("GET", path, query), _whole)).decode(TableInfo).declaration
 
     async def _proved(self, table: str, key: str, shown: dict[str, Any] | None) -> dict[str, Any] | None:
         """The content of a document in this transaction, None without one.
@@ -511,131 +616,137 @@ class Transaction:
     async def commit(self) -> None:
         """Commit all writes in one block, unless anything that was read has changed.
 
-        Raises ConditionFailed and TransactionEnded, after which nothing was written, OutcomeUnknown, and
-        Invalid after `abort`, or after a signed statement that failed between its writes.
+        In `transact`, it may be the last call. Raises ConditionFailed and TransactionEnded, after which
+        nothing was written; Invalid after `abort`; `failure` if there is one; and OutcomeUnknown, after which
+        calling it again gets the outcome.
         """
-        async with self._turn:
-            await self._commit()
+        state = self.state
+        if state.phase == "committed":
+            return
+        try:
+            await state.close()
+            state.check_committable()
+            async with self._turn:
+                await self._commit()
+        finally:
+            state.reopen()
 
     async def _commit(self) -> None:
-        self._check_not_aborted()
-        if self.failure is not None:
-            raise self.failure
-        if self._first is not None and self.committed is not None:
-            return  # The node keeps no outcome of a replay.
-        if self._is_partial:
-            await self.abort()
-            raise Invalid("a statement failed after some of its writes, so the transaction wrote nothing")
-        self._is_running = False
-        if not self._id:
-            await self._begin({})
-        body, signed = encode_json(self._puts()) if self._buffered else None, list[dict[str, Any]]()
-        try:
+        state, signed = self.state, list[dict[str, Any]]()
+        if state.phase == "committed":
+            return
+        if state.phase == "open":
+            if not self._id:
+                await self._begin({})
+            await self._check_shown_seq()
+            members = self._puts()
             if self._sign is not None and self._writes:
-                writes = [
-                    (each, self.read_seq if place in self._proved_keys else None)
-                    for place, each in self._writes.items()
-                ]
-                signed = await self._sign(writes)
-                body = encode_json({"signed": signed})
-            response = await self._send(Request("POST", f"{self.path}/commit", body=body))
-            answer = response.decode(SessionCommitted)
-        except (ConditionFailed, TransactionEnded) as error:
-            self.failure = error
-            if not signed or self.commit_again is None or isinstance(error, TransactionEnded):
+                signed = members["signed"] = await self._signatures(self._sign)
+            self._commit_body = encode_json(members) if members else None
+        try:
+            await self._send_commit()
+        except ConditionFailed as error:
+            if not signed or self.commit_again is None:
                 raise
             # Otherwise, it would never be committed if others write to the table all the time.
             try:
                 await self.commit_again({**self._evaluated, "signed": signed})
             except (ConditionFailed, Invalid):  # Invalid: the node is of an older version.
                 raise error from None
-            return
-        except OutcomeUnknown as error:
-            error.tx, error.idempotency_key = self.id, self._key
+            state.note_committed(None)
+
+    async def _signatures(self, sign: Sign) -> list[dict[str, Any]]:
+        writes = [
+            (each, self.read_seq if place in self._proved_keys else None)
+            for place, each in self._writes.items()
+        ]
+        try:
+            return await sign(writes)
+        except ConditionFailed as error:
+            self.state.spoil(error)
             raise
-        except (NotFound, Forbidden):
-            if self._habits is not None:
+
+    async def _send_commit(self) -> None:
+        is_repeat = self.state.begin_commit(self.id)
+        try:
+            response = await self._send(Request("POST", f"{self.path}/commit", body=self._commit_body))
+            answer = response.decode(SessionCommitted)
+        except SteleError as error:
+            if isinstance(error, NotFound | Forbidden) and self._habits is not None:
                 self._habits.writable.clear()
-            raise
+            raise self.state.note_failed_commit(error, is_repeat=is_repeat) from error.__cause__
         if (read_seq := response.headers.get(_READ_SEQ, "")).isdecimal():
             self._read_seq = int(read_seq)
-        if answer.seq is not None and answer.at is not None:
-            self.committed = Committed(answer.tx, answer.seq, answer.at, answer.revisions)
+        if answer.seq is None or answer.at is None:
+            self.state.note_committed(None)
+        else:
+            self.state.note_committed(Committed(answer.tx, answer.seq, answer.at, answer.revisions))
             self._written(answer.seq)
 
     async def abort(self) -> None:
         """End the transaction without writing.
 
         In `transact`, the work is not run again, and its result is returned. An abandoned transaction expires
-        after a minute.
+        after a minute. It cannot undo a commit: it then raises TransactionCommitted in `transact`, and has no
+        effect after `begin`.
         """
-        self._is_aborted = True
-        if not self._id:
-            return
-        with suppress(TransactionEnded, Unavailable):
-            await self._send(Request("DELETE", self.path, repeat=False, only_reads=True))
+        with suppress(SteleError):  # The transaction must end in any case.
+            await self._check_shown_seq()
+        if self.state.abort():
+            with suppress(TransactionEnded, Unavailable):
+                await self._send_abort()
 
-    def _check_not_aborted(self) -> None:
-        if self._is_aborted:
-            raise Invalid("the transaction was aborted: begin another one")
+    async def _send_abort(self) -> None:
+        prepared, self._prepared = self._prepared, None
+        if opened := self._id or (prepared and prepared.session):
+            path = f"{self._ledger_path}/sessions/{opened}"
+            await self._send(Request("DELETE", path, repeat=False, only_reads=True))
 
-    async def _call(
-        self,
-        method: str,
-        path: str,
-        body: bytes | None = None,
-        *,
-        query: dict[str, str] | None = None,
-        repeat: bool = True,
-        timeout_s: float = ATTEMPT_TIMEOUT_S,
-    ) -> Answer:
-        self._check_not_aborted()
-        # Nothing is written before the commit, so a lost answer leaves no unknown outcome.
-        request = Request(
-            method, path, query, body, repeat=repeat, attempt_timeout_s=timeout_s, only_reads=True
+    async def _step(self, method: str, suffix: str, body: bytes | None, read: Callable[[Answer], T]) -> T:
+        """Send a write. The caller holds `_sending`.
+
+        The leader ends the transaction if a number comes twice or late. A put may be carried out twice, so
+        each of its attempts takes a new number.
+        """
+        numbers = self._steps if method == "PUT" else repeat(next(self._steps))
+        return await self._request(
+            self._request_to(method, suffix, body, numbers.__next__), read, writes=True
         )
+
+    def _request_to(
+        self, method: str, suffix: str, body: bytes | None, step: Callable[[], int] | None = None
+    ) -> Request:
+        return Request(
+            method,
+            self.path + suffix,
+            body=body,
+            repeat=method in ("PUT", "DELETE"),
+            attempt_timeout_s=QUERY_TIMEOUT_S if method == "POST" else ATTEMPT_TIMEOUT_S,
+            only_reads=True,  # The ledger does not change before the commit.
+            step=step,
+        )
+
+    async def _request(self, request: Request, read: Callable[[Answer], T], *, writes: bool = False) -> T:
+        """Send a request before the commit, and return its response as `read` decodes it."""
+        self.state.check_usable()
         try:
-            return await self._send(request)
-        except (Unavailable, TransactionEnded) as error:
-            self.failure = error
+            return read(await self._send(request))
+        except SteleError as error:
+            self.state.note_failed_request(error, writes=writes)
+            raise
+        except Exception:  # For example of a token function, between two attempts.
+            if writes:
+                self.state.note_interrupted_write()
             raise
 
 
-class Reruns:
-    """Retry policy for failed transactions. No run starts after `timeout_s`."""
+def _whole(answer: Answer) -> Answer:
+    return answer
 
-    def __init__(self, timeout_s: float) -> None:
-        self._until_s = time.monotonic() + timeout_s
-        self._count = 0
 
-    def wait_s(self, failure: SteleError | None, error: SteleError) -> float:
-        """The delay before the next run.
+def _begun(answer: Answer) -> tuple[Answer, Begun]:
+    return answer, answer.decode(Begun)
 
-        Raises `error` if it is not the `failure` of the transaction, or if the time is over: then as
-        Unavailable if the transaction has ended without a conflict.
-        """
-        if error is failure and isinstance(error, _RunAgain):
-            return 0.0
-        wait_s = self.next_wait_s() if error is failure else None
-        if wait_s is not None:
-            return wait_s
-        if error is failure and isinstance(error, TransactionEnded):
-            detail = (
-                f"the time for the transaction is over, and nothing was written; its last run failed: {error}"
-            )
-            raise Unavailable(detail, problem=error.problem) from error
-        if error is failure and isinstance(error, ConditionFailed):
-            error.args = (
-                f"other writes conflicted with each of {self._count} attempts: {error}. Nothing was written; "
-                "try again when the others pause, or with a longer timeout",
-            )
-        raise error
 
-    def next_wait_s(self) -> float | None:
-        """The delay before the next run, or None if the time is over.
-
-        It is random and grows, so that one of several conflicting clients succeeds.
-        """
-        longest_s = min(RERUN_WAIT_MAX_S, RERUN_WAIT_INITIAL_S * 2.0**self._count)
-        self._count += 1
-        return None if time.monotonic() + longest_s > self._until_s else random.uniform(0, longest_s)
+def _document(answer: Answer, *, typed: bool) -> TransactionDocument:
+    return typed_document(answer.decode(TransactionDocument), types_in(answer) if typed else None)

@@ -1,9 +1,11 @@
-"""Finds the documents that a transaction writes."""
+"""The documents that a transaction writes."""
 
 from __future__ import annotations
 
 import msgspec
 
+from stele.client.encoding import encoded_now
+from stele.client.models import Operation, Put
 from stele.client.transport.write_order import DocumentName
 
 
@@ -25,3 +27,10 @@ def documents_in(ledger: str, body: bytes) -> list[DocumentName]:
         return [(ledger, each.table, each.key) for each in _decode(body).operations]
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         return []
+
+
+def with_encoded_data(operation: Operation) -> Operation:
+    """An operation that later changes of the caller's objects do not affect. Raises Invalid."""
+    if isinstance(operation, Put):
+        return Put(operation.table, operation.key, encoded_now(operation.data))
+    return operation

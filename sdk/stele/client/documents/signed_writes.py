@@ -12,7 +12,7 @@ from typing import Any, Literal, NamedTuple
 
 from msgspec import Raw
 
-from stele.client.documents.open_transaction import Reruns
+from stele.client.documents.reruns import Reruns
 from stele.client.encoding import encode_json
 from stele.client.errors import ConditionFailed, Gone, Invalid, NotFound, VerificationFailed
 from stele.client.limits import SIGNATURE_VALID_S, SIGNED_LOOKUPS_MAX

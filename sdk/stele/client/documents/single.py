@@ -12,9 +12,11 @@ from typing import Any, Literal
 from msgspec.structs import replace
 
 from stele.client.documents.open_transaction import Looked
+from stele.client.documents.operations import with_encoded_data
+from stele.client.documents.read_conditions import read_from
 from stele.client.documents.signed_writes import SignedWrites
 from stele.client.documents.updates import change_body, typed_revision, unsignable
-from stele.client.encoding import encode_json
+from stele.client.encoding import encode_json, encoded_now
 from stele.client.errors import Invalid, NotFound, VerificationFailed
 from stele.client.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX
 from stele.client.models import Delete, Document, DocumentPage, Json, Put, Revision, RevisionPage
@@ -60,7 +62,7 @@ class Documents:
         """
         if self._session.signer is not None:
             # The key is signed, so it is made here: from the idempotency key, so that it can be repeated.
-            repeat_key = idempotency_key_of(idempotency_key)
+            repeat_key, data = idempotency_key_of(idempotency_key), encoded_now(data)
             derived = await self._signing.primary_key(table, data)
             put = Put(table, derived or hashlib.sha256(repeat_key.encode()).hexdigest()[:32], data)
             return await self._signing.write_signed(
@@ -113,6 +115,7 @@ class Documents:
         path = self._session.document_path(operation.table, operation.key)
         documents = [(self._session.name, operation.table, operation.key)]
         if self._session.signer is not None:
+            operation = with_encoded_data(operation)
             async with self._session.transport.write_turn(documents):
                 return await self._signing.write_signed(
                     operation, if_version=if_version, if_absent=if_absent, idempotency_key=repeat_key
@@ -168,11 +171,18 @@ class Documents:
         if version is not None:
             query["version"] = str(version)
         path = self._session.document_path(table, key)
-        if not self._session.should_verify(verify):
+        document = self._session.name, table, key
+        try:
+            if self._session.should_verify(verify):
+                floor = await self._reads.floor(strong=consistency == "strong", min_seq=min_seq)
+                return read_from(await self._reads.get_proved(path, query, asked, floor), document)
             answer = await self._session.call(Request("GET", path, query))
-            return typed_document(answer.decode(Document), types_in(answer) if self._session.typed else None)
-        floor = await self._reads.floor(strong=consistency == "strong", min_seq=min_seq)
-        return await self._reads.get_proved(path, query, asked, floor)
+        except NotFound as error:
+            if error.slug in ("not-found", "gone", "erased"):
+                read_from(error, document)
+            raise
+        types = types_in(answer) if self._session.typed else None
+        return read_from(typed_document(answer.decode(Document), types), document)
 
     async def history(
         self, table: str, key: str, *, limit: int | None = None, verify: bool | None = None
@@ -189,12 +199,13 @@ class Documents:
         """
         name, table_query = name_and_id(table)
         path = self._session.document_path(name, key) + "/history"
+        document = self._session.name, name, key
         if self._session.should_verify(verify):
             if table_query:
                 raise Invalid(f"the history in {table!r} cannot be verified: give the table's name")
             async with aclosing(self._reads.history_proved(path, Question(table, key), limit)) as revisions:
                 async for revision in revisions:
-                    yield revision
+                    yield read_from(revision, document)
             return
         left = limit
         after: str | None = None
@@ -205,9 +216,8 @@ class Documents:
             answer = await self._session.call(Request("GET", path, query))
             page = answer.decode(RevisionPage)
             for revision, types in zip(page.revisions, revision_types_in(answer), strict=True):
-                yield typed_document(
-                    replace(revision, read_seq=page.read_seq), types if self._session.typed else None
-                )
+                found = replace(revision, read_seq=page.read_seq)
+                yield read_from(typed_document(found, types if self._session.typed else None), document)
             if page.next is None:
                 return
             after = str(page.next)
@@ -245,7 +255,8 @@ class Documents:
                 on_erased(page.erased)
             types = page.types if self._session.typed else None
             for document in page.documents:
-                yield typed_document(replace(document, read_seq=page.read_seq), types)
+                found = typed_document(replace(document, read_seq=page.read_seq), types)
+                yield read_from(found, (self._session.name, table, found.key))
             if page.next is None:
                 return
             after = page.next

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 from collections.abc import AsyncIterable, Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -15,10 +16,14 @@ from stele.client.bulk.load import BulkLoad, BulkReport, Load, OnAcknowledged, l
 from stele.client.bulk.signed_load import SignedLoad
 from stele.client.bulk.target import BulkTarget, Following, read_target
 from stele.client.documents.batches import write_batch
-from stele.client.documents.open_transaction import Habits, Looked, Reruns, Transaction
-from stele.client.documents.operations import documents_in
+from stele.client.documents.open_transaction import Habits, Looked, Transaction
+from stele.client.documents.operations import documents_in, with_encoded_data
+from stele.client.documents.outside_writes import note_load
+from stele.client.documents.read_conditions import conditions_of
+from stele.client.documents.reruns import Runs
 from stele.client.documents.signed_writes import SignedWrites
 from stele.client.documents.single import Documents
+from stele.client.documents.unawaited import WatchedTransaction, check_finished, watch_dropped_coroutines
 from stele.client.documents.updates import signable, typed_commit
 from stele.client.encoding import encode_json
 from stele.client.errors import Invalid, SteleError
@@ -62,16 +67,24 @@ class Transactions:
         self, work: Callable[[Transaction], Awaitable[T]], idempotency_key: str | None = None
     ) -> T:
         """Run `work` until its transaction commits; see Ledger.transact."""
-        reruns = Reruns(self._session.transport.timeout_s)
-        while True:
-            async with self._session.transport.transaction_turn():
-                transaction = await self.next_run(idempotency_key)
-                try:
-                    async with transaction:
-                        return await work(transaction)
-                except SteleError as error:
-                    wait_s = reruns.wait_s(transaction.failure, error)
-            await asyncio.sleep(wait_s)
+        code, lazy_functions = _code_of(work), self._session.transport.lazy_functions
+        with Runs(self._session, asyncio.current_task()) as runs:
+            while True:
+                async with self._session.transport.transaction_turn():
+                    transaction = await self.next_run(idempotency_key)
+                    if code not in lazy_functions:
+                        await transaction.prepare_snapshot()
+                    try:
+                        async with transaction:
+                            with runs.watching(transaction):
+                                result = await work(transaction)
+                            check_finished(result, transaction)
+                            if not self._habits.needs_snapshot:
+                                lazy_functions.add(code)
+                            return result
+                    except Exception as error:
+                        wait_s = runs.wait_s(transaction, error)
+                await asyncio.sleep(wait_s)
 
     async def next_run(self, idempotency_key: str | None = None) -> Transaction:
         """A transaction for one run of `transact`. If it can, it begins with its first read."""
@@ -101,7 +114,8 @@ class Transactions:
     def _open(self, begun: Begun | Habits, floor: Floor | None = None) -> Transaction:
         session = self._session
         sign = None if session.signer is None else self._signing.signatures_of
-        transaction = Transaction(
+        watch_dropped_coroutines()
+        transaction = WatchedTransaction(
             session.call, session.path, begun, session.note_written, sign, typed=session.typed
         )
         if floor is not None:
@@ -125,20 +139,29 @@ class Transactions:
 
         Writes nothing if a condition does not hold. It takes one request. An Update cannot conflict, and its
         entry in `revisions` has the new document. For other writes that depend on reads,
-        `transact` is simpler. `reads` are the answers that the operations rely on, including NotFound errors:
-        whatever an Unchanged condition names must not have changed since the oldest of them, or since the
-        block `read_seq`. Raises ConditionFailed, LedgerReplaced, Invalid, NotFound, OutcomeUnknown.
+        `transact` is simpler.
+
+        `reads` are the results that the operations rely on, including NotFound errors. Without `conditions`,
+        each of these documents must still be as it was read; a read that names no document gets an
+        UncheckedReadWarning. With `conditions`, only those are checked: what an Unchanged condition names
+        must not have changed since the oldest read, or since the block `read_seq`.
+
+        Raises ConditionFailed, LedgerReplaced, Invalid, NotFound, OutcomeUnknown.
 
             await ledger.write([Put("orders", "1", {"item": "tea"}), Delete("carts", "ada")])
         """
+        reads = list(reads)
         read_seq = _oldest(reads, read_seq)
+        if read_seq is not None and not conditions:
+            conditions = conditions_of(self._session.name, reads, read_seq)
         body: dict[str, Any] = {"operations": list(operations)}
         if conditions:
             body["conditions"] = list(conditions)
         if read_seq is not None:
             body["read_seq"] = read_seq
         if self._session.signer is not None:
-            return await self._write_signed_body(body, signable(operations), idempotency_key)
+            encoded = [with_encoded_data(each) for each in signable(body["operations"])]
+            return await self._write_signed_body(body, encoded, idempotency_key)
         return await self.write_json(encode_json(body), idempotency_key=idempotency_key)
 
     async def write_many(self, writes: Iterable[Write]) -> list[Committed | SteleError]:
@@ -220,9 +243,16 @@ class Transactions:
             raise Invalid("a bulk load takes no context: use write_many, or a ledger without one")
         self._session.table_path(table)  # Raises Invalid for a bad name before anything is sent.
         key = idempotency_key_of(idempotency_key, expires=False)
+        note_load(self._session, table, key)
         if self._session.signer is None:
             return BulkLoad(self._session, table, key, on_acknowledged)
         return SignedLoad(self._session, self._signing, table, key, on_acknowledged)
+
+
+def _code_of(work: Callable[..., object]) -> object:
+    """What the calls of one function have in common, although each may have a closure of its own."""
+    function = inspect.unwrap(work.func if isinstance(work, partial) else work)
+    return getattr(function, "__code__", type(function))
 
 
 def _oldest(reads: Iterable[Read], read_seq: int | None) -> int | None:

@@ -42,7 +42,7 @@ class Changes:
     async def changes(
         self, *tables: str, from_seq: int | None = None, after: str | None = None
     ) -> AsyncGenerator[Change, None]:
-        """Every change once and in order, without an end.
+        """Every change once and in order, until the client is closed.
 
         Past changes come first, then new ones as committed. `from_seq`: the first block, by default the next
         one to be committed. `after`: resume after the change with this `position`; overrides `from_seq`.
@@ -80,10 +80,14 @@ class Changes:
             query["tables"] = ",".join(tables)
         clock = asyncio.get_running_loop().time
         failures, failing_since_s = 0, 0.0
-        while True:
+        transport = self._session.transport
+        closings = transport.closings
+        while transport.closings == closings:
             try:
                 async with aclosing(self._events(query, after)) as events:
                     async for event in events:
+                        if transport.closings != closings:
+                            return
                         if _BEGINNING in event:
                             after = after or event.get("id")
                             continue
@@ -95,8 +99,10 @@ class Changes:
                             after = change.position
                             yield change
             except (retry.RetryLater, SteleError, *retry.CONNECTION_ERRORS) as error:
+                if transport.closings != closings:
+                    return
                 failing_since_s = failing_since_s if failures else clock()
-                if not retry.passes(error) or clock() - failing_since_s > self._session.transport.timeout_s:
+                if not retry.passes(error) or clock() - failing_since_s > transport.timeout_s:
                     raise retry.final_error(error) from error
                 failures += 1
                 _logger.info("resuming changes after %s over a new connection: %r", after, error)

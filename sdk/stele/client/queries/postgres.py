@@ -265,15 +265,11 @@ class PostgresTransaction:
     async def _in_one_page(self, statement: Statement) -> Part | None:
         """None if the rows must be streamed. A stream could neither begin the transaction nor queue."""
         try:
-            return _whole((await self._open.send_statement(statement.members())).decode(TextRows))
+            return _whole(await self._open.run_statement(statement.members(), TextRows))
         except Invalid as error:
             if error.problem is None or (error.slug, error.problem.rule) != ("query-too-large", PAGE_RULE):
                 raise
             return None
-        except (asyncio.CancelledError, ServerFailed):
-            if statement.writes:
-                self._open.failure = TransactionEnded("a statement that writes was interrupted")
-            raise
 
     async def commit(self) -> None:
         """Commit all writes in one block. Only OutcomeUnknown leaves open whether that has happened."""
@@ -283,7 +279,7 @@ class PostgresTransaction:
         if not self._has_begun:
             return
         try:
-            with _doubting(Conflict, ConstraintViolation):  # A repeated commit gets the first outcome.
+            with _doubting():
                 await self._open.commit()
         except OutcomeUnknown:
             raise
@@ -299,7 +295,7 @@ class PostgresTransaction:
 
 
 def _lost(cause: SteleError) -> SteleError:
-    if not isinstance(cause, Unavailable):
+    if isinstance(cause, Conflict | ConstraintViolation):
         return cause
     return TransactionEnded(f"the transaction has ended, and nothing was written; run it again: {cause}")
 
@@ -310,14 +306,12 @@ def _check_unsigned(session: LedgerSession) -> None:
 
 
 @contextmanager
-def _doubting(*final: type[SteleError]) -> Iterator[None]:
-    """Raise OutcomeUnknown for an error of a write that may have happened, unless the error is `final`."""
+def _doubting() -> Iterator[None]:
+    """Raise OutcomeUnknown for any error of a write that may have happened: an SQLSTATE says one thing."""
     try:
         yield
     except SteleError as error:
-        if isinstance(error, (OutcomeUnknown, *final)):
-            raise
-        if error.may_have_happened or (isinstance(error, ServerFailed) and error.slug != "route-unknown"):
+        if error.may_have_happened and not isinstance(error, OutcomeUnknown):
             raise OutcomeUnknown(f"{error}; the write may have happened") from error
         raise
 

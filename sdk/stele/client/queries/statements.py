@@ -17,12 +17,14 @@ from msgspec import UNSET, UnsetType
 from stele.client.documents.open_transaction import ANY_KEY, Looked, Transaction
 from stele.client.documents.single import Documents, ReadConsistency, view_query
 from stele.client.documents.transactions import Transactions
-from stele.client.encoding import encode_json, parameter_members
+from stele.client.encoding import detached, encode_json, parameter_members
 from stele.client.errors import (
     Invalid,
     NotFound,
+    OutcomeUnknown,
     Problem,
     ServerFailed,
+    SteleError,
     Unavailable,
     VerificationFailed,
     counted,
@@ -34,7 +36,7 @@ from stele.client.models import QueryRows
 from stele.client.proofs.index_ranges import IndexProofs
 from stele.client.proofs.reads import UNPROVED, ProvedReads
 from stele.client.results.frames import FrameLibrary, frame_of
-from stele.client.results.rows import Rows, decode_exactly, exact_number, may_have_long_numbers, rows_of, warn
+from stele.client.results.rows import Rows, exact_number, may_have_long_numbers, rows_of, warn
 from stele.client.results.table import ResultTable
 from stele.client.session import LedgerSession, idempotency_key_of
 from stele.client.tables.definitions import Tables
@@ -160,6 +162,7 @@ class Queries:
                 raise Invalid("a signed statement that writes takes neither a time nor `strict`")
             if timeout_s is not None:
                 raise Invalid("a signed statement that writes takes no `timeout_s`")
+            parameters = detached(parameters)
 
             async def change(transaction: Transaction) -> Rows:
                 transaction.commit_again = partial(self._commit_signed, statement, parameters)
@@ -169,7 +172,7 @@ class Queries:
         view = view_query(moment, consistency, min_seq)
         request = self.query_request(statement, parameters, view, strict=strict, repeat_key=idempotency_key)
         request = request.with_timeout(timeout_s)
-        found = decode_exactly((await self._session.call(request)).body, QueryRows)
+        found = (await self._session.call(request)).decode_exactly(QueryRows)
         if request.writes:
             self._session.note_written(found.read_seq)
         return rows_of(found, typed=self._session.typed)
@@ -179,9 +182,17 @@ class Queries:
     ) -> None:
         """Let a node evaluate a statement, and commit it if it makes exactly the signed changes."""
         request = self.query_request(statement, parameters, {}, strict=False, signed=signed)
-        self._session.note_written(
-            decode_exactly((await self._session.call(request)).body, QueryRows).read_seq
-        )
+        try:
+            found = (await self._session.call(request)).decode_exactly(QueryRows)
+        except SteleError as error:
+            if not error.may_have_happened:
+                raise
+            # A repeat would be signed anew, so the request's idempotency key is of no use to the caller.
+            detail = (
+                f"{error}. Do not repeat the statement: read its documents to see whether it was committed"
+            )
+            raise OutcomeUnknown(detail, problem=error.problem, retryable=False) from error
+        self._session.note_written(found.read_seq)
 
     async def query_receipt(
         self,
@@ -286,7 +297,7 @@ class Queries:
         view = view_query(moment, consistency, None) | floor.query() | {"reads": "true"}
         request = self.query_request(statement, parameters, view, strict=strict).with_timeout(timeout_s)
         try:
-            found = decode_exactly((await self._session.call(request)).body, QueryRows)
+            found = (await self._session.call(request)).decode_exactly(QueryRows)
         except NotFound as error:
             if error.slug in UNPROVED:
                 await self._reads.check_unproved(error.slug, moment, floor)

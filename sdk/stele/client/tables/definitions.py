@@ -149,14 +149,14 @@ class Tables:
         found = await self.index(table, name)
         path, query = self._index_path(table, name), {"created_seq": str(found.created_seq)}
         try:
-            await self._session.call(Request("DELETE", path, query))
+            (await self._session.call(Request("DELETE", path, query))).check_empty()
         except NotFound as error:
             if not error.may_have_happened:
                 raise
         except SteleError as error:
             if error.may_have_happened or error.slug not in _UNKNOWN_TO_OLDER_NODES:
                 raise
-            await self._session.call(Request("DELETE", path, once=True))
+            (await self._session.call(Request("DELETE", path, once=True))).check_empty()
 
     async def query_statistics(self) -> QueryStatistics:
         """How statements have read tables through the answering node (stele.query.plan.advice)."""

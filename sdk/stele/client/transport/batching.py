@@ -36,6 +36,7 @@ from stele.client.limits import (
     BATCHES_PAUSE_S,
 )
 from stele.client.transport import retry
+from stele.client.transport.outcome import is_refusal
 from stele.client.transport.response import Answer
 from stele.client.transport.write_order import Turn
 from stele.wire.writes import WRITES_PER_REQUEST_MAX, SingleWrite, WriteResponse, is_write
@@ -104,7 +105,7 @@ class QueuedWrite:
         """Set while the write may have reached a node."""
 
     async def replied(self) -> Reply | None:
-        """Wait for the response. None: nothing was written, and the caller must send the write alone."""
+        """Wait for the response. None: the caller must send the write alone."""
         try:
             return await self.reply
         except asyncio.CancelledError:
@@ -322,7 +323,8 @@ class _Batch:
             else:
                 batches.paused_until_s = until_s
         for each in self._writes:
-            each.batch = None
+            if is_refusal(refusal):
+                each.batch = None
             if not each.reply.done():
                 each.reply.set_result(None)
 
@@ -343,7 +345,7 @@ def _is_commit(method: str, path: str) -> bool:
 
 
 def _is_refused_whole(error: Exception) -> bool:
-    """Whether a node or proxy has refused a batch before any work, but may accept its writes alone."""
+    """Whether a node or proxy has refused a batch, but may accept its writes alone."""
     cause = error.error if isinstance(error, retry.RetryLater) else error
     problem = cause.problem if isinstance(cause, SteleError) else None
     if problem is None:
@@ -359,6 +361,4 @@ def _own_copy(error: Exception) -> Exception:
 
 
 def _unusable(reason: str) -> ServerFailed:
-    error = ServerFailed(f"the answer is not what this client expects: {reason}")
-    error.may_have_happened = True
-    return error
+    return ServerFailed(f"the answer is not what this client expects: {reason}")

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 import time
+import weakref
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, nullcontext
 from dataclasses import dataclass, replace
@@ -35,6 +36,7 @@ from stele.client.transport.batching import Batches, Destination, Queue, Reply
 from stele.client.transport.connections import Connections, sent_once
 from stele.client.transport.credentials import TokenSource, current_token
 from stele.client.transport.hang_detection import SilenceWatch
+from stele.client.transport.outcome import NodeHeaders, TunnelRefused, in_doubt, is_refusal
 from stele.client.transport.proxies import reason_of
 from stele.client.transport.request_limit import Window
 from stele.client.transport.response import Answer, read_body
@@ -62,9 +64,6 @@ _ELSEWHERE = (
 
 _PASSES_SOON = (*_ELSEWHERE, "leader-not-ready", "outcome-unknown")
 """Problems that end with an election. It takes tenths of a second, but Retry-After is at least 1 s."""
-
-_FROM_GATEWAYS = ("http-502", "http-504")
-"""Bad Gateway and Gateway Timeout without a problem document. Nodes do not send these."""
 
 _CHECK_INCOMPLETE = "check-incomplete"
 _CHECK_PARTS_MAX = 1_000
@@ -122,6 +121,8 @@ class Request:
     """It may check a table's documents. Each part that a node has checked restarts the deadline."""
     answer_size_bytes_max: int | None = None
     """None for the usual limit."""
+    step: Callable[[], int] | None = None
+    """For a write within a transaction: returns an attempt's number for the header Stele-Step."""
 
     @property
     def writes(self) -> bool:
@@ -131,6 +132,8 @@ class Request:
         headers = dict(self.headers or {})
         if self.idempotency_key is not None:
             headers["Idempotency-Key"] = self.idempotency_key
+        if self.step is not None:
+            headers["Stele-Step"] = str(self.step())
         if self.body is not None:
             headers.setdefault("Content-Type", "application/json")
         return headers
@@ -189,11 +192,7 @@ class _Call:
         if error is None:
             return
         cause = error.error if isinstance(error, retry.RetryLater) else error
-        if isinstance(cause, OutcomeUnknown) or _is_of_gateway(cause):
-            self.uncertain = True
-        elif not self.is_unsent and not isinstance(cause, (SteleError, *retry.NEVER_CONNECTED)):
-            # Disconnected or cancelled after the request may have been sent.
-            self.uncertain = True
+        self.uncertain |= not self.is_unsent and not is_refusal(cause)
         if isinstance(cause, asyncio.CancelledError):
             return
         if isinstance(cause, TimeoutError) and isinstance(self._last, Unavailable):
@@ -216,18 +215,22 @@ class _Call:
         elif isinstance(error, TimeoutError) and not self.has_begun:
             cause = Unavailable(_NOT_SENT)
         final = retry.final_error(cause)
-        doubtful = self._request.writes and self.uncertain and isinstance(final, Unavailable)
-        if doubtful and not isinstance(final, OutcomeUnknown):
-            final = OutcomeUnknown(f"{final}; the write may have happened", problem=final.problem)
         final.idempotency_key = self._request.idempotency_key
-        final.may_have_happened |= self.uncertain
+        if self._request.writes:
+            return in_doubt(final) if self.uncertain else final
+        if isinstance(final, OutcomeUnknown):  # A node has lost the leader's response.
+            final = Unavailable(str(final), problem=final.problem)
+        final.may_have_happened |= self.uncertain and self._request.step is not None
         return final
 
-
-def _is_of_gateway(error: BaseException) -> bool:
-    """Whether a proxy lost the node's answer. The node may have carried out the request."""
-    problem = error.problem if isinstance(error, SteleError) else None
-    return problem is not None and problem.slug in _FROM_GATEWAYS
+    def answered(self, answer: Answer) -> Answer:
+        """The response, with what its reader must know if it is unusable."""
+        request = self._request
+        if not request.writes:
+            return answer
+        return Answer(
+            answer.status, answer.headers, answer.body, self.uncertain, True, request.idempotency_key
+        )
 
 
 class Transport:
@@ -262,8 +265,14 @@ class Transport:
         self._window = Window()
         self._order = WriteOrder()
         self._transactions = asyncio.Semaphore(TRANSACTIONS_OPEN_MAX)
+        self._node_headers = NodeHeaders()
+        self.lazy_functions: weakref.WeakSet[object] = weakref.WeakSet()
+        """The functions of `transact` that have run without using `id` or `read_seq`."""
+        self.closings = 0
+        """How often the client was closed. A later call opens new connections, but a stream ends."""
 
     async def close(self) -> None:
+        self.closings += 1
         watch, self._watch = self._watch, None
         async with AsyncExitStack() as steps:  # Runs all steps, last first, also after a cancellation.
             steps.push_async_callback(self._connections.close)
@@ -382,7 +391,7 @@ class Transport:
         """Wait for a turn, and send the request. A write that may have happened goes first."""
         if call.turn is not None and call.turn.blockers:
             if (answer := await self._in_series(call, request, call.turn)) is not None:
-                return replace(answer, follows_doubt=True) if call.uncertain else answer
+                return call.answered(answer)
             await call.turn.ready()
         self._watched()
         window = self._window
@@ -397,7 +406,7 @@ class Transport:
             window.leave(turn, error)
             raise
         window.leave(turn, None)
-        return replace(answer, follows_doubt=True) if call.uncertain else answer
+        return call.answered(answer)
 
     async def _in_series(self, call: _Call, request: Request, turn: Turn) -> Answer | None:
         """The response to a write that has left with its predecessor; None if it must be sent by itself."""
@@ -452,11 +461,15 @@ class Transport:
         held = queue.hold(
             request.method, request.path, request.query, headers, request.body or b"", call.turn
         )
+        if held is None:
+            return None
         try:
-            return None if held is None else await held.replied()
+            reply = await held.replied()
         except BaseException:
-            call.is_unsent = held is not None and held.batch is None
+            call.is_unsent = held.batch is None
             raise
+        call.uncertain |= reply is None and held.batch is not None
+        return reply
 
     @asynccontextmanager
     async def _post_batch(
@@ -520,7 +533,9 @@ class Transport:
                 raise
             except aiohttp.ClientHttpProxyError as error:  # Also its answer for a node that is down.
                 self.route.failed(url, time.monotonic())
-                refusal = (Unavailable if error.status >= 500 else ServerFailed)(f"{url}: {reason_of(error)}")
+                refusal = (Unavailable if error.status >= 500 else TunnelRefused)(
+                    f"{url}: {reason_of(error)}"
+                )
                 continue
             except aiohttp.ClientError as error:
                 raise ServerFailed(f"{url} does not answer as an HTTP server: {error}") from error
@@ -588,6 +603,10 @@ class Transport:
         self.route.answered(url, response.headers.get("X-Stele-Node"))
         if not 200 <= response.status < 300:
             raise self._refusal(url, Answer(response.status, response.headers, await read_body(response)))
+        if response.status == 204 and not self._node_headers.are_in(url, response.headers):
+            raise ServerFailed(f"{url} has answered with the status 204, but without the headers of a node")
+        if response.headers.get("Content-Type", "").startswith("application/json"):
+            self._node_headers.note_result(url, response.headers)
 
     def _refusal(self, url: str, response: Answer) -> Exception:
         """The error for a response that is not a success."""

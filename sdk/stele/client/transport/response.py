@@ -9,8 +9,10 @@ from typing import TypeVar
 import aiohttp
 import msgspec
 
-from stele.client.errors import ServerFailed
+from stele.client.errors import ServerFailed, SteleError
 from stele.client.limits import ANSWER_SIZE_BYTES_MAX
+from stele.client.transport.outcome import in_doubt
+from stele.wire.numbers import decode_exactly
 
 T = TypeVar("T")
 
@@ -24,13 +26,33 @@ class Answer:
     body: bytes
     follows_doubt: bool = False
     """An earlier attempt of the request may have been carried out, or may still be."""
+    is_of_write: bool = False
+    idempotency_key: str | None = None
 
     def decode(self, kind: type[T]) -> T:
-        """Decode the body as `kind`. Raises ServerFailed if it does not match."""
+        """Decode the body as `kind`. Raises `unusable` if it does not match."""
         try:
             return msgspec.json.decode(self.body, type=kind)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            raise ServerFailed(f"the answer is not what this client expects: {error}") from error
+            raise self.unusable(str(error)) from error
+
+    def decode_exactly(self, kind: type[T]) -> T:
+        """As `decode`, without rounding a number."""
+        try:
+            return decode_exactly(self.body, kind)
+        except ServerFailed as error:
+            raise self.unusable(str(error.__cause__)) from error
+
+    def check_empty(self) -> None:
+        """Raise `unusable` unless this is a node's success without a body."""
+        if self.status != 204:
+            raise self.unusable(f"it has the status {self.status}, and a node sends 204")
+
+    def unusable(self, reason: str) -> SteleError:
+        """ServerFailed, for a success that no node has sent. For a write, it is also OutcomeUnknown."""
+        error = ServerFailed(f"the answer is not what this client expects: {reason}")
+        error.idempotency_key = self.idempotency_key
+        return in_doubt(error) if self.is_of_write else error
 
 
 def following_page(start: int, following: int | None) -> int | None:

@@ -1,0 +1,232 @@
+"""Notices writes that the function of `transact` makes outside its transaction.
+
+If such a write conflicts with the transaction, each further run would repeat it, and conflict again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from stele.client.errors import ConditionFailed, OwnWriteConflict, SteleError
+
+if TYPE_CHECKING:
+    from stele.client.documents.open_transaction import Transaction
+    from stele.client.session import LedgerSession
+    from stele.client.transport.http import Request
+
+Place = tuple[str | None, str | None]
+"""A table in lower case, as statements may name it, and a key. None is unknown."""
+
+_NAMES = re.compile(r"'(?:[^']|'')*'|\"([^\"]+)\"|(\w+)")
+_CLIENTS_KEY = re.compile(r"expires-[0-9-]{11}[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f-]{21}")
+
+_current: ContextVar[OutsideWrites | None] = ContextVar("stele outside writes", default=None)
+
+
+class _Message(msgspec.Struct):
+    """The members that name documents, in the request or response of any write."""
+
+    statement: str = ""
+    table: str | None = None
+    key: str | None = None
+    seq: int | None = None
+    read_seq: int | None = None
+    rows: list[Any] = []
+    revisions: list[_Message] = []
+    outcomes: list[_Message] = []
+    committed: _Message | None = None
+
+    def places(self) -> set[Place]:
+        if self.table is not None:
+            return {(self.table.lower(), self.key)}
+        parts = [*self.revisions, *self.outcomes, *filter(None, [self.committed])]
+        return {place for part in parts for place in part.places()}
+
+
+@dataclass(eq=False)
+class OutsideWrite:
+    """One request. Until its response comes, it may have written all `places`."""
+
+    session: LedgerSession
+    places: set[Place]
+    idempotency_key: str | None
+    task: asyncio.Task[Any] | None
+    seq: int | None = None
+
+    def note_failure(self, error: SteleError) -> None:
+        if not error.may_have_happened:
+            self.places = set()
+
+    def note_response(self, request: Request, body: bytes) -> None:
+        try:
+            response = msgspec.json.decode(body, type=_Message)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            return  # The caller reports it, and the outcome stays unknown.
+        self.seq = response.seq or response.read_seq
+        if request.documents:
+            return
+        if not request.path.endswith("/query"):
+            self.places = response.places()
+            return
+        tables = _names_in(msgspec.json.decode(request.body or b"", type=_Message).statement)
+        keys = {_key_in(row) for row in response.rows} or ({None} if b'"tag"' in body else set())
+        self.places = {(table, key) for table in tables for key in keys}
+
+
+@dataclass
+class ReadSet:
+    """What a transaction has read, as far as the client knows."""
+
+    documents: dict[tuple[str, str], bool] = field(default_factory=dict)
+    """By table and key: whether the document was found."""
+    prefixes: set[tuple[str, str]] = field(default_factory=set)
+    statements: set[str] = field(default_factory=set)
+
+    def conflicts(self, place: Place, failure: SteleError) -> bool:
+        """Whether a write of `place` has changed something that was read, or may have."""
+        table, key = place
+        if table is None:
+            return True
+        if any(name.lower() == table and key in (None, read) for name, read in self.documents):
+            return True
+        if any(name.lower() == table and (key or start).startswith(start) for name, start in self.prefixes):
+            return True
+        if not isinstance(failure, ConditionFailed):
+            return False
+        if not any(table in _names_in(each) for each in self.statements):
+            return False
+        # Only the leader knows what a statement has read. Its conflict names a document, or else a table.
+        detail = str(failure)
+        if detail.startswith("document "):
+            return key is None or detail.startswith(f"document {key!r} ")
+        return repr(table) in detail.lower()
+
+    def missing(self) -> set[Place]:
+        return {(table.lower(), key) for (table, key), found in self.documents.items() if not found}
+
+
+class OutsideWrites:
+    """Context manager: collects the outside writes of one run of a function, and of the tasks that it starts.
+
+    Threads do not inherit the context, so their writes are not seen.
+    """
+
+    def __init__(
+        self,
+        session: LedgerSession,
+        transaction: Transaction,
+        task: asyncio.Task[Any] | None,
+        previous: OutsideWrites | None,
+    ) -> None:
+        """`task` runs the function, unless that is blocking. `previous` is the run before."""
+        self._session, self._transaction, self._task = session, transaction, task
+        self._writes: list[OutsideWrite] = []
+        self._suspected: OwnWriteConflict | None = None if previous is None else previous._suspected
+        self._used_keys: set[str] = set() if previous is None else previous._used_keys
+        self._outer: list[OutsideWrites] = []
+        self._is_running = False
+
+    def __enter__(self) -> None:
+        self._outer, self._is_running = _running(), True
+        self._token = _current.set(self)
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        self._is_running = False
+        if kind is not GeneratorExit:  # The garbage collector runs in another context.
+            _current.reset(self._token)
+
+    @property
+    def has_written(self) -> bool:
+        return any(each.places for each in self._writes)
+
+    def check_rerun(self, failure: SteleError) -> None:
+        """Raise OwnWriteConflict if the function must not run again after `failure`.
+
+        A write that may be deliberate allows further runs, as long as they do not write outside again.
+        """
+        reads, begun_seq = self._transaction.reads, self._transaction.begun_seq
+        for write in self._writes:
+            self._used_keys.update(filter(None, [write.idempotency_key]))
+            if not self._is_here(write) or (write.seq is not None and write.seq <= begun_seq):
+                continue
+            places = {each for each in write.places if reads.conflicts(each, failure)}
+            if places:
+                self._suspected = _conflict(write, min(places, key=str))
+                if not self._may_be_deliberate(write) and not places <= reads.missing():
+                    raise self._suspected from failure
+
+    def _may_be_deliberate(self, write: OutsideWrite) -> bool:
+        """Whether a write stands for another writer, or has the program's own idempotency key."""
+        return (
+            write.session.transport is not self._session.transport
+            or self._task not in (None, write.task)
+            or (write.idempotency_key is not None and not _CLIENTS_KEY.fullmatch(write.idempotency_key))
+        )
+
+    def _is_here(self, write: OutsideWrite) -> bool:
+        own, other = self._session, write.session
+        return other.name == own.name and other.pinned_id in (None, own.pinned_id)
+
+    def _check(self, write: OutsideWrite) -> None:
+        is_new = write.idempotency_key not in self._used_keys
+        if self._suspected is not None and is_new and self._is_here(write):
+            raise self._transaction.state.spoil(self._suspected)
+
+
+def note_request(session: LedgerSession, request: Request) -> OutsideWrite | None:
+    """Record a request if a function of `transact` writes documents with it. Raises OwnWriteConflict."""
+    if _current.get() is None or not request.writes:
+        return None
+    if request.idempotency_key is None and not request.path.endswith(("/commit", "/batches")):
+        return None
+    places: set[Place] = {(table.lower(), key) for _, table, key in request.documents}
+    write = OutsideWrite(session, places or {(None, None)}, request.idempotency_key, asyncio.current_task())
+    _record(write, [each for each in _running() if request.path != f"{each._transaction.path}/commit"])
+    return write
+
+
+def note_load(session: LedgerSession, table: str, idempotency_key: str) -> None:
+    """As `note_request`, for a bulk load."""
+    _record(OutsideWrite(session, {(table.lower(), None)}, idempotency_key, None), _running())
+
+
+def _record(write: OutsideWrite, runs: list[OutsideWrites]) -> None:
+    for run in runs:
+        run._check(write)
+    for run in runs:
+        run._writes.append(write)
+
+
+def _running() -> list[OutsideWrites]:
+    """The runs in whose context the caller is: several, if calls of `transact` are nested."""
+    run = _current.get()
+    return [] if run is None else [each for each in (*run._outer, run) if each._is_running]
+
+
+def _names_in(statement: str) -> set[str]:
+    """The words of a statement that can be names of tables, in lower case."""
+    return {quoted or plain for quoted, plain in _NAMES.findall(statement.lower())}
+
+
+def _key_in(row: object) -> str | None:
+    """The key in a row of a statement that writes. With RETURNING, rows need not have it."""
+    key = row.get("documentId") if isinstance(row, dict) else None
+    return key if isinstance(key, str) else None
+
+
+def _conflict(write: OutsideWrite, place: Place) -> OwnWriteConflict:
+    what = "a document" if place[1] is None else f"document {place[1]!r}"
+    outcome = "may have been committed" if write.seq is None else f"was committed as block {write.seq}"
+    error = OwnWriteConflict(
+        f"the function wrote {what} outside its transaction, through the ledger or a nested transact, and "
+        f"so conflicted with its own write. That write {outcome}; the transaction was not. Do not repeat the "
+        "call: check the ledger, and make the function write through its transaction"
+    )
+    error.may_have_happened = True
+    return error

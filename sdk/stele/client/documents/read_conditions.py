@@ -1,0 +1,85 @@
+"""Derives the conditions of a write from the results of earlier reads.
+
+A result does not name its table, and a further member would change its equality and its JSON. So its origin
+is recorded here, for as long as the result exists.
+"""
+
+from __future__ import annotations
+
+import warnings
+import weakref
+from collections.abc import Sequence
+from typing import Any, TypeVar
+
+from stele.client.errors import NotFound
+from stele.client.models import Condition, Document, Read, Revision, Unchanged, VersionIs
+from stele.client.transport.write_order import DocumentName
+
+R = TypeVar("R", Document, Revision, NotFound)
+
+CONDITIONS_MAX = 1_000
+"""A node's limit for one transaction."""
+
+
+class UncheckedReadWarning(UserWarning):
+    """A write names reads, but has no condition that checks them."""
+
+
+class _Origin(weakref.ref[Any]):
+    __slots__ = ("document", "result_id")
+    document: DocumentName
+    result_id: int
+
+
+_origins: dict[int, _Origin] = {}
+
+
+def _forget(origin: Any, origins: dict[int, _Origin] = _origins) -> None:
+    origins.pop(origin.result_id, None)  # The module's variables are gone when the interpreter ends.
+
+
+def read_from(result: R, document: DocumentName) -> R:
+    """Record the document that a result is about, and return the result."""
+    origin = _origins[id(result)] = _Origin(result, _forget)
+    origin.document, origin.result_id = document, id(result)
+    return result
+
+
+def conditions_of(ledger: str, reads: Sequence[Read], read_seq: int) -> list[Condition]:
+    """Conditions that each document is as it was read. Warns of reads that name no document.
+
+    `read_seq` is that of the request: the block of the oldest read.
+    """
+    found: dict[tuple[str, str], Condition] = {}
+    is_complete = bool(reads)
+    # A document's oldest read counts, and of a history the newest revision.
+    for read in sorted(reads, key=lambda each: (each.read_seq, -getattr(each, "seq", 0))):
+        origin = _origins.get(id(read))
+        if origin is None or origin.document[0] != ledger:
+            is_complete = False
+            continue
+        _, table, key = origin.document
+        found.setdefault((table, key), _condition(read, table, key, read_seq))
+    if not is_complete:
+        warn_of_unchecked_reads()
+    if len(found) > CONDITIONS_MAX:
+        return [Unchanged(table) for table in dict.fromkeys(table for table, _ in found)]
+    return list(found.values())
+
+
+def _condition(read: Read, table: str, key: str, read_seq: int) -> Condition:
+    """Unchanged, unless that would fail for a change between `read_seq` and this read."""
+    if not isinstance(read, Document | Revision):
+        return Unchanged(table, key) if read.read_seq == read_seq else VersionIs(table, key, None)
+    if read.seq <= read_seq:
+        return Unchanged(table, key)
+    return VersionIs(table, key, None if read.data is None else read.version)
+
+
+def warn_of_unchecked_reads() -> None:
+    message = (
+        "the write does not check all that was read: `read_seq` alone checks nothing, and `reads` checks "
+        "only the objects that get, scan and history of this ledger have returned. Pass `conditions`, such "
+        "as Unchanged(table, key)"
+    )
+    warnings.warn(message, UncheckedReadWarning, stacklevel=1)

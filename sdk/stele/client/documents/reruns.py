@@ -1,0 +1,102 @@
+"""Runs a function again after its transaction has failed."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import random
+import time
+from typing import TYPE_CHECKING, Any
+
+from stele.client.documents.outside_writes import OutsideWrites
+from stele.client.documents.transaction_state import RunAgain
+from stele.client.errors import ConditionFailed, SteleError, TransactionEnded, Unavailable
+from stele.client.limits import RERUN_WAIT_INITIAL_S, RERUN_WAIT_MAX_S
+from stele.client.session import LedgerSession
+
+if TYPE_CHECKING:
+    from stele.client.documents.open_transaction import Transaction
+
+_logger = logging.getLogger("stele.client")
+
+_DOUBLINGS_MAX = 60
+"""A larger power could overflow a float."""
+
+
+class Reruns:
+    """Retry policy for failed transactions. No run starts after `timeout_s`."""
+
+    def __init__(self, timeout_s: float) -> None:
+        self._until_s = time.monotonic() + timeout_s
+        self._count = 0
+
+    def wait_s(self, failure: SteleError | None, error: SteleError) -> float:
+        """The delay before the next run.
+
+        Raises `error` if it is not the `failure` of the transaction, or if the time is over: then as
+        Unavailable if the transaction has ended without a conflict.
+        """
+        if error is not failure:
+            raise error
+        wait_s = 0.0 if isinstance(error, RunAgain) else self.next_wait_s()
+        if wait_s is not None:
+            return wait_s
+        if isinstance(error, TransactionEnded):
+            detail = "the time for the transaction is over, and nothing was written through it"
+            raise Unavailable(f"{detail}; its last run failed: {error}", problem=error.problem) from error
+        if isinstance(error, ConditionFailed):
+            error.args = (
+                f"other writes conflicted with each of {self._count} attempts: {error}. The transaction was "
+                "not committed. Unless those writes come from this call itself, try again when the others "
+                "pause, or with a longer timeout",
+            )
+        raise error
+
+    def next_wait_s(self) -> float | None:
+        """The delay before the next run, or None if the time is over.
+
+        It is random and grows, so that one of several conflicting clients succeeds.
+        """
+        longest_s = min(RERUN_WAIT_MAX_S, RERUN_WAIT_INITIAL_S * 2.0 ** min(self._count, _DOUBLINGS_MAX))
+        self._count += 1
+        return None if time.monotonic() + longest_s > self._until_s else random.uniform(0, longest_s)
+
+
+class Runs:
+    """Context manager: the runs of one call of `transact`, in both clients."""
+
+    def __init__(self, session: LedgerSession, task: asyncio.Task[Any] | None) -> None:
+        """`task` runs the function, unless that is blocking."""
+        self._session, self._task = session, task
+        self._reruns = Reruns(session.transport.timeout_s)
+        self._outside: OutsideWrites | None = None
+        self._has_written_outside = False
+
+    def __enter__(self) -> Runs:
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        if self._has_written_outside and isinstance(error, SteleError) and not error.may_have_happened:
+            error.may_have_happened = True
+            error.args = (f"{error}. The function has also written outside the transaction, which stays",)
+
+    def watching(self, transaction: Transaction) -> OutsideWrites:
+        """Context manager around the function."""
+        transaction.state.is_run = True
+        self._outside = OutsideWrites(self._session, transaction, self._task, self._outside)
+        return self._outside
+
+    def wait_s(self, transaction: Transaction, error: Exception) -> float:
+        """The delay before the run that follows `error`. Raises the call's error if no run follows."""
+        outside, failure = self._outside, transaction.state.reason_to_rerun(error)
+        has_warned = self._has_written_outside
+        self._has_written_outside |= outside is not None and outside.has_written
+        if failure is None or outside is None:
+            raise error
+        outside.check_rerun(failure)
+        wait_s = self._reruns.wait_s(failure, failure)
+        if isinstance(failure, RunAgain):
+            _logger.warning("%s. An iterator that its first run has advanced is not reset", failure)
+        if self._has_written_outside and not has_warned:
+            _logger.warning("transact runs a function again that has written outside its transaction")
+        return wait_s

@@ -1,0 +1,104 @@
+"""Decides whether a write may have happened.
+
+Only a node's own refusal, or a request that never left, shows that it has not. A proxy can forward a request,
+and then answer with any status.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from stele.client.errors import (
+    FOREIGN_SLUG_PREFIX,
+    Conflict,
+    ConstraintViolation,
+    Forbidden,
+    Invalid,
+    NotFound,
+    OutcomeUnknown,
+    ServerFailed,
+    SteleError,
+    Unauthenticated,
+)
+from stele.client.transport import retry
+
+_VERDICTS = (Conflict, NotFound, ConstraintViolation)
+"""Refusals by the ledger, which has first looked for an earlier attempt with the same idempotency key."""
+
+_NODE_HEADERS = ("X-Stele-Node", "X-Request-Id")
+
+
+class TunnelRefused(ServerFailed):
+    """A forward proxy has refused to connect, so the request never left."""
+
+
+# Released programs catch these errors by their second base.
+
+
+class _OutcomeUnknownAndFailed(OutcomeUnknown, ServerFailed):
+    pass
+
+
+class _OutcomeUnknownAndInvalid(OutcomeUnknown, Invalid):
+    pass
+
+
+class _OutcomeUnknownAndUnauthenticated(OutcomeUnknown, Unauthenticated):
+    pass
+
+
+class _OutcomeUnknownAndForbidden(OutcomeUnknown, Forbidden):
+    pass
+
+
+_UNKNOWN_AND: dict[type[SteleError], type[OutcomeUnknown]] = {
+    ServerFailed: _OutcomeUnknownAndFailed,
+    Invalid: _OutcomeUnknownAndInvalid,
+    Unauthenticated: _OutcomeUnknownAndUnauthenticated,
+    Forbidden: _OutcomeUnknownAndForbidden,
+}
+
+
+def is_refusal(error: BaseException) -> bool:
+    """Whether the attempt that ended with this error was certainly not carried out."""
+    if isinstance(error, retry.RetryLater):
+        error = error.error
+    if isinstance(error, (TunnelRefused, *retry.NEVER_CONNECTED)):
+        return True
+    if not isinstance(error, SteleError) or isinstance(error, OutcomeUnknown):
+        return False
+    if error.slug is None:
+        return not isinstance(error, ServerFailed)  # The client raises its other errors before it sends.
+    return error.slug != "internal-error" and not error.slug.startswith(FOREIGN_SLUG_PREFIX)
+
+
+def in_doubt(last: SteleError) -> SteleError:
+    """The error of a write of which some attempt may have been carried out.
+
+    `last` is the error of its last attempt. A verdict keeps its class, and gets `may_have_happened`, because
+    the earlier attempt can still be on its way.
+    """
+    if isinstance(last, (OutcomeUnknown, *_VERDICTS)):
+        last.may_have_happened = True
+        return last
+    kind = next((both for base, both in _UNKNOWN_AND.items() if isinstance(last, base)), OutcomeUnknown)
+    error = kind(f"{last}; the write may have happened", problem=last.problem, retryable=last.retryable)
+    error.idempotency_key, error.ledger_id = last.idempotency_key, last.ledger_id
+    return error
+
+
+class NodeHeaders:
+    """Tells a node's empty success from a proxy's. Other successes are recognized by their bodies.
+
+    Proxies may remove any header, so an endpoint must show only a header that its last result had.
+    """
+
+    def __init__(self) -> None:
+        self._last: dict[str, Mapping[str, str]] = {}
+
+    def note_result(self, url: str, headers: Mapping[str, str]) -> None:
+        self._last[url] = headers
+
+    def are_in(self, url: str, headers: Mapping[str, str]) -> bool:
+        last = self._last.get(url, ())
+        return next((name in headers for name in _NODE_HEADERS if name in last), True)
