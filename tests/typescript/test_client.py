@@ -20,7 +20,7 @@ from tests.typescript.package import SOURCE, TOOLS, run
 from tests.waiting import eventually
 
 SCRIPTS = Path(__file__).parent / "client"
-SUITES = ("values", "operations", "failures", "batching", "proofs", "complete", "cosigned")
+SUITES = ("values", "operations", "failures", "outcomes", "batching", "proofs", "complete", "cosigned")
 
 pytestmark = pytest.mark.system
 
@@ -62,6 +62,31 @@ def test_suites_pass_in_nodejs(application):
         prepare(application, url, token)
         suites = [f"{each}.js" for each in SUITES]
         run("node", "--test", "--test-reporter=spec", *suites, cwd=application)
+
+
+def test_a_bundle_for_browsers_follows_outside_writes_where_the_runtime_can(application):
+    bundling = ["--bundle", "--minify", "--format=esm", "--platform=browser", "--outfile=bundle.js"]
+    run(TOOLS / "esbuild", "stele-ledger", *bundling, cwd=application)
+    script = """
+        const { Client } = await import("./bundle.js");
+        const bank = new Client(endpoint).ledger("bank");
+        let runs = 0;
+        const work = async (tx) => {
+          await tx.update("t", "k", { add: { n: 1 } });
+          if (++runs === 1) await bank.put("t", "k", { n: 0 });
+          return "committed";
+        };
+        console.log(await bank.transact(work).catch((error) => error.name), runs);"""
+    runtimes = {
+        "delete process.getBuiltinModule": "OwnWriteConflict 1\n",
+        "process.getBuiltinModule = () => ({})": "committed 2\n",
+    }
+    with ServedNode(application) as node, BlockingClient(node.url) as client:
+        client.create_ledger("bank")
+        client.ledger("bank").create_table("t")
+        client.ledger("bank").put("t", "k", {"n": 0})
+        for runtime, printed in runtimes.items():
+            assert evaluate(application, f'{runtime}; const endpoint = "{node.url}"; {script}') == printed
 
 
 def test_receipts_are_those_of_python(application):

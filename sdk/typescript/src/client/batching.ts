@@ -39,6 +39,8 @@ export interface Attempt {
   readonly body: string | undefined;
   readonly signal: AbortSignal;
   readonly turn?: Turn | undefined;
+  /** Gets the error of its batch, if the write is then sent alone. */
+  readonly onFailure?: (error: unknown) => void;
   /** Set while the attempt may have reached this endpoint. */
   endpoint?: string | undefined;
 }
@@ -85,7 +87,7 @@ export class Batches {
     return queue;
   }
 
-  /** Wait to leave with an earlier write. Undefined: nothing was written, and the caller must send it. */
+  /** Wait to leave with an earlier write. Undefined: the caller must send it. */
   follow(attempt: Attempt, turn: Turn): Promise<Reply | undefined> {
     if (!turn.blockers.size || !batchPathOf(attempt)) return Promise.resolve(undefined);
     return awaitReply(
@@ -180,7 +182,7 @@ class Queue {
     return this.#inFlight.size === 0 && !this.#flushesSoon;
   }
 
-  /** Wait for a batch and its response. Undefined: nothing was written, and the caller must send it alone. */
+  /** Wait for a batch and its response. Undefined: the caller must send it alone. */
   hold(attempt: Attempt): Promise<Reply | undefined> {
     const reply = awaitReply(
       attempt,
@@ -343,7 +345,10 @@ class Batch {
       this.#queue.batches[pause] = performance.now() + PAUSE_MS;
     }
     for (const held of this.#waiting) {
-      if (goAlone) held.attempt.endpoint = undefined;
+      if (goAlone) {
+        held.attempt.onFailure?.(error);
+        held.attempt.endpoint = undefined;
+      }
       held.resolve(goAlone ? undefined : { status, headers, body });
     }
   }

@@ -1,6 +1,8 @@
 import { Forbidden, NotFound } from "./errors.js";
-import type { CallOptions } from "./options.js";
-import type { Request, Stream, Transport } from "./transport.js";
+import type { CallOptions, WriteOptions } from "./options.js";
+import { followed } from "./outside-writes.js";
+import type { Acknowledged } from "./read-set.js";
+import type { Request, Stream, Transport, WriteRequest } from "./transport.js";
 
 /** What the channels of one Ledger and of its `withContext` copies share. */
 export interface Binding {
@@ -44,17 +46,18 @@ export class Channel {
   }
 
   /** Send a write. Later proofs must cover its block. */
-  async write<T = object>(request: Request, options: CallOptions): Promise<T> {
-    type Acknowledged = T & { seq?: number; read_seq?: number; created_seq?: number };
+  async write<T = object>(request: WriteRequest, options: WriteOptions): Promise<T> {
     const headers = { ...request.headers, ...(this.#context && { "Stele-Context": this.#context }) };
-    const response = await this.call<Acknowledged>({ ...request, headers, writes: true }, options);
+    const response = await followed(this, request, options.idempotencyKey, () =>
+      this.call<T & Acknowledged>({ ...request, headers, writes: true }, options),
+    );
     const seq = response.seq ?? response.read_seq ?? response.created_seq ?? -1;
     if (seq > this.writtenSeq) this.binding.writtenSeqs.set(this.binding.name, seq);
     return response;
   }
 
   /** Send a write whose second execution could undo what others have done since the first. */
-  async writeAtMostOnce<T = object>(request: Request, options: CallOptions): Promise<T> {
+  async writeAtMostOnce<T = object>(request: WriteRequest, options: CallOptions): Promise<T> {
     // Find a live endpoint first: a browser cannot tell a refused connection from a lost response.
     await this.call({ path: "" }, options).catch((error: unknown) => {
       if (!(error instanceof NotFound || error instanceof Forbidden)) throw error;

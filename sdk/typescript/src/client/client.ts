@@ -9,7 +9,7 @@ import { Keys } from "./keys.js";
 import { Ledger } from "./ledger.js";
 import type { CallOptions, ClientOptions, LedgerOptions } from "./options.js";
 import type { LedgerInfo } from "./results.js";
-import { type Request, Transport } from "./transport.js";
+import { Transport, type WriteRequest } from "./transport.js";
 
 /** A client of a cluster. Share one in a program; it needs no closing. */
 export class Client {
@@ -46,7 +46,7 @@ export class Client {
       deletion_protection: options.deletionProtection,
       quota_size_bytes: options.quotaSizeBytes,
     });
-    const request: Request = { method: "PUT", path: "", body };
+    const request: WriteRequest = { method: "PUT", path: "", body, expects: "ledger" };
     return resultOf(
       await (body === "{}" ? channel.write(request, options) : channel.writeAtMostOnce(request, options)),
     );
@@ -60,9 +60,9 @@ export class Client {
   /** Delete a ledger with all its history. Its deletion protection must be off. */
   async deleteLedger(name: string, options: CallOptions = {}): Promise<void> {
     const channel = this.#channel(name);
-    channel.binding.id = (await channel.call<{ id: string }>({ path: "" }, options)).id;
+    channel.binding.id = (await channel.call<{ id: string }>({ path: "", expects: "ledger" }, options)).id;
     try {
-      await channel.call({ method: "DELETE", path: "", writes: true }, options, String);
+      await channel.call({ method: "DELETE", path: "", writes: true, expects: "no content" }, options);
     } catch (error) {
       const isRepeated = error instanceof SteleError && error.mayHaveHappened;
       if (!(isRepeated && hasCode(error, "ledger-unknown", "ledger-replaced"))) throw error;

@@ -1,5 +1,7 @@
 /** The client's errors. The problem's type chooses the class, or else its HTTP status. */
 
+import type { Committed } from "./results.js";
+
 /** A problem document (RFC 9457), as a node sends it. */
 export interface Problem {
   readonly type: string;
@@ -63,6 +65,19 @@ export class NotProvable extends Invalid {
   missingIndex: string | undefined;
 }
 
+/** A step began after its function had returned. The transaction was committed without it. */
+export class TransactionCommitted extends Invalid {
+  override name = "TransactionCommitted";
+  override mayHaveHappened = true;
+  /** It has no `seq` or `at` if the transaction only read. */
+  readonly committed: Partial<Committed> & Pick<Committed, "tx" | "revisions">;
+
+  constructor(message: string, committed: Committed) {
+    super("transaction-committed", message);
+    this.committed = committed;
+  }
+}
+
 /** The request had no valid token. */
 export class Unauthenticated extends SteleError {
   override name = "Unauthenticated";
@@ -100,7 +115,13 @@ export class ConditionFailed extends Conflict {
   override name = "ConditionFailed";
 }
 
-/** No node served the request in time. Nothing was written. */
+/** The function of `transact` changed the transaction's reads with a write outside it. That write stays. */
+export class OwnWriteConflict extends Conflict {
+  override name = "OwnWriteConflict";
+  override mayHaveHappened = true;
+}
+
+/** No node served the request in time. The write or transaction was not committed. */
 export class Unavailable extends SteleError {
   override name = "Unavailable";
 
@@ -109,11 +130,19 @@ export class Unavailable extends SteleError {
   }
 }
 
-/** The write may have been committed. Repeat it with `idempotencyKey`, or ask `Ledger.outcome(tx)`. */
+/**
+ * The write may have been committed.
+ *
+ * Repeat it only if the error has an `idempotencyKey`, and with that key. Otherwise ask `Ledger.outcome(tx)`.
+ */
 export class OutcomeUnknown extends SteleError {
   override name = "OutcomeUnknown";
   override mayHaveHappened = true;
   tx: string | undefined = this.problem?.tx;
+
+  override get retryable(): boolean {
+    return this.idempotencyKey !== undefined && super.retryable;
+  }
 }
 
 /** The server reported an internal error, or sent a malformed response. */

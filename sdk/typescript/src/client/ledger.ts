@@ -52,7 +52,7 @@ import type {
   Written,
 } from "./results.js";
 import { type Transaction, transact } from "./transaction.js";
-import type { Query, Request } from "./transport.js";
+import type { Query, Request, WriteRequest } from "./transport.js";
 
 const READ_OPTIONS = ["asOf", "asOfSeq", "consistency", "minSeq"] as const;
 const QUERY_OPTIONS = [
@@ -97,11 +97,13 @@ export class Ledger {
       closed: options.closed,
       write_once: options.writeOnce,
     });
-    return resultOf(await this.#channel.write({ method: "PUT", path: tablePath(table), body }, options));
+    return resultOf(
+      await this.#channel.write({ method: "PUT", path: tablePath(table), body, expects: "table" }, options),
+    );
   }
 
   async table(table: string, options: CallOptions = {}): Promise<TableInfo> {
-    return resultOf(await this.#channel.call({ path: tablePath(table) }, options));
+    return resultOf(await this.#channel.call({ path: tablePath(table), expects: "table" }, options));
   }
 
   /** All tables, also dropped ones. */
@@ -119,7 +121,7 @@ export class Ledger {
     const { id } = await this.table(table, options);
     try {
       await this.#channel.write(
-        { method: "DELETE", path: tablePath(table), query: { table_id: id } },
+        { method: "DELETE", path: tablePath(table), query: { table_id: id }, expects: "table" },
         options,
       );
     } catch (error) {
@@ -185,7 +187,12 @@ export class Ledger {
   async add(table: string, data: object, options: WriteOptions = {}): Promise<Written> {
     checkOptions(options, "idempotencyKey");
     return this.#write(
-      { method: "POST", path: `${tablePath(table)}/documents`, body: encode(data, "data") },
+      {
+        method: "POST",
+        path: `${tablePath(table)}/documents`,
+        body: encode(data, "data"),
+        targets: [{ table }],
+      },
       options,
     );
   }
@@ -215,7 +222,11 @@ export class Ledger {
   async write(operations: readonly Operation[], options: TransactionOptions = {}): Promise<Committed> {
     checkOptions(options, "idempotencyKey", "conditions", "readSeq");
     const body = encodeBody({ operations, conditions: options.conditions, read_seq: options.readSeq });
-    const request: Request = { method: "POST", path: "/transactions", body };
+    if (options.readSeq !== undefined && !options.conditions?.length)
+      this.#channel.binding.warn(
+        "readSeq without conditions checks no document: add conditions: [{ table, key }]",
+      );
+    const request: WriteRequest = { method: "POST", path: "/transactions", body, expects: "committed" };
     // The node refuses malformed operations.
     const written = Array.isArray(operations) ? operations.filter(Boolean) : [];
     const committed = await this.#write<Committed>(request, options, written);
@@ -223,9 +234,10 @@ export class Ledger {
   }
 
   /**
-   * Run `work` in a serializable transaction, commit, and return its result. If it throws, nothing is written.
+   * Run `work` in a serializable transaction, commit, and return its result. If it throws, it does not commit.
    *
    * It runs again after a conflict or a change of leader, so it should have no other side effects.
+   * Await each step. A conflict with its own write outside the transaction throws OwnWriteConflict.
    * An `idempotencyKey` commits at most once. A later call runs `work` on the state before the first commit,
    * and returns its result if it repeats the committed writes. Otherwise it throws CommittedEarlier.
    */
@@ -240,7 +252,7 @@ export class Ledger {
   /** What became of a transaction, as after OutcomeUnknown. */
   async outcome(tx: string, options: CallOptions = {}): Promise<Outcome> {
     if (!/^[0-9a-f]{32}$/.test(tx)) throw invalid("a transaction's id has 32 hexadecimal digits");
-    return resultOf(await this.#channel.call({ path: `/transactions/${tx}` }, options));
+    return resultOf(await this.#channel.call({ path: `/transactions/${tx}`, expects: "outcome" }, options));
   }
 
   /** Run a PartiQL statement, with `parameters` for its question marks. At most 10,000 rows. */
@@ -286,7 +298,14 @@ export class Ledger {
     const documents = written.map(({ table, key }) => `${this.name}/${table}/${key}`);
     return resultOf(
       await this.#channel.write(
-        { ...request, headers: precondition(options), idempotencyKey, documents },
+        {
+          expects: "written",
+          targets: written,
+          ...request,
+          headers: precondition(options),
+          idempotencyKey,
+          documents,
+        },
         options,
       ),
     );

@@ -6,6 +6,7 @@ import { decode, listOf, type Types, withTypes } from "./decoding.js";
 import { encode, encodeBody, idempotencyKeyOf } from "./encoding.js";
 import { errorOf, invalid, malformed } from "./errors.js";
 import type { QueryOptions, RowsOptions } from "./options.js";
+import type { Target } from "./read-set.js";
 import { viewQuery } from "./reads.js";
 import type { QueryResult } from "./results.js";
 import type { Request } from "./transport.js";
@@ -13,6 +14,7 @@ import type { Request } from "./transport.js";
 export const QUERY_TIMEOUT_MS = 40_000;
 const ASKED_TIMEOUT_MS_MAX = 86_400_000;
 const TOKEN = /--[^\r\n]*|\/\*.*?(?:\*\/|$)|('[^']*'|"[^"]*"|`[^`]*`|[\p{L}\p{N}_$]+|\S)/gsu;
+const BEFORE_TABLE = new Set(["FROM", "HISTORY", "INTO", "JOIN", "UPDATE", "USING"]);
 
 interface ServedRows {
   rows: unknown;
@@ -35,7 +37,7 @@ interface Line {
 }
 
 /** What a statement changes, which decides how it can be repeated. */
-function effectOf(statement: string): "nothing" | "documents" | "tables" {
+export function effectOf(statement: string): "nothing" | "documents" | "tables" {
   const verb = verbOf(statement);
   if (["CREATE", "ALTER", "DROP", "UNDROP"].includes(verb)) return "tables";
   return ["INSERT", "UPDATE", "FROM", "DELETE"].includes(verb) ? "documents" : "nothing";
@@ -53,6 +55,20 @@ function verbOf(statement: string): string {
     previous = word;
   }
   return "";
+}
+
+/** The tables that a statement may name. An alias or a field can be among them. */
+export function targetsOf(statement: string): Target[] {
+  const names = new Set<string>();
+  let previous = "";
+  let isInSources = false;
+  for (const [, token] of statement.matchAll(TOKEN)) {
+    if (token === undefined || token === "(") continue;
+    if (BEFORE_TABLE.has(previous) || (previous === "," && isInSources)) names.add(token.replaceAll('"', ""));
+    previous = token.toUpperCase();
+    isInSources ||= previous === "FROM";
+  }
+  return [...names].map((table) => ({ table }));
 }
 
 export function checkStatement(statement: string, parameters: readonly unknown[]): void {
@@ -122,11 +138,16 @@ export async function query<T>(
   const effect = effectOf(statement);
   if (effect === "documents") {
     const idempotencyKey = idempotencyKeyOf(options.idempotencyKey);
-    return queryResult(channel, await channel.write({ ...request, idempotencyKey }, options));
+    const targets = targetsOf(statement);
+    return queryResult(
+      channel,
+      await channel.write({ ...request, expects: "rows", idempotencyKey, targets }, options),
+    );
   }
   if (options.idempotencyKey !== undefined)
     throw invalid("idempotencyKey is only for statements that write documents");
-  if (effect !== "nothing") return queryResult(channel, await channel.writeAtMostOnce(request, options));
+  if (effect !== "nothing")
+    return queryResult(channel, await channel.writeAtMostOnce({ ...request, expects: "rows" }, options));
   if (!request.extraWaitMs) return queryResult(channel, await channel.call(request, options));
   // The fetch of Node.js gives up after five silent minutes, and a stream reports its progress.
   const found: T[] = [];

@@ -2,31 +2,28 @@
 
 import type { Channel } from "./channel.js";
 import { listOf, resultOf } from "./decoding.js";
-import { documentPath, encode, encodeBody, idempotencyKeyOf, tablePath } from "./encoding.js";
 import {
-  ConditionFailed,
-  Conflict,
-  invalid,
-  OutcomeUnknown,
-  ServerFailed,
-  SteleError,
-  Unavailable,
-} from "./errors.js";
-import type { KeyRange, Update, WriteOptions } from "./options.js";
-import { queryResult, statementRequest } from "./queries.js";
-import { paged } from "./reads.js";
+  checkCount,
+  documentPath,
+  encode,
+  encodeBody,
+  idempotencyKeyOf,
+  isPlainObject,
+  tablePath,
+} from "./encoding.js";
+import { Conflict, hasCode, invalid, VersionMismatch } from "./errors.js";
+import type { KeyRange, PutOptions, Update, WriteOptions } from "./options.js";
+import { OutsideWrites } from "./outside-writes.js";
+import { effectOf, queryResult, statementRequest, targetsOf } from "./queries.js";
+import { type Page, paged } from "./reads.js";
 import type { Committed, Data, QueryResult, TransactionDocument } from "./results.js";
+import { type Begun, callsForRerun, Session } from "./session.js";
 import type { Request } from "./transport.js";
-import { backoffMs, Deadline, Semaphore, sleep } from "./waiting.js";
+import { abortable, backoffMs, Deadline, sleep } from "./waiting.js";
 
-const ABORT_TIMEOUT_MS = 1_000;
-
-/** The response that opens a transaction. With `committed`, the transaction is a replay of that one. */
-interface Begun {
-  session: string;
-  idempotency_key?: string;
-  committed?: Committed;
-}
+type Work<T> = (transaction: Transaction) => T | Promise<T>;
+type Precondition = Pick<PutOptions, "ifVersion" | "ifAbsent">;
+type VersionPrecondition = Pick<PutOptions, "ifVersion">;
 
 /** `transact` has committed with this key before, and the function did not reproduce that result. */
 export class CommittedEarlier extends Conflict {
@@ -50,177 +47,214 @@ export class CommittedEarlier extends Conflict {
 export class Transaction {
   readonly id: string;
   readonly #session: Session;
+  /** Paths of the documents that it has written. Reading them again cannot conflict. */
+  readonly #written = new Set<string>();
 
   constructor(session: Session) {
-    this.id = session.first?.tx ?? session.id;
+    this.id = session.tx;
     this.#session = session;
   }
 
   /** Throws NotFound, also for a deleted document. */
-  async get<T = Data>(table: string, key: string): Promise<TransactionDocument<T>> {
-    return resultOf(await this.#session.call({ path: documentPath(table, key) }));
+  get<T = Data>(table: string, key: string): Promise<TransactionDocument<T>>;
+  get<T>(table: string, key: string, options?: unknown): Promise<TransactionDocument<T>> {
+    return this.#session.step(() => {
+      this.#warnOfIgnored(options);
+      return () => this.#read<T>(table, key);
+    });
   }
 
-  async put(table: string, key: string, data: object): Promise<void> {
-    await this.#session.call(
-      { method: "PUT", path: documentPath(table, key), body: encode(data, "data") },
-      String,
+  /** With `ifVersion` or `ifAbsent`, it reads the document first, and may throw VersionMismatch. */
+  put(table: string, key: string, data: object, options?: Precondition): Promise<void> {
+    return this.#session.step(() =>
+      this.#writing<void>(
+        table,
+        key,
+        { method: "PUT", body: encode(data, "data"), expects: "no content" },
+        options,
+      ),
     );
   }
 
   /** Change some fields, and return the new document. This also reads it. */
-  async update<T = Data>(table: string, key: string, update: Update): Promise<TransactionDocument<T>> {
-    return resultOf(
-      await this.#session.call({ method: "PATCH", path: documentPath(table, key), body: encodeBody(update) }),
-    );
+  update<T = Data>(
+    table: string,
+    key: string,
+    update: Update,
+    options?: VersionPrecondition,
+  ): Promise<TransactionDocument<T>> {
+    return this.#session.step(() => {
+      const body = encodeBody(update);
+      const write = this.#writing<object>(
+        table,
+        key,
+        { method: "PATCH", body, expects: "document" },
+        options,
+      );
+      return async () => resultOf(await write());
+    });
   }
 
-  async delete(table: string, key: string): Promise<void> {
-    await this.#session.call({ method: "DELETE", path: documentPath(table, key) }, String);
+  delete(table: string, key: string, options?: VersionPrecondition): Promise<void> {
+    return this.#session.step(() =>
+      this.#writing<void>(table, key, { method: "DELETE", expects: "no content" }, options),
+    );
   }
 
   scan<T = Data>(table: string, range: KeyRange = {}): AsyncGenerator<TransactionDocument<T>> {
+    this.#warnOfIgnored(range, "prefix", "after", "limit");
     return paged("documents", range, (query) =>
-      this.#session.call({ path: `${tablePath(table)}/documents`, query }),
+      this.#session.step(() => async () => {
+        const page = await this.#session.send<Page>({ path: `${tablePath(table)}/documents`, query });
+        this.#session.reads.addRange(table, { ...range, last: page.next?.toString() });
+        return page;
+      }),
     );
   }
 
-  async query<T = Data>(statement: string, parameters: readonly unknown[] = []): Promise<QueryResult<T>> {
-    return queryResult(
-      this.#session.channel,
-      await this.#session.call(statementRequest(statement, parameters)),
-    );
-  }
-}
-
-/** One run of a transaction on the leader. It sends its requests one at a time, in order. */
-class Session {
-  readonly channel: Channel;
-  readonly id: string;
-  /** In a replay, what the idempotency key has committed. */
-  readonly first: Committed | undefined;
-  /** Why it cannot commit, even if the function has caught the error. */
-  failure: unknown;
-  readonly #options: WriteOptions;
-  readonly #key: string | undefined;
-  readonly #turns = new Semaphore(1);
-  #pending = 0;
-  #steps = 0;
-  #isOpen = true;
-
-  constructor(channel: Channel, begun: Begun, options: WriteOptions) {
-    this.channel = channel;
-    this.id = encodeURIComponent(begun.session);
-    this.first = begun.committed;
-    this.#key = begun.idempotency_key;
-    this.#options = options;
+  query<T = Data>(statement: string, parameters?: readonly unknown[]): Promise<QueryResult<T>>;
+  query<T>(
+    statement: string,
+    parameters: readonly unknown[] = [],
+    options?: unknown,
+  ): Promise<QueryResult<T>> {
+    return this.#session.step(() => {
+      this.#warnOfIgnored(options);
+      const request: Request = { ...statementRequest(statement, parameters), expects: "rows" };
+      const targets = targetsOf(statement);
+      this.#session.reads.addStatement(targets);
+      if (effectOf(statement) !== "nothing") request.targets = targets;
+      return async () => queryResult(this.#session.channel, await this.#session.send(request));
+    });
   }
 
-  async call<T>(request: Request, parse?: (text: string) => T): Promise<T> {
-    this.#pending++;
-    try {
-      return await this.#turns.run(() => this.#send(request, parse));
-    } finally {
-      this.#pending--;
-    }
-  }
-
-  async run<T>(work: (transaction: Transaction) => T | Promise<T>): Promise<T> {
-    let result: T;
-    try {
-      if (this.#key !== this.#options.idempotencyKey)
-        throw invalid("the leader ignores the idempotency key of a transaction: upgrade the nodes");
-      result = await work(new Transaction(this));
-      if (this.failure) throw this.failure;
-      if (this.#pending)
-        throw invalid("the function returned before its requests, so nothing was written: await each");
-    } catch (error) {
-      await this.#abort();
-      throw this.failure ?? error;
-    }
-    await this.#commit();
-    return result;
-  }
-
-  async #send<T>(request: Request, parse?: (text: string) => T): Promise<T> {
-    if (!this.#isOpen)
-      throw invalid("the transaction has ended: await each of its requests within its function");
-    if (this.failure) throw this.failure;
-    const step: Request = {
-      ...request,
-      path: `/sessions/${this.id}${request.path}`,
-      // An update or statement must not run twice, and browsers resend a request if its connection breaks.
-      headers: { "Stele-Step": String(++this.#steps) },
-      repeats: (error) => error.code === "rate-limited",
+  /** The task of a step that writes one document. */
+  #writing<T>(table: string, key: string, write: Partial<Request>, options?: Precondition): () => Promise<T> {
+    this.#warnOfIgnored(options, "ifVersion", "ifAbsent");
+    const request = { ...write, path: documentPath(table, key), targets: [{ table, key }] };
+    const { ifVersion, ifAbsent } = options ?? {};
+    if (ifVersion !== undefined) checkCount(ifVersion, "ifVersion");
+    return async () => {
+      if (ifAbsent || ifVersion !== undefined) await this.#require(table, key, { ifVersion, ifAbsent });
+      const result = await (request.method === "PUT"
+        ? this.#session.send<T>(request)
+        : this.#sendReading<T>(table, key, request));
+      this.#written.add(request.path);
+      return result;
     };
+  }
+
+  /** The commit checks this read, so the precondition still holds then. */
+  async #require(table: string, key: string, { ifVersion, ifAbsent }: Precondition): Promise<void> {
+    const found = await this.#read(table, key).catch((error: unknown) => {
+      if (!hasCode(error, "not-found")) throw error;
+    });
+    const name = `document ${JSON.stringify(key)} of table ${table}`;
+    if (ifAbsent && found)
+      throw new VersionMismatch("version-mismatch", `${name} exists, but must not exist`);
+    if (ifVersion === undefined || found?.version === ifVersion) return;
+    if (!found || found.version !== undefined)
+      throw new VersionMismatch("version-mismatch", `${name} is not at version ${ifVersion}`);
+    this.#session.channel.binding.warn(
+      `ifVersion is ignored for ${name}, which the transaction has written: pass it with the first write`,
+    );
+  }
+
+  async #read<T>(table: string, key: string): Promise<TransactionDocument<T>> {
+    return resultOf(
+      await this.#sendReading(table, key, { path: documentPath(table, key), expects: "document" }),
+    );
+  }
+
+  /** Send a request that reads the document, and note the read. */
+  async #sendReading<T>(table: string, key: string, request: Request): Promise<T> {
+    let exists = true;
     try {
-      return await this.channel.call(step, this.#options, parse);
+      return await this.#session.send<T>(request);
     } catch (error) {
-      // A request that the abort has overtaken must not replace the error of the function.
-      if (this.#isOpen && (mayRunAgain(error) || error instanceof ServerFailed)) this.failure = error;
+      exists = !hasCode(error, "not-found");
       throw error;
+    } finally {
+      if (!this.#written.has(request.path)) this.#session.reads.addKey(table, key, exists);
     }
   }
 
-  async #commit(): Promise<void> {
-    this.#isOpen = false;
-    try {
-      // A repeated commit returns the first outcome, also from a new leader.
-      await this.channel.write({ method: "POST", path: `/sessions/${this.id}/commit` }, this.#options);
-    } catch (error) {
-      if (error instanceof OutcomeUnknown) error.tx = this.first?.tx ?? this.id;
-      if (error instanceof SteleError) error.idempotencyKey = this.#key;
-      this.failure = error;
-      throw error;
-    }
-  }
-
-  async #abort(): Promise<void> {
-    this.#isOpen = false;
-    try {
-      const request: Request = { method: "DELETE", path: `/sessions/${this.id}`, repeats: () => false };
-      await this.channel.call(request, { timeoutMs: ABORT_TIMEOUT_MS }, String);
-    } catch (error) {
-      // The transaction expires anyway, and the caller needs the error that ended it.
-      if (!(error instanceof SteleError)) throw error;
+  /** JavaScript lets a program pass the options that the ledger's method of the same name has. */
+  #warnOfIgnored(options: unknown, ...known: string[]): void {
+    if (!isPlainObject(options)) return;
+    for (const [name, value] of Object.entries(options)) {
+      if (value !== undefined && !known.includes(name))
+        this.#session.channel.binding.warn(`a step of a transaction ignores the option ${name}: remove it`);
     }
   }
 }
 
-function mayRunAgain(error: unknown): boolean {
-  return error instanceof ConditionFailed || error instanceof Unavailable;
-}
-
-export async function transact<T>(
-  channel: Channel,
-  work: (transaction: Transaction) => T | Promise<T>,
-  options: WriteOptions,
-): Promise<T> {
+export async function transact<T>(channel: Channel, work: Work<T>, options: WriteOptions): Promise<T> {
   if (typeof work !== "function")
     throw invalid("transact takes a function: pass a list of operations to write");
-  const deadline = new Deadline(channel.transport.timeoutMs(options), options.signal);
-  const begin: Request = { method: "POST", path: "/sessions", body: encodeBody({ queues: true }) };
+  refuseGenerator(work);
+  const begin: Request = {
+    method: "POST",
+    path: "/sessions",
+    body: encodeBody({ queues: true }),
+    expects: "begun",
+  };
   if (options.idempotencyKey !== undefined) begin.idempotencyKey = idempotencyKeyOf(options.idempotencyKey);
+  const deadline = new Deadline(channel.transport.timeoutMs(options), options.signal);
   try {
     return await channel.transport.transactions.run(async () => {
-      for (let failures = 0; ; failures++) {
-        const begun = await channel.call<Begun>(begin, { ...options, signal: deadline.signal });
+      let outside: OutsideWrites | undefined;
+      for (let runs = 0; ; runs++) {
+        const begun = await channel
+          .call<Begun>(begin, { ...options, signal: deadline.signal })
+          .catch((error: unknown) => {
+            throw notCommitted(error, runs);
+          });
         const session = new Session(channel, begun, options);
+        outside = new OutsideWrites(channel, outside);
         try {
-          return await session.run(work);
+          return await runOnce(session, outside, work);
         } catch (error) {
-          if (!mayRunAgain(session.failure)) {
+          if (!session.mayRunAgain) {
             if (!session.first || options.signal?.aborted) throw error;
             const earlier = new CommittedEarlier(session.first, error);
             earlier.idempotencyKey = options.idempotencyKey;
             throw earlier;
           }
-          await sleep(backoffMs(failures), options.signal);
-          if (deadline.signal.aborted) throw error;
+          if (!session.first) await abortable(outside.checkRerun(session.reads, error), options.signal);
+          await sleep(backoffMs(runs), options.signal);
+          if (deadline.signal.aborted) throw notCommitted(error, runs + 1);
         }
       }
     }, deadline.signal);
   } finally {
     deadline.close();
   }
+}
+
+async function runOnce<T>(session: Session, outside: OutsideWrites, work: Work<T>): Promise<T> {
+  try {
+    return await session.run(async () => {
+      const result = await outside.follow(() => work(new Transaction(session)));
+      // A wrapper hides a generator function.
+      if (!session.hasSent) refuseGenerator(result);
+      return result;
+    });
+  } finally {
+    outside.isActive = false;
+  }
+}
+
+function refuseGenerator(value: unknown): void {
+  if (/^\[object (Async)?Generator(Function)?\]$/.test(Object.prototype.toString.call(value)))
+    throw invalid("transact does not run a generator: pass an async function without `*` and `yield`");
+}
+
+/** Add to the last error what the runs have left behind. */
+function notCommitted(error: unknown, runs: number): unknown {
+  if (!runs || !callsForRerun(error)) return error;
+  error.message +=
+    `. This call did not commit the transaction (runs of its function: ${runs}). ` +
+    "If the function writes with the ledger instead of `tx`, each run has made those writes";
+  return error;
 }

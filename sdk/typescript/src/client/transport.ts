@@ -4,20 +4,18 @@ import { type Attempt, Batches, type Reply } from "./batching.js";
 import { linesOf, problemOf, textOf } from "./body.js";
 import { decode } from "./decoding.js";
 import { isPlainObject, wellFormed } from "./encoding.js";
-import {
-  Conflict,
-  ConstraintViolation,
-  errorOf,
-  hasCode,
-  invalid,
-  malformed,
-  NotFound,
-  OutcomeUnknown,
-  ServerFailed,
-  SteleError,
-  Unavailable,
-} from "./errors.js";
+import { errorOf, invalid, malformed, type SteleError, Unavailable } from "./errors.js";
 import type { CallOptions, ClientOptions } from "./options.js";
+import {
+  checkResult,
+  type Effect,
+  type Expected,
+  finalError,
+  isRefusal,
+  isTemporary,
+  Successes,
+} from "./outcome.js";
+import type { Target } from "./read-set.js";
 import { abortable, backoffMs, Deadline, Semaphore, sleep } from "./waiting.js";
 import { type Turn, WriteOrder } from "./write-order.js";
 
@@ -32,20 +30,17 @@ const TRANSACTIONS_AT_ONCE = 64;
 const NEVER_CONNECTED =
   /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT)$|CERT|_LEAF_|WRONG_VERSION/;
 
-/** A browser resends a request whose connection broke, so a refusal may be that of the second copy. */
-const FETCH_RESENDS = "XMLHttpRequest" in globalThis || "WorkerGlobalScope" in globalThis;
-
 export type Query = Record<string, string | number | undefined>;
 
-export interface Request {
+export interface Request extends Effect {
   method?: "PUT" | "POST" | "PATCH" | "DELETE";
   path: string;
   query?: Query;
   headers?: Record<string, string>;
   body?: string;
-  /** Whether a lost response leaves the ledger's state unknown. */
-  writes?: boolean;
-  idempotencyKey?: string | undefined;
+  expects?: Expected;
+  /** What it may write, if it writes documents. */
+  targets?: readonly Target[] | undefined;
   /** Names of the documents that it writes. It commits after this client's earlier writes of them. */
   documents?: readonly string[];
   /** Whether to repeat after a temporary error; by default, always. */
@@ -56,7 +51,12 @@ export interface Request {
   /** Whether its stream has no line that marks the end. */
   mayEnd?: boolean;
   onHeaders?: (headers: Headers) => void;
+  /** Called when a failed attempt may have been carried out. */
+  onDoubt?: () => void;
 }
+
+/** A write must say how to recognise a node's success. */
+export type WriteRequest = Request & { expects: Expected };
 
 export interface Stream {
   lines: AsyncIterable<string>;
@@ -84,6 +84,7 @@ export class Transport {
   readonly transactions = new Semaphore(TRANSACTIONS_AT_ONCE);
   readonly #requests = new Semaphore(REQUESTS_AT_ONCE);
   readonly #order = new WriteOrder();
+  readonly #successes = new Successes();
   /** Best first. A follower forwards to the leader. */
   readonly #endpoints: Set<string>;
   readonly #options: ClientOptions;
@@ -110,10 +111,13 @@ export class Transport {
   }
 
   call<T>(request: Request, options: CallOptions, parse: (text: string) => T = decode): Promise<T> {
-    return this.#send(request, options, async (response, deadline) => {
+    return this.#send(request, options, async (response, deadline, endpoint) => {
       const text = await textOf(response, deadline);
       deadline.close();
-      return parse(text);
+      const { expects } = request;
+      const result = expects === "no content" ? undefined : parse(text);
+      if (expects) this.#successes.check(expects, endpoint, response, result);
+      return result as T;
     });
   }
 
@@ -141,7 +145,7 @@ export class Transport {
       }
       return await this.#requests.run(() => this.#retry(call, read), deadline.signal);
     } catch (error) {
-      throw finalError(error, call);
+      throw finalError(error, request, call.mayHaveHappened);
     } finally {
       deadline.close();
       if (turn) this.#order.leave(turn);
@@ -189,7 +193,8 @@ export class Transport {
     const deadline = new Deadline(Math.min(waitMs, TIMEOUT_MS_MAX), call.signal);
     const { method = "GET", body } = request;
     call.retryAfterMs = 0;
-    return [{ method, path, headers, body, turn, signal: deadline.signal }, deadline];
+    const onFailure = (error: unknown) => noteFailure(call, error);
+    return [{ method, path, headers, body, turn, signal: deadline.signal, onFailure }, deadline];
   }
 
   async #attempt<T>(call: Call, read: Reader<T>): Promise<T> {
@@ -220,7 +225,7 @@ export class Transport {
 
   #failed(call: Call, { endpoint }: Attempt, error: unknown): void {
     if (endpoint === undefined) return;
-    call.mayHaveHappened ||= !isRefusal(error);
+    noteFailure(call, error);
     // After stream-gap, the failure of the earlier write decides.
     if (isTemporary(error) && !call.retryAfterMs && error.code !== "stream-gap") this.#demote(endpoint);
   }
@@ -264,6 +269,7 @@ function resultIn<T>(reply: Reply, call: Call, deadline: Deadline): T {
   call.request.onHeaders?.(headers);
   if (reply.status < 200 || reply.status >= 300) throw refusal(call, reply.status, headers, body);
   if (!isPlainObject(body)) throw malformed("the response is not a JSON object");
+  if (call.request.expects) checkResult(call.request.expects, body);
   return body as T;
 }
 
@@ -300,46 +306,12 @@ function connectionError(endpoint: string, cause: unknown): Unavailable {
   return new Unavailable(code, `no response from ${endpoint}: ${detail}`, { cause });
 }
 
-/** Whether the attempt was certainly not carried out. A proxy's 5xx leaves that open. */
-function isRefusal(error: unknown): boolean {
-  if (!(error instanceof SteleError)) return false;
-  if (error.problem === undefined) return error.code === "unreachable" || error.code.startsWith("http-4");
-  return !(
-    error instanceof OutcomeUnknown ||
-    (error instanceof ServerFailed && error.problem.status === 500)
-  );
-}
-
-function hasEnded(error: unknown): boolean {
-  return hasCode(error, "session-unknown", "session-expired");
-}
-
-function isTemporary(error: unknown): error is SteleError {
-  return (error instanceof Unavailable || error instanceof OutcomeUnknown) && !hasEnded(error);
+function noteFailure(call: Call, error: unknown): void {
+  if (isRefusal(error)) return;
+  call.mayHaveHappened = true;
+  call.request.onDoubt?.();
 }
 
 function mayRepeat(error: unknown, call: Call): boolean {
   return isTemporary(error) && (call.request.repeats?.(error, call.mayHaveHappened) ?? true);
-}
-
-/** After a lost response, only the ledger's own verdict settles a write; an expired token does not. */
-function isVerdict(error: unknown): boolean {
-  if (hasCode(error, "idempotency-key-expired", "ledger-read-only")) return false;
-  return hasEnded(error) || [Conflict, NotFound, ConstraintViolation].some((kind) => error instanceof kind);
-}
-
-function finalError(cause: unknown, { request, mayHaveHappened }: Call): unknown {
-  mayHaveHappened ||= FETCH_RESENDS && isTemporary(cause);
-  const details = { cause, problem: cause instanceof SteleError ? cause.problem : undefined };
-  let error = cause;
-  if (request.writes && mayHaveHappened && !isVerdict(cause)) {
-    error = new OutcomeUnknown("outcome-unknown", `the write may have happened: ${cause}`, details);
-  } else if (cause instanceof OutcomeUnknown) {
-    error = new Unavailable("connection-lost", "the node lost the leader's response", details);
-  }
-  if (error instanceof SteleError && request.writes) {
-    error.idempotencyKey = request.idempotencyKey;
-    error.mayHaveHappened = mayHaveHappened || error.problem?.may_have_happened === true;
-  }
-  return error;
 }

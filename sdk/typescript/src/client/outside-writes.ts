@@ -1,0 +1,127 @@
+/**
+ * Follows the writes that a transaction's function makes outside the transaction.
+ *
+ * If such a write conflicts with the transaction, each rerun would repeat it and conflict again.
+ */
+
+import type { AsyncLocalStorage } from "node:async_hooks";
+import type { Channel } from "./channel.js";
+import { OwnWriteConflict } from "./errors.js";
+import { mayHaveHappened } from "./outcome.js";
+import { type Acknowledged, acknowledgedWrite, type ReadSet, type Write } from "./read-set.js";
+import type { Request } from "./transport.js";
+
+/** The runs whose functions have called the current code. Browsers cannot tell. */
+let enclosing: AsyncLocalStorage<readonly OutsideWrites[]> | undefined;
+let loading: Promise<void> | undefined;
+
+async function loadStorage(): Promise<void> {
+  const runtime = globalThis.process as typeof process | undefined;
+  if (!runtime?.versions?.node) return;
+  // A computed name keeps the module out of bundles for browsers.
+  const name = ["node", "async_hooks"].join(":");
+  try {
+    // Node.js has getBuiltinModule from 20.16 on.
+    const hooks =
+      runtime.getBuiltinModule?.(name) ?? (await import(/* webpackIgnore: true */ /* @vite-ignore */ name));
+    enclosing = new hooks.AsyncLocalStorage();
+  } catch {
+    // A sandbox without the module is treated like a browser.
+  }
+}
+
+function activeRuns(): OutsideWrites[] {
+  return enclosing?.getStore()?.filter((run) => run.isActive) ?? [];
+}
+
+/** Send a write, and note it in the enclosing runs. `key` is the caller's own idempotency key. */
+export function followed<T extends Acknowledged>(
+  channel: Channel,
+  request: Request,
+  key: string | undefined,
+  send: () => Promise<T>,
+): Promise<T> {
+  const runs = request.targets ? activeRuns().filter((run) => run.concerns(channel)) : [];
+  for (const run of runs) run.admit(key);
+  const sent = send();
+  for (const run of runs) run.note(channel, request, key, sent);
+  return sent;
+}
+
+interface OutsideWrite extends Write {
+  readonly mayBeDeliberate: boolean;
+}
+
+/** The writes of one run of a function to its transaction's ledger, outside the transaction. */
+export class OutsideWrites {
+  isActive = true;
+  readonly #channel: Channel;
+  /** Undefined for a write that was refused. */
+  readonly #writes: Promise<OutsideWrite | undefined>[] = [];
+  /** The idempotency keys that the function has given, also in earlier runs. */
+  readonly #keys: Set<string>;
+  #hasConflicted: boolean;
+  #hasReturned = false;
+
+  constructor(channel: Channel, previous: OutsideWrites | undefined) {
+    this.#channel = channel;
+    this.#keys = previous ? previous.#keys : new Set();
+    this.#hasConflicted = previous ? previous.#hasConflicted : false;
+  }
+
+  async follow<T>(work: () => T | Promise<T>): Promise<T> {
+    loading ??= loadStorage();
+    await loading;
+    try {
+      return await (enclosing ? enclosing.run([...activeRuns(), this], work) : work());
+    } finally {
+      this.#hasReturned = true;
+    }
+  }
+
+  concerns({ binding }: Channel): boolean {
+    const { name, id } = this.#channel.binding;
+    return binding.name === name && (!id || !binding.id || binding.id === id);
+  }
+
+  /** Throws OwnWriteConflict if the write could repeat one that has conflicted in an earlier run. */
+  admit(key: string | undefined): void {
+    if (this.#hasConflicted && (key === undefined || !this.#keys.has(key))) throw ownWriteConflict();
+  }
+
+  note(channel: Channel, request: Request, key: string | undefined, sent: Promise<Acknowledged>): void {
+    if (key !== undefined) this.#keys.add(key);
+    const { targets = [] } = request;
+    const noted = (write: Write): OutsideWrite | undefined => {
+      // The response may have shown a ledger of the same name in another cluster.
+      if (!this.concerns(channel)) return undefined;
+      const isOfOtherClient = channel.transport !== this.#channel.transport;
+      return { ...write, mayBeDeliberate: key !== undefined || isOfOtherClient || this.#hasReturned };
+    };
+    this.#writes.push(
+      sent.then(
+        (response) => noted(acknowledgedWrite(targets, response)),
+        (error) => (mayHaveHappened(error) ? noted({ targets }) : undefined),
+      ),
+    );
+  }
+
+  /** Throws OwnWriteConflict if the function must not run again after this failure. */
+  async checkRerun(reads: ReadSet, failure: unknown): Promise<void> {
+    for (const write of await Promise.all(this.#writes)) {
+      if (!write) continue;
+      const overlap = reads.overlap(write, failure);
+      if (overlap === "changed" && !write.mayBeDeliberate) throw ownWriteConflict(failure);
+      if (overlap) this.#hasConflicted = true;
+    }
+  }
+}
+
+function ownWriteConflict(cause?: unknown): OwnWriteConflict {
+  return new OwnWriteConflict(
+    "own-write-conflict",
+    "the function wrote outside its transaction to data that the transaction had read. That write was not " +
+      "undone, and the transaction was not committed. Inside transact, write with `tx` instead of the ledger",
+    { cause },
+  );
+}
