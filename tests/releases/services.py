@@ -1,4 +1,4 @@
-"""A source and a gateway of 0.3.0, each under the load of an application.
+"""A source and a gateway of a release, each under the load of an application.
 
 They run in the current folder, and the variables of `stele` name the cluster.
 """

@@ -8,7 +8,6 @@ import shutil
 import ssl
 import subprocess
 import sys
-from collections import defaultdict
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
@@ -33,9 +32,10 @@ from tests.node.qldb.journals import SETTINGS, use_account
 from tests.node.trust.test_timestamping import Authority
 from tests.ports import free_port
 from tests.qldb.export.synthetic import write_sample
-from tests.releases import V0_2, V0_3, environment_of, outside, python, services, tree_of
+from tests.releases import V0_2, V0_3, V0_4, environment_of, outside, python, services, tree_of
 from tests.releases.record import PROGRAMS
 from tests.releases.services import MIRROR, PAYMENTS
+from tests.releases.writing import stored_writes, writing
 from tests.required import lacking
 from tests.sink.test_events import SECRETS, mock_brokers, receiving
 from tests.waiting import eventually
@@ -247,34 +247,17 @@ def aws_credentials():
 
 
 def upgrade_under_writes(members):
-    log = Path("acknowledged")
-    arguments = PROGRAMS / "writer.py", "policy", *map(members.url, members.voters)
-    with (
-        log.open("w") as output,
-        old_process(members.release, *arguments, stdin=subprocess.PIPE, stdout=output) as writer,
-    ):
-
-        def write_more():
-            wanted = log.read_text().count("\n") + 30
-            eventually(lambda: writer.poll() or log.read_text().count("\n") >= wanted, "it writes")
-
-        write_more()
+    with writing(tree_of(members.release), Path("policy"), map(members.url, members.voters)) as writer:
         for node_id in members.http:
             members.stop(node_id)
             del members.trees[node_id]
             members.start(node_id)
             if node_id != STANDBY:
                 lead(node_id)
-            write_more()
+            writer.write_more()
             yield
-        writer.stdin.close()
-        assert writer.wait() == 0
-    acknowledged = defaultdict(list)
-    for key, number in map(json.loads, log.read_text().splitlines()):
-        acknowledged[key].insert(0, number)
     with connect() as client:
-        for key, numbers in acknowledged.items():
-            assert [each.data["n"] for each in client.ledger("books").history("cars", key)] == numbers
+        assert stored_writes(client.ledger("books")) == writer.acknowledged()
 
 
 def connect():
@@ -403,12 +386,12 @@ def test_every_feature_survives_an_upgrade_under_writes(members, aws, destinatio
             check_answers()
 
 
-def write_files_of_0_3():
+def write_files(release):
     """Write receipts, and encrypted exports and backups. Returns functions that verify them."""
     identity = x25519.Identity.generate()
     write_private(Path("old.identity"), str(identity).encode())
     recipient, reader = f"--recipient {identity.to_public()}", "--identity old.identity --policy policy"
-    released = partial(old, V0_3, "stele.cli")
+    released = partial(old, release, "stele.cli")
     released(f"backup create old.vault --token-file backup.token {recipient}")
     checks = [partial(commands.steled, "check-backup", "old.vault", *reader.split())]
     for ledger in (MIRROR, PAYMENTS):
@@ -435,15 +418,15 @@ def use_features_of_0_4(payer):
     stele("period verify audit --policy policy")
 
 
-@pytest.mark.parametrize("release", [V0_3])
-def test_a_source_a_gateway_and_a_standby_are_upgraded_under_writes(members, aws, destinations):
+@pytest.mark.parametrize("release", [V0_3, V0_4])
+def test_a_source_a_gateway_and_a_standby_are_upgraded_under_writes(release, members, aws, destinations):
     members.add_standby()
-    old(V0_3, "stele.cli", f"ledger create {PAYMENTS}")
+    old(release, "stele.cli", f"ledger create {PAYMENTS}")
     with (
         features_in_use(members, aws, destinations) as check_answers,
         postgres_server.running() as postgres,
-        services.source(tree_of(V0_3), postgres) as (source, shop),
-        services.gateway(tree_of(V0_3)) as (gateway, payer),
+        services.source(tree_of(release), postgres) as (source, shop),
+        services.gateway(tree_of(release)) as (gateway, payer),
         connect() as client,
     ):
 
@@ -460,10 +443,10 @@ def test_a_source_a_gateway_and_a_standby_are_upgraded_under_writes(members, aws
             return commands.stele("document", "get", MIRROR, "accounts", "1").code == 0
 
         eventually(is_copied, "the source has copied its tables")
-        check_services(V0_3)
-        file_checks = write_files_of_0_3()
+        check_services(release)
+        file_checks = write_files(release)
         for _ in upgrade_under_writes(members):
-            check_services(V0_3)
+            check_services(release)
             check_answers()
         for service in (source, gateway):
             service.upgrade()
@@ -489,4 +472,4 @@ def test_a_source_a_gateway_and_a_standby_are_upgraded_under_writes(members, aws
         eventually(standby_has_the_journals, "the standby has the same journals")
         assert client.cluster(consistency="strong").member(STANDBY).role == "standby"
         for ledger in (MIRROR, PAYMENTS):
-            old(V0_3, "stele.cli", f"verify {ledger} --policy policy")
+            old(release, "stele.cli", f"verify {ledger} --policy policy")
