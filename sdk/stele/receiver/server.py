@@ -14,7 +14,7 @@ from http import HTTPStatus
 
 from aiohttp import web
 
-from stele.client import Forbidden, SteleError, Unauthenticated
+from stele.client import SteleError
 from stele.receiver import limits
 from stele.receiver.bodies import Bodies
 from stele.receiver.connections import Connections
@@ -34,6 +34,9 @@ _HEADERS = {
     HTTPStatus.METHOD_NOT_ALLOWED: {"Allow": "POST"},
     HTTPStatus.SERVICE_UNAVAILABLE: {"Retry-After": str(limits.RETRY_AFTER_S)},
 }
+_DENIALS = {"unauthenticated": HTTPStatus.UNAUTHORIZED, "forbidden": HTTPStatus.FORBIDDEN}
+"""By a node's problem. A proxy's denial is not passed on, because senders would drop their records."""
+
 _logger = logging.getLogger("stele.receiver")
 
 
@@ -86,12 +89,8 @@ class Receiver:
             await self._store(request, encoding)
         except Refusal as refusal:
             return refusal.status, str(refusal)
-        except Unauthenticated as error:
-            return HTTPStatus.UNAUTHORIZED, str(error)
-        except Forbidden as error:
-            return HTTPStatus.FORBIDDEN, str(error)
         except SteleError as error:
-            return HTTPStatus.SERVICE_UNAVAILABLE, str(error)
+            return _DENIALS.get(error.slug or "", HTTPStatus.SERVICE_UNAVAILABLE), str(error)
         except Exception:
             _logger.exception("a request failed")
             return HTTPStatus.SERVICE_UNAVAILABLE, "internal error; see the receiver's log"
