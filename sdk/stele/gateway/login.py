@@ -11,7 +11,8 @@ from urllib.parse import quote
 
 from pygwire import messages as pg
 
-from stele.client import Client, Forbidden, Invalid, Ledger, NotFound, Unauthenticated
+from stele.client import Client, Forbidden, Invalid, Ledger, NotFound, SteleError, Unauthenticated
+from stele.client.errors import FOREIGN_SLUG_PREFIX
 from stele.gateway.channel import Channel
 from stele.gateway.errors import NOT_SUPPORTED, PROTOCOL_VIOLATION, SYNTAX_ERROR, Fatal
 from stele.gateway.limits import LOGIN_MESSAGE_SIZE_BYTES_MAX
@@ -83,17 +84,26 @@ class Logins:
             client = await stack.enter_async_context(self._client_of(token, headers))
             found = None if token is None else await client.whoami()
         except (Invalid, Unauthenticated) as error:
+            if _is_proxy_failure(error):
+                raise
             # Without the user's name, which may be a misplaced token.
             raise Fatal("28P01", f"password authentication failed: {error}") from None
         try:
             ledger = client.ledger(name)
             await ledger.info()
-        except (Invalid, NotFound):
+        except (Invalid, NotFound) as error:
+            if _is_proxy_failure(error):
+                raise
             raise Fatal("3D000", f'database "{name}" does not exist', H="Name a ledger.") from None
         except Forbidden:
             if found is None or all(each.ledger != name for each in found.grants):
                 raise
         return ledger, user if found is None else found.principal
+
+
+def _is_proxy_failure(error: SteleError) -> bool:
+    """Such an error says nothing about the token or the ledger. A proxy's 401 is about the token."""
+    return isinstance(error, Invalid) and (error.slug or "").startswith(FOREIGN_SLUG_PREFIX)
 
 
 async def ask_password(channel: Channel) -> str:
