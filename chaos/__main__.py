@@ -4,6 +4,7 @@ import asyncio
 import logging
 import random
 import sys
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import nullcontext
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -15,9 +16,11 @@ import msgspec
 from cyclopts import App, Parameter, validators
 
 from chaos import limits, region, report
+from chaos.calls import seeds as call_seeds
 from chaos.lab import image, namespaces
 from chaos.lifecycle import seeds as lifecycles
-from chaos.lifecycle.outcome import summary as lifecycle_summary
+from chaos.lifecycle.outcome import Outcome
+from chaos.lifecycle.outcome import summary as seeds_summary
 from chaos.model import search
 from chaos.model.player import Player
 from chaos.model.script import read_script
@@ -209,17 +212,41 @@ def lifecycle(
     commit: test the nodes and the client of this commit
     out: a folder for the steps, logs and data of failed seeds
     """
+    return _play_seeds(seeds, partial(lifecycles.run, jobs=jobs, commit=commit, out=out))
+
+
+@app.command
+def calls(
+    *,
+    seeds: str = "0..199",
+    jobs: Annotated[int, Parameter(validator=validators.Number(gte=1, lte=64))] = 2,
+    commit: str | None = None,
+) -> int:
+    """Call the Python clients with slips, through a failing proxy, and compare the results with the journal.
+
+    Exits with status 1 if a promise was broken, and lists each kind of violation with its seeds.
+
+    Parameters
+    ----------
+    seeds: first and last seed, as A..B; or one seed, whose calls, requests and blocks are printed
+    jobs: number of processes; each has a node, and plays several seeds at once
+    commit: test the node and the clients of this commit
+    """
+    return _play_seeds(seeds, partial(call_seeds.run, jobs=jobs, commit=commit))
+
+
+def _play_seeds(seeds: str, play_all: Callable[[Sequence[int]], Iterable[Outcome]]) -> int:
     outcomes = []
     try:
         chosen = parse_seeds(seeds)
-        for each in lifecycles.run(chosen, jobs, commit, out):
+        for each in play_all(chosen):
             outcomes.append(each)
             verdict = f"seed {each.seed}: {'FAILED' if each.violations else 'passed'}"
             print(*(each.lines if len(chosen) == 1 else each.violations), verdict, sep="\n", flush=True)
     except (ValueError, FileNotFoundError) as error:
         print(error, file=sys.stderr)
         return 2
-    print(*lifecycle_summary(outcomes), sep="\n")
+    print(*seeds_summary(outcomes), sep="\n")
     return int(any(each.violations for each in outcomes))
 
 
