@@ -40,6 +40,7 @@ nav:
       - develop/postgres-tools.md
       - develop/postgres-copy.md
       - develop/exactly-once.md
+      - develop/failed-writes.md
       - develop/tables.md
       - develop/queries.md
       - develop/indexes.md

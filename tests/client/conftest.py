@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from stele.client import BlockingClient
+from stele.client import BlockingClient, Client, Put
 from tests.cluster.cluster import Cluster
 
 _numbers = itertools.count()
@@ -28,6 +28,27 @@ def ledger(single: Cluster) -> str:
         for table in ("cars", "default"):
             client.ledger(name).create_table(table)
     return name
+
+
+@pytest.fixture
+def accounts(single, ledger):
+    """The name of a ledger whose table "t" has 1000 in "a", and 0 in "b"."""
+    with BlockingClient(url_of(single)) as client:
+        client.ledger(ledger).create_table("t")
+        client.ledger(ledger).write([Put("t", "a", {"n": 1000}), Put("t", "b", {"n": 0})])
+    return ledger
+
+
+@pytest.fixture
+async def books(single, accounts):
+    async with Client(url_of(single)) as client:
+        yield client.ledger(accounts)
+
+
+@pytest.fixture
+def blocking_books(single, accounts):
+    with BlockingClient(url_of(single)) as client:
+        yield client.ledger(accounts)
 
 
 def url_of(cluster: Cluster) -> str:

@@ -200,7 +200,7 @@ async def test_a_failed_first_read_is_in_the_read_set(books):
         try:
             await transaction.get("t", "c")
         except NotFound:
-            await books.put("t", "c", {"n": 7})
+            await asyncio.create_task(books.put("t", "c", {"n": 7}))
             await transaction.put("t", "c", {"n": 1})
 
     await books.transact(work)

@@ -246,6 +246,8 @@ async def test_the_key_of_another_ledger_is_neither_pinned_nor_forgotten() -> No
     log, memory = sample(), InProcessMemory()
 
     async def as_boats(request: web.Request) -> web.StreamResponse:
+        if request.method == "DELETE":
+            return web.Response(status=204)
         return web.json_response({**log.information(), "name": "boats"})
 
     async with serving(log.handle) as url, Client([url], trust=policy(log), memory=memory) as client:

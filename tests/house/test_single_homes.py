@@ -36,6 +36,8 @@ READ_MESSAGES = {
     "storage/failures.py": "RocksDB",
     # Our own texts, where a release has fixed them.
     "node/service/stored_refusals.py": "what released commands store",
+    "sdk/stele/client/documents/outside_writes.py": "the conflicts that released commands store",
+    "sdk/typescript/src/client/read-set.ts": "the conflicts that released commands store",
     "sdk/stele/wire/problem_rules.py": "problems of nodes up to 0.3.0",
     "sdk/stele/cli/queries.py": "warnings, which the API sends as plain texts",
 }
@@ -140,7 +142,7 @@ def test_no_message_decides_control_flow():
     paths = {relative(path): path for path in repository_files(".py") if relative(path).startswith(PRODUCT)}
     sources = {name: path.read_text("utf-8") for name, path in paths.items() if name not in READ_MESSAGES}
     assert [name for name, text in sources.items() if MESSAGE.search(text) and reads_message(text)] == []
-    assert [name for name in READ_MESSAGES if name not in paths] == []
+    assert [name for name in READ_MESSAGES if name.endswith(".py") and name not in paths] == []
 
 
 def test_no_message_decides_control_flow_in_scripts():

@@ -49,8 +49,10 @@ def detached(parameters: tuple[object, ...]) -> tuple[object, ...]:
     """As `encoded_now`, for the parameters of a statement, which keep their types."""
     if _SCALARS.issuperset(map(type, parameters)):
         return parameters
-    encode_json(parameters, "parameters")  # Raises Invalid for a value that contains itself.
-    return tuple(map(_copied, parameters))
+    try:
+        return tuple(map(_copied, parameters))
+    except RecursionError:
+        raise Invalid("a parameter is nested too deeply, or contains itself") from None
 
 
 def _copied(value: Any) -> Any:

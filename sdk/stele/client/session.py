@@ -539,7 +539,7 @@ class LedgerSession:
             return request
         if self.is_importing:
             request = self.of_import(request)
-        return replace(request, query={**(request.query or {}), "ledger_id": self.pinned_id})
+        return request.with_parameter("ledger_id", self.pinned_id)
 
     def of_import(self, request: Request) -> Request:
         """The request as a part of the import. Nodes of earlier versions ignore the header."""

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 from time import monotonic
 from typing import TYPE_CHECKING, TypeVar
 
-from stele.client import ServerFailed, SteleError, Unavailable
+from stele.client import Forbidden, Invalid, ServerFailed, SteleError, Unauthenticated, Unavailable
 
 if TYPE_CHECKING:
     from stele.runner.metrics import RunMetrics
@@ -53,7 +53,9 @@ async def retrying(
         try:
             return await attempt()
         except SteleError as error:
-            if not (error.retryable or isinstance(error, Unavailable | ServerFailed)):
+            # A proxy's refusal of a write is also OutcomeUnknown, and so Unavailable.
+            is_refused = isinstance(error, Invalid | Unauthenticated | Forbidden)
+            if not error.retryable and (is_refused or not isinstance(error, Unavailable | ServerFailed)):
                 raise
             if failed_at != position():
                 failed_at = position()

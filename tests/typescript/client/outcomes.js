@@ -265,6 +265,12 @@ test("deliberate writes outside the transaction keep working", async () => {
   assert.deepEqual(await balances(), [-2, 3, 7]);
 });
 
+test("an outside write is not mistaken for the finished work", async () => {
+  const { b, credit } = await accounts();
+  const pay = (tx) => tx.get("t", `${b}2`).catch(() => direct.put("t", `${b}2`, {}).then(() => credit(tx)));
+  assert.equal((await caught(direct.transact(pay))).code, "own-write-conflict");
+});
+
 test("another task's write causes a rerun, which repeats other outside writes", async () => {
   for (const read of [
     (tx, a) => tx.get("t", a),

@@ -474,6 +474,8 @@ class Transaction:
             answer = await self._request(Request("GET", self.path + suffix, query), _whole)
             page = answer.decode(TransactionPage)
             for document in page.documents:
+                if len(self.reads.documents) < PAGE_SIZE_MAX:  # The prefix covers the others.
+                    self.reads.documents.setdefault((table, document.key), True)
                 yield typed_document(document, page.types if typed else None)
             if page.next is None:
                 return

@@ -107,8 +107,28 @@ class ReadSet:
             return key is None or detail.startswith(f"document {key!r} ")
         return repr(table) in detail.lower()
 
-    def missing(self) -> set[Place]:
-        return {(table.lower(), key) for (table, key), found in self.documents.items() if not found}
+    def has_seen(self, place: Place, failure: SteleError) -> bool:
+        """Whether the transaction has certainly read the contents of this document."""
+        table, key = place
+        seen = [
+            found for (name, read), found in self.documents.items() if (name.lower(), read) == (table, key)
+        ]
+        return any(seen) if seen else str(failure).startswith(f"document {key!r} ")
+
+
+@dataclass
+class _Guard:
+    """Restricts the runs after a conflict with an outside write that may be deliberate."""
+
+    error: OwnWriteConflict
+    reads: ReadSet
+    failure: SteleError
+    used_keys: set[str]
+    required_writes: int = 0
+
+    def refuses(self, write: OutsideWrite) -> bool:
+        is_new = write.idempotency_key not in self.used_keys
+        return is_new and any(self.reads.conflicts(each, self.failure) for each in write.places)
 
 
 class OutsideWrites:
@@ -127,10 +147,11 @@ class OutsideWrites:
         """`task` runs the function, unless that is blocking. `previous` is the run before."""
         self._session, self._transaction, self._task = session, transaction, task
         self._writes: list[OutsideWrite] = []
-        self._suspected: OwnWriteConflict | None = None if previous is None else previous._suspected
-        self._used_keys: set[str] = set() if previous is None else previous._used_keys
+        self._guard: _Guard | None = None if previous is None else previous._guard
         self._outer: list[OutsideWrites] = []
         self._is_running = False
+        if self._guard is not None:
+            transaction.state.required_writes = self._guard.required_writes, self._guard.error
 
     def __enter__(self) -> None:
         self._outer, self._is_running = _running(), True
@@ -140,6 +161,8 @@ class OutsideWrites:
         self._is_running = False
         if kind is not GeneratorExit:  # The garbage collector runs in another context.
             _current.reset(self._token)
+        if kind is None or issubclass(kind, Exception):  # Also if the function has given up.
+            self._transaction.state.check_required_writes()
 
     @property
     def has_written(self) -> bool:
@@ -148,35 +171,40 @@ class OutsideWrites:
     def check_rerun(self, failure: SteleError) -> None:
         """Raise OwnWriteConflict if the function must not run again after `failure`.
 
-        A write that may be deliberate allows further runs, as long as they do not write outside again.
+        A write that may be deliberate, such as creating a missing document, allows further runs. These must
+        not repeat it. Nor may they write less, for then the function has mistaken its outside write for
+        the finished work.
         """
         reads, begun_seq = self._transaction.reads, self._transaction.begun_seq
+        used_keys = {each.idempotency_key for each in self._writes if each.idempotency_key}
         for write in self._writes:
-            self._used_keys.update(filter(None, [write.idempotency_key]))
             if not self._is_here(write) or (write.seq is not None and write.seq <= begun_seq):
                 continue
             places = {each for each in write.places if reads.conflicts(each, failure)}
-            if places:
-                self._suspected = _conflict(write, min(places, key=str))
-                if not self._may_be_deliberate(write) and not places <= reads.missing():
-                    raise self._suspected from failure
+            if not places:
+                continue
+            error = _conflict(write, min(places, key=str))
+            required = 0 if self._guard is None else self._guard.required_writes
+            self._guard = _Guard(error, reads, failure, used_keys, required)
+            if self._is_of_another_writer(write):
+                continue
+            key = write.idempotency_key
+            has_own_key = key is not None and not _CLIENTS_KEY.fullmatch(key)
+            if not has_own_key and any(reads.has_seen(each, failure) for each in places):
+                raise error from failure
+            self._guard.required_writes = self._transaction.state.writes
 
-    def _may_be_deliberate(self, write: OutsideWrite) -> bool:
-        """Whether a write stands for another writer, or has the program's own idempotency key."""
-        return (
-            write.session.transport is not self._session.transport
-            or self._task not in (None, write.task)
-            or (write.idempotency_key is not None and not _CLIENTS_KEY.fullmatch(write.idempotency_key))
-        )
+    def _is_of_another_writer(self, write: OutsideWrite) -> bool:
+        """Whether the write comes from another client, or from a task that the function has started."""
+        return write.session.transport is not self._session.transport or self._task not in (None, write.task)
 
     def _is_here(self, write: OutsideWrite) -> bool:
         own, other = self._session, write.session
         return other.name == own.name and other.pinned_id in (None, own.pinned_id)
 
     def _check(self, write: OutsideWrite) -> None:
-        is_new = write.idempotency_key not in self._used_keys
-        if self._suspected is not None and is_new and self._is_here(write):
-            raise self._transaction.state.spoil(self._suspected)
+        if self._guard is not None and self._is_here(write) and self._guard.refuses(write):
+            raise self._transaction.state.spoil(self._guard.error)
 
 
 def note_request(session: LedgerSession, request: Request) -> OutsideWrite | None:
@@ -224,7 +252,7 @@ def _conflict(write: OutsideWrite, place: Place) -> OwnWriteConflict:
     what = "a document" if place[1] is None else f"document {place[1]!r}"
     outcome = "may have been committed" if write.seq is None else f"was committed as block {write.seq}"
     error = OwnWriteConflict(
-        f"the function wrote {what} outside its transaction, through the ledger or a nested transact, and "
+        f"the function wrote {what} outside its transaction, through a ledger or a nested transact, and "
         f"so conflicted with its own write. That write {outcome}; the transaction was not. Do not repeat the "
         "call: check the ledger, and make the function write through its transaction"
     )

@@ -50,6 +50,10 @@ class TransactionState:
         self.is_run = False
         """Whether the transaction is a run of `transact`."""
         self.unstarted_calls = 0
+        self.writes = 0
+        """The calls that have written."""
+        self.required_writes: tuple[int, SteleError] | None = None
+        """With fewer writes than this number, the transaction fails with this error."""
         self._id = ""
         self._running_calls = 0
         self._closing: asyncio.Event | None = None
@@ -97,6 +101,7 @@ class TransactionState:
 
     def end_call(self, error: BaseException | None, *, writes: bool) -> None:
         self._running_calls -= 1
+        self.writes += writes and error is None
         if self._closing is not None and not self._running_calls:
             self._closing.set()
         if not writes or (error is None and self._closing is None):
@@ -123,6 +128,13 @@ class TransactionState:
             self.note_unawaited()
         if any(map(_has_unseen_error, (*self._late_writers, *self._failed_writers))):
             self.note_unawaited("a task that has failed")
+        self.check_required_writes()
+
+    def check_required_writes(self) -> None:
+        if self.required_writes is not None and self.failure is None:
+            count, error = self.required_writes
+            if self.writes < count:
+                raise self.spoil(error)
 
     def reopen(self) -> None:
         """Undo `close`: a transaction stays open after some refusals of its commit."""

@@ -23,7 +23,7 @@ from stele.client.documents.read_conditions import conditions_of
 from stele.client.documents.reruns import Runs
 from stele.client.documents.signed_writes import SignedWrites
 from stele.client.documents.single import Documents
-from stele.client.documents.unawaited import WatchedTransaction, check_finished, watch_dropped_coroutines
+from stele.client.documents.unawaited import WatchedTransaction, finished, watch_dropped_coroutines
 from stele.client.documents.updates import signable, typed_commit
 from stele.client.encoding import encode_json
 from stele.client.errors import Invalid, SteleError
@@ -77,8 +77,7 @@ class Transactions:
                     try:
                         async with transaction:
                             with runs.watching(transaction):
-                                result = await work(transaction)
-                            check_finished(result, transaction)
+                                result = await finished(work(transaction), transaction)
                             if not self._habits.needs_snapshot:
                                 lazy_functions.add(code)
                             return result

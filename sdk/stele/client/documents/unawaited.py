@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Coroutine, Iterator
+from collections.abc import Awaitable, Coroutine, Iterator
 from functools import cache, partial, update_wrapper
+from inspect import isawaitable
 from types import AsyncGeneratorType, CoroutineType, FrameType, GeneratorType, MethodType
-from typing import Any
+from typing import Any, TypeVar
 
 from stele.client.documents.open_transaction import Transaction
 from stele.client.errors import Invalid
+
+T = TypeVar("T")
 
 _HOOK = "_warn_unawaited_coroutine"
 
@@ -64,6 +67,15 @@ def watch_dropped_coroutines() -> None:
         warn(coroutine)
 
     setattr(warnings, _HOOK, spoil_and_warn)
+
+
+async def finished(call: Awaitable[T], transaction: Transaction) -> T:
+    """Await the call of a function. Raises as `check_finished`."""
+    if not isawaitable(call):
+        check_finished(call, transaction)
+    result = await call
+    check_finished(result, transaction)
+    return result
 
 
 def check_finished(result: object, transaction: Transaction) -> None:

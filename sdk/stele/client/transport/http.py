@@ -12,7 +12,8 @@ import time
 import weakref
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, nullcontext
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, fields, replace
+from operator import attrgetter
 from types import TracebackType
 from urllib.parse import quote
 
@@ -85,7 +86,8 @@ def routed_to(ledger: str | None) -> dict[str, str]:
     return {} if ledger is None else {"Stele-Ledger": path_segment(ledger)}
 
 
-@dataclass(frozen=True, slots=True)
+# Not frozen: that would make each request several percent slower.
+@dataclass(slots=True)
 class Request:
     """One request, sent unchanged by every attempt.
 
@@ -138,6 +140,12 @@ class Request:
             headers.setdefault("Content-Type", "application/json")
         return headers
 
+    def with_parameter(self, name: str, value: str) -> Request:
+        """The request with a further query parameter. Far quicker than `replace`."""
+        other = Request(*_members_of(self))
+        other.query = {**(self.query or {}), name: value}
+        return other
+
     def with_timeout(self, timeout_s: float | None) -> Request:
         """The request of a statement that asks the node for this time. Raises Invalid."""
         if timeout_s is None:
@@ -169,6 +177,9 @@ class Request:
 
     def url(self, endpoint: str) -> URL:
         return URL(endpoint + self.path, encoded=True).with_query(self.query)
+
+
+_members_of = attrgetter(*[each.name for each in fields(Request)])
 
 
 class _Call:
@@ -217,7 +228,10 @@ class _Call:
         final = retry.final_error(cause)
         final.idempotency_key = self._request.idempotency_key
         if self._request.writes:
-            return in_doubt(final) if self.uncertain else final
+            final = in_doubt(final) if self.uncertain else final
+            if isinstance(final, OutcomeUnknown) and (self._request.once or not self._request.repeat):
+                final.retryable = False
+            return final
         if isinstance(final, OutcomeUnknown):  # A node has lost the leader's response.
             final = Unavailable(str(final), problem=final.problem)
         final.may_have_happened |= self.uncertain and self._request.step is not None
@@ -571,7 +585,7 @@ class Transport:
                     # Send a stream only after 100 Continue (RFC 9110 section 10.1.1), so that a refusal
                     # arrives before the connection is full of unread lines.
                     expect100=body is not None,
-                    middlewares=(sent_once,) if request.writes else None,
+                    middlewares=(sent_once,) if request.writes or request.step else None,
                 )
 
     def watching(

@@ -49,7 +49,9 @@ export function followed<T extends Acknowledged>(
 }
 
 interface OutsideWrite extends Write {
-  readonly mayBeDeliberate: boolean;
+  readonly hasOwnKey: boolean;
+  /** Whether it comes from another client, or outlasts the function. */
+  readonly isOfOtherWriter: boolean;
 }
 
 /** The writes of one run of a function to its transaction's ledger, outside the transaction. */
@@ -61,12 +63,14 @@ export class OutsideWrites {
   /** The idempotency keys that the function has given, also in earlier runs. */
   readonly #keys: Set<string>;
   #hasConflicted: boolean;
+  #requiredWrites: number;
   #hasReturned = false;
 
   constructor(channel: Channel, previous: OutsideWrites | undefined) {
     this.#channel = channel;
     this.#keys = previous ? previous.#keys : new Set();
     this.#hasConflicted = previous ? previous.#hasConflicted : false;
+    this.#requiredWrites = previous ? previous.#requiredWrites : 0;
   }
 
   async follow<T>(work: () => T | Promise<T>): Promise<T> {
@@ -96,7 +100,11 @@ export class OutsideWrites {
       // The response may have shown a ledger of the same name in another cluster.
       if (!this.concerns(channel)) return undefined;
       const isOfOtherClient = channel.transport !== this.#channel.transport;
-      return { ...write, mayBeDeliberate: key !== undefined || isOfOtherClient || this.#hasReturned };
+      return {
+        ...write,
+        hasOwnKey: key !== undefined,
+        isOfOtherWriter: isOfOtherClient || this.#hasReturned,
+      };
     };
     this.#writes.push(
       sent.then(
@@ -107,13 +115,20 @@ export class OutsideWrites {
   }
 
   /** Throws OwnWriteConflict if the function must not run again after this failure. */
-  async checkRerun(reads: ReadSet, failure: unknown): Promise<void> {
+  async checkRerun(reads: ReadSet, writes: number, failure: unknown): Promise<void> {
     for (const write of await Promise.all(this.#writes)) {
       if (!write) continue;
       const overlap = reads.overlap(write, failure);
-      if (overlap === "changed" && !write.mayBeDeliberate) throw ownWriteConflict(failure);
       if (overlap) this.#hasConflicted = true;
+      if (!overlap || write.isOfOtherWriter) continue;
+      if (overlap === "changed" && !write.hasOwnKey) throw ownWriteConflict(failure);
+      this.#requiredWrites = writes;
     }
+  }
+
+  /** Throws OwnWriteConflict if a rerun writes less: it has mistaken an outside write for the finished work. */
+  checkWrites(writes: number): void {
+    if (writes < this.#requiredWrites) throw ownWriteConflict();
   }
 }
 

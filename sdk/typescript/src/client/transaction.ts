@@ -221,7 +221,8 @@ export async function transact<T>(channel: Channel, work: Work<T>, options: Writ
             earlier.idempotencyKey = options.idempotencyKey;
             throw earlier;
           }
-          if (!session.first) await abortable(outside.checkRerun(session.reads, error), options.signal);
+          if (!session.first)
+            await abortable(outside.checkRerun(session.reads, session.targets.length, error), options.signal);
           await sleep(backoffMs(runs), options.signal);
           if (deadline.signal.aborted) throw notCommitted(error, runs + 1);
         }
@@ -235,7 +236,9 @@ export async function transact<T>(channel: Channel, work: Work<T>, options: Writ
 async function runOnce<T>(session: Session, outside: OutsideWrites, work: Work<T>): Promise<T> {
   try {
     return await session.run(async () => {
-      const result = await outside.follow(() => work(new Transaction(session)));
+      const result = await outside
+        .follow(() => work(new Transaction(session)))
+        .finally(() => outside.checkWrites(session.targets.length));
       // A wrapper hides a generator function.
       if (!session.hasSent) refuseGenerator(result);
       return result;

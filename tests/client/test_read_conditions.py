@@ -1,0 +1,87 @@
+"""`write` with `reads` and without `conditions` checks the documents that were read."""
+
+import copy
+
+import pytest
+
+from stele.client import (
+    BlockingClient,
+    ConditionFailed,
+    NotFound,
+    Put,
+    TrustPolicy,
+    Unchanged,
+    UncheckedReadWarning,
+    Write,
+)
+from stele.client.documents import read_conditions
+from storage.limits import CONDITIONS_PER_TRANSACTION_MAX
+from tests.client.accounts import credit, debit
+from tests.client.conftest import url_of
+
+pytestmark = pytest.mark.filterwarnings("error::stele.client.UncheckedReadWarning")
+
+WRITES = [Put("cars", "total", {})]
+
+
+def absence(ledger, key):
+    with pytest.raises(NotFound) as raised:
+        ledger.get("t", key)
+    return raised.value
+
+
+@pytest.mark.parametrize("verifies", [False, True])
+@pytest.mark.parametrize(
+    ("read", "key"),
+    [
+        (lambda ledger: [ledger.get("t", "a")], "a"),
+        (lambda ledger: list(ledger.scan("t", prefix="a")), "a"),
+        (lambda ledger: list(ledger.history("t", "a")), "a"),
+        (lambda ledger: [absence(ledger, "c")], "c"),
+    ],
+)
+def test_only_a_change_of_what_was_read_conflicts(single, accounts, read, key, verifies):
+    with BlockingClient(url_of(single), trust=TrustPolicy.on_first_use() if verifies else None) as client:
+        ledger = client.ledger(accounts)
+        older = absence(ledger, "none")
+        debit(ledger)
+        ledger.put("t", "c", {})
+        ledger.delete("t", "c")
+        reads = read(ledger)
+        credit(ledger)
+        for each in (reads, [older, *reads]):
+            ledger.write(WRITES, reads=iter(each))
+        ledger.put("t", key, {})
+        for each in (reads, [older, *reads], [ledger.get("t", key), *reads]):
+            with pytest.raises(ConditionFailed):
+                ledger.write(WRITES, reads=each)
+        ledger.write(WRITES, reads=reads, conditions=[Unchanged("t", "none")])
+
+
+def test_a_read_that_names_no_document_gets_a_warning(blocking_books):
+    found = blocking_books.get("t", "a")
+    for options in (
+        {"read_seq": found.read_seq},
+        {"reads": [found, blocking_books.query("SELECT * FROM t")]},
+        {"reads": [copy.copy(found)]},
+    ):
+        with pytest.warns(UncheckedReadWarning):
+            blocking_books.write(WRITES, **options)
+    with pytest.warns(UncheckedReadWarning):
+        blocking_books.write_many([Write(WRITES, read_seq=found.read_seq)])
+
+
+def test_more_reads_than_conditions_check_the_table(blocking_books):
+    blocking_books.write([Put("t", str(n), {}) for n in range(CONDITIONS_PER_TRANSACTION_MAX - 1)])
+    reads = list(blocking_books.scan("t"))
+    blocking_books.write(WRITES, reads=reads)
+    debit(blocking_books)
+    with pytest.raises(ConditionFailed):
+        blocking_books.write(WRITES, reads=reads)
+
+
+async def test_an_origin_is_forgotten_with_its_result(books):
+    found = await books.get("t", "a")
+    number = id(found)
+    del found
+    assert number not in read_conditions._origins
