@@ -165,8 +165,7 @@ class _Player:
 
     def _check_error(self, call: Call, program: Program, error: BaseException) -> None:
         is_cancelled = isinstance(error, asyncio.CancelledError) and any(e.cancels for e in call.troubles)
-        is_unawaitable = isinstance(error, TypeError) and call.slip == "generator"
-        if not (is_cancelled or is_unawaitable) and not isinstance(error, SteleError | sql.Error | OwnError):
+        if not is_cancelled and not isinstance(error, SteleError | sql.Error | OwnError):
             self._report(judge.TYPED, call, error)
         is_timeout = isinstance(error, Unavailable | TransactionEnded | sql.OperationalError)
         if call.must_succeed and not (is_timeout and program.has_stalled):

@@ -6,6 +6,7 @@ import pytest
 
 from node.ledger import turns
 from stele.client import Client, ConditionFailed, Invalid, NotFound
+from tests.client.accounts import elsewhere
 from tests.node.served import ServedNode
 
 CLIENTS, ROUNDS = 12, 5
@@ -73,7 +74,7 @@ async def test_updates_do_not_starve_those_who_read(books, add):
     async def conflict_once(transaction):
         if not first:
             await add(transaction, "a")
-            first.append(await asyncio.create_task(books.update("t", "a", add={"n": 0})))
+            first.append(await elsewhere(books.update("t", "a", add={"n": 0})))
 
     await books.transact(conflict_once)
     runs, updates = [], []
@@ -200,7 +201,7 @@ async def test_a_failed_first_read_is_in_the_read_set(books):
         try:
             await transaction.get("t", "c")
         except NotFound:
-            await asyncio.create_task(books.put("t", "c", {"n": 7}))
+            await elsewhere(books.put("t", "c", {"n": 7}))
             await transaction.put("t", "c", {"n": 1})
 
     await books.transact(work)

@@ -1,6 +1,7 @@
 """What the client does after a proxy has left the outcome of a request open."""
 
 import asyncio
+import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -8,7 +9,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from chaos.calls.proxy import FAULTS, Proxy
+from chaos.calls.proxy import FAULTS, Fault, Proxy, Response
+from stele.cli.main import run
 from stele.client import (
     BlockingClient,
     Client,
@@ -20,7 +22,7 @@ from stele.client import (
     TransactionEnded,
     Unauthenticated,
 )
-from tests.client.accounts import balances, credit, debit
+from tests.client.accounts import DEBIT, balances, credit, debit
 from tests.client.conftest import url_of
 
 
@@ -180,3 +182,18 @@ def test_closing_a_client_leaves_the_write_of_another_thread_unknown(proxy, acco
         is_closed.set()
     assert isinstance(write.exception(), OutcomeUnknown)
     assert write.exception().may_have_happened
+
+
+async def test_an_internal_error_of_a_node_is_no_refusal(proxy, behind):
+    problem = b'{"type":"urn:stele:problem:internal-error","status":500}'
+    proxy.arm(Fault(response=Response(500, {}, problem)), with_method("PATCH"))
+    with pytest.raises(OutcomeUnknown):
+        await debit(behind)
+
+
+def test_a_command_takes_the_key_that_its_error_names(proxy, blocking_books, capsys):
+    command = ["query", blocking_books.name, DEBIT, "--endpoints", proxy.url]
+    proxy.arm(FAULTS["500-forwarded"], lambda request: request.method == "POST")
+    assert run(command) == 5
+    assert run([*command, *re.search(r"(--idempotency-key) ([\w-]+)", capsys.readouterr().err).groups()]) == 0
+    assert blocking_books.get("t", "a").data == {"n": 990}

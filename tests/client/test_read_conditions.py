@@ -63,6 +63,7 @@ def test_a_read_that_names_no_document_gets_a_warning(blocking_books):
     for options in (
         {"read_seq": found.read_seq},
         {"reads": [found, blocking_books.query("SELECT * FROM t")]},
+        {"reads": iter([])},
         {"reads": [copy.copy(found)]},
     ):
         with pytest.warns(UncheckedReadWarning):

@@ -7,6 +7,7 @@ import uuid
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import Context
+from dataclasses import dataclass
 from datetime import date
 from types import SimpleNamespace
 from unittest.mock import create_autospec
@@ -30,16 +31,11 @@ from stele.client import (
     Write,
 )
 from stele.client.bridge import LoopThread
-from tests.client.accounts import DEBIT, balances, credit, debit
+from tests.client.accounts import DEBIT, balances, credit, debit, elsewhere
 from tests.client.conftest import url_of
 from tests.client.test_signed_writes import ADA
 
 pytestmark = pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
-
-
-async def elsewhere(call):
-    """Run a call in a task that no function of `transact` has started."""
-    return await asyncio.create_task(call, context=Context())
 
 
 @pytest.fixture
@@ -105,6 +101,17 @@ async def test_an_explicit_transaction_may_be_aborted_in_finally(books):
     assert await balances(books) == [990, 0]
 
 
+async def test_a_refusal_after_the_commit_admits_it(books):
+    async def pay(tx):
+        await debit(tx)
+        await tx.commit()
+        await books.get("t", "none")
+
+    with pytest.raises(NotFound) as raised:
+        await books.transact(pay)
+    assert raised.value.may_have_happened
+
+
 # Calls that are not awaited
 
 
@@ -115,6 +122,16 @@ async def helper(tx):
 
 async def method(self):
     await credit(self.tx)
+
+
+@dataclass(slots=True)
+class Repository:
+    tx: Transaction
+
+
+async def scanning_helper(tx):
+    async for _ in tx.scan("t", prefix="b"):
+        await credit(tx)
 
 
 async def slow_helper(tx):
@@ -133,6 +150,10 @@ async def slow_helper(tx):
         lambda tx, kept: helper(tx),
         lambda tx, kept: kept.append(asyncio.create_task(helper(tx))),
         lambda tx, kept: method(SimpleNamespace(tx=tx)) and None,
+        lambda tx, kept: method(Repository(tx)) and None,
+        lambda tx, kept: (1, helper(tx)),
+        lambda tx, kept: kept.append(tx.query(DEBIT)),
+        lambda tx, kept: kept.append(asyncio.create_task(scanning_helper(tx))),
         lambda tx, kept: tx.abort() and None,
         lambda tx, kept: (credit(tx) for _ in "x"),
     ],
@@ -156,6 +177,7 @@ async def test_a_forgotten_await_prevents_the_commit(books, slip):
         (credit, [990, 10]),
         (helper, [1000, 0]),
         (slow_helper, [1000, 0]),
+        (lambda tx: tx.get("t", "none"), [1000, 0]),
         (lambda tx: tx.delete("t", "none"), [1000, 0]),
     ],
 )
@@ -196,7 +218,7 @@ def test_a_generator_is_refused_only_if_it_uses_the_transaction(blocking_books):
 
     with pytest.raises(Invalid):
         blocking_books.transact(pay)
-    found = blocking_books.transact(lambda tx: (each.key for each in list(tx.scan("t"))))
+    found = blocking_books.transact(lambda tx: (tx.id and each.key for each in list(tx.scan("t"))))
     assert list(found) == ["a", "b"]
 
 
@@ -251,6 +273,7 @@ OUTSIDE = {
 }
 READS = {
     "get": lambda tx: tx.get("t", "a"),
+    "update": debit,
     "scan": lambda tx: list(tx.scan("t", prefix="a")),
     "by key": lambda tx: tx.query("SELECT * FROM t BY id WHERE id = 'a'"),
     "all": lambda tx: tx.query("SELECT * FROM t"),
@@ -300,6 +323,9 @@ async def test_a_missing_document_may_be_created_outside(books):
             await tx.get("t", "account")
         except NotFound:
             await books.put("t", "account", {})
+        await books.add("cars", {})
+        await books.query("INSERT INTO cars VALUE {}")
+        await books.transact(lambda other: other.get("t", "a"))
         await debit(tx)
 
     await books.transact(pay)
@@ -321,6 +347,26 @@ async def test_an_outside_write_is_not_mistaken_for_the_finished_work(books, end
     with pytest.raises(OwnWriteConflict):
         await books.transact(pay)
     assert [each async for each in books.scan("cars")] == []
+
+
+async def test_a_task_of_the_function_is_not_mistaken_for_another_writer(books):
+    async def pay(tx):
+        if (await tx.get("t", "a")).data["n"] == 1000:
+            await asyncio.gather(debit(books), credit(tx))
+
+    with pytest.raises(OwnWriteConflict):
+        await books.transact(pay)
+
+
+async def test_another_conflict_does_not_hide_an_own_write(books):
+    async def pay(tx):
+        await tx.query("UPDATE t BY id SET seen = 1 WHERE id IN (?, ?)", "a", "b")
+        await credit(books)
+        await elsewhere(debit(books))
+
+    with pytest.raises(OwnWriteConflict):
+        await books.transact(pay)
+    assert await balances(books) == [990, 10]
 
 
 async def test_an_outside_write_with_a_fixed_key_keeps_working(books):
@@ -382,6 +428,7 @@ async def test_the_id_causes_no_rerun(books, has_run_without):
     async def load(tx):
         for key in rows:
             await tx.put("cars", key, {"tx": tx.id})
+        await tx.get("t", "a")
 
     rows = []
     if has_run_without:

@@ -82,3 +82,15 @@ def test_threads_share_one_transaction(connection, books):
         list(pool.map(lambda n: connection.cursor().execute(INSERT, [n]), range(4)))
     connection.commit()
     assert stored(books) == [0, 1, 2, 3]
+
+
+def test_a_second_commit_gets_the_outcome_of_the_first(proxy, connection, books):
+    connection.cursor().execute("SELECT * FROM notes").execute(INSERT, [1])
+    books.add("notes", {"n": 2})
+    proxy.arm(FAULTS["403-forwarded"], lambda request: request.path.endswith("/commit"))
+    for code in ("outcome-unknown", "condition-failed", "condition-failed"):
+        with pytest.raises(stele.sql.OperationalError) as raised:
+            connection.commit()
+        assert raised.value.code == code
+    connection.rollback()
+    connection.commit()

@@ -51,8 +51,8 @@ def exit_of(error: Exception) -> Exit:
             return offline_exit_of(error)
 
 
-def describe(error: Exception) -> str:
-    """The message for an error, with the request id if there is one."""
+def describe(error: Exception, *, takes_key: bool = True) -> str:
+    """The message for an error, with its request id. `takes_key`: the command has --idempotency-key."""
     code = exit_of(error)
     line = message_of(error, code)
     if code is Exit.VERIFICATION_FAILED:
@@ -67,7 +67,8 @@ def describe(error: Exception) -> str:
         if problem.request_id:
             notes.append(f"request {problem.request_id}")
     if isinstance(error, OutcomeUnknown) and error.idempotency_key is not None:
-        notes.append(f"repeat with --idempotency-key {error.idempotency_key}")
+        with_key = f"repeat with --idempotency-key {error.idempotency_key}"
+        notes.append(with_key if takes_key else "check the ledger before you repeat it")
     return f"{line} ({', '.join(notes)})" if notes else line
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from inspect import signature
 
 from cyclopts import App, CycloptsError, Group
 
@@ -127,7 +128,9 @@ def run(arguments: Sequence[str]) -> int:
 
         if not isinstance(error, FAILURES):
             raise
-        complain(describe(error))
+        command = app.parse_commands(arguments)[1][-1].default_command
+        takes_key = command is not None and "idempotency_key" in signature(command).parameters
+        complain(describe(error, takes_key=takes_key))
         return exit_of(error)
 
 

@@ -51,6 +51,7 @@ def query(
     cosigned: Flag = False,
     unverified: Unverified = False,
     query_timeout_s: QueryTimeout = None,
+    idempotency_key: str | None = None,
     context: Context = (),
     author: Author = AUTHOR,
     output: RowFormat = "table",
@@ -76,6 +77,8 @@ def query(
         As --verify, but fail unless it is proved that no document is missing.
     cosigned
         Have the replicas of --policy each run the query, and check their signatures. It needs no index.
+    idempotency_key
+        A repeated statement with the same key does not write again.
     output
         table (plain when piped), json, csv or parquet. csv puts ' before a text that a spreadsheet would take
         for a formula; raw-csv does not.
@@ -99,21 +102,23 @@ def query(
             "complete": complete,
             "timeout_s": timeout_for(text, query_timeout_s),
         }
-        if cosigned:
+        if not proves and not cosigned and session.trusts and not unverified and signer is None:
+            warn_of_unproved_rows(text)
+        if cosigned or idempotency_key is not None:
             with QueryProgress():
-                answer = found.query(text, *values, cosigned=True, **view)
+                options = {"cosigned": cosigned, "verify": verify, "idempotency_key": idempotency_key}
+                answer = found.query(text, *values, **(view | options))
             if output == "parquet":
                 from stele.client.results.arrow import write_parquet
 
                 write_parquet(ResultTable(found.columns(text, *values, **past), answer), sys.stdout.buffer)
             else:
                 Printer(output).rows(answer, columns_of(text))
-            report_cosigned(answer)
+            if cosigned:
+                report_cosigned(answer)
             return
         if verify:
             session.trusted_key(client, ledger)
-        if not proves and session.trusts and not unverified and signer is None:
-            warn_of_unproved_rows(text)
         if output == "parquet":
             from stele.client.results.arrow import write_parquet
 

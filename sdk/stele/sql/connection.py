@@ -83,6 +83,8 @@ class Connection:
         self._client = client
         self._autocommit = autocommit
         self._transaction: ImplicitTransaction | None = None
+        self._failed: ImplicitTransaction | None = None
+        """The transaction whose commit has failed, until the next statement or rollback."""
         self._lock = threading.RLock()
         """Threads that share the connection take turns, in one transaction."""
         self.ledger = client.ledger(ledger)
@@ -94,7 +96,7 @@ class Connection:
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         try:
-            if kind is None and not self.closed:
+            if kind is None and not self.closed and self._failed is None:
                 self.commit()
         finally:
             self.close()
@@ -114,10 +116,16 @@ class Connection:
         return Cursor(self)
 
     def commit(self) -> None:
-        """Commit the transaction. It has ended also if this raises an error."""
+        """Commit the transaction. It has ended also if this raises an error.
+
+        A second call right after an error raises that error again, or settles an unknown outcome.
+        """
         with self._lock, translated():
+            self._transaction = self._transaction or self._failed
             if (transaction := self._take_transaction()) is not None:
+                self._failed = transaction
                 transaction.commit()
+                self._failed = None
 
     def rollback(self) -> None:
         with self._lock, translated():
@@ -140,6 +148,7 @@ class Connection:
     @contextmanager
     def _executing(self, statement: str) -> Iterator[None]:
         """Context manager: any failure of a statement that was meant to write prevents the commit."""
+        self._failed = None
         if self._autocommit:
             yield
             return
@@ -170,7 +179,7 @@ class Connection:
 
     def _take_transaction(self) -> ImplicitTransaction | None:
         self._check_open()
-        transaction, self._transaction = self._transaction, None
+        transaction, self._transaction, self._failed = self._transaction, None, None
         return transaction
 
     def _check_open(self) -> None:

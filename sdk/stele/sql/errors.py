@@ -83,7 +83,7 @@ def translated(*, defines: bool = False) -> Iterator[None]:
     except client.SteleError as error:
         if isinstance(error, client.OutcomeUnknown):
             raise OperationalError(str(error), "outcome-unknown") from error
-        if error.may_have_happened:
+        if error.may_have_happened and not isinstance(error, client.OwnWriteConflict):
             raise OperationalError(f"{error}; the write may have happened", "outcome-unknown") from error
         raise _class_of(error, defines)(str(error), error.slug) from error
 

@@ -271,6 +271,12 @@ test("an outside write is not mistaken for the finished work", async () => {
   assert.equal((await caught(direct.transact(pay))).code, "own-write-conflict");
 });
 
+test("an error admits an outside write", async () => {
+  const { debit } = await accounts();
+  const error = await caught(direct.transact((tx) => debit(direct).then(() => tx.get("t", "none"))));
+  assert.deepEqual([error.code, error.mayHaveHappened], ["not-found", true]);
+});
+
 test("another task's write causes a rerun, which repeats other outside writes", async () => {
   for (const read of [
     (tx, a) => tx.get("t", a),

@@ -71,7 +71,7 @@ def _script(shell: Shell, path: str) -> int:
             except Leave:
                 break
             except (SteleError, UsageError) as error:
-                complain(f"{path}, line {step.line}: {describe(error)}")
+                complain(f"{path}, line {step.line}: {describe(error, takes_key=False)}")
                 return exit_of(error)
     return Exit.OK
 
@@ -96,4 +96,4 @@ def _typed(shell: Shell) -> int:
             if not is_typing:
                 sys.stderr.write("\n")  # The terminal has printed ^C.
         except (SteleError, UsageError, InputError) as error:
-            complain(describe(error))
+            complain(describe(error, takes_key=False))

@@ -6,7 +6,7 @@ import asyncio
 import secrets
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
-from contextlib import aclosing, suppress
+from contextlib import aclosing, nullcontext, suppress
 from dataclasses import dataclass, field
 from decimal import Decimal
 from functools import partial
@@ -458,20 +458,23 @@ class Transaction:
         `prefix` selects keys that begin with it, `after` is exclusive. The commit then fails if any key with
         `prefix` has changed, including newly created ones.
         """
-        async with aclosing(self._scan(table, prefix, after or "", limit, typed=self._typed)) as documents:
+        call = _Call(self.state, writes=False)
+        found = self._scan(table, prefix, after or "", limit, typed=self._typed, call=call)
+        async with aclosing(found) as documents:
             async for document in documents:
                 yield document
 
     async def _scan(
-        self, table: str, prefix: str, after: str, left: int | None, *, typed: bool
+        self, table: str, prefix: str, after: str, left: int | None, *, typed: bool, call: _Call | None = None
     ) -> AsyncGenerator[TransactionDocument, None]:
         query = {"prefix": prefix, "after": after}
         suffix = table_path("", table) + "/documents"
         self.reads.prefixes.add((table, prefix))
         while left is None or left > 0:
-            await self._flush()
             query["limit"] = str(min(left or PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX))
-            answer = await self._request(Request("GET", self.path + suffix, query), _whole)
+            with call or nullcontext():
+                await self._flush()
+                answer = await self._request(Request("GET", self.path + suffix, query), _whole)
             page = answer.decode(TransactionPage)
             for document in page.documents:
                 if len(self.reads.documents) < PAGE_SIZE_MAX:  # The prefix covers the others.
@@ -498,6 +501,7 @@ class Transaction:
                 return await self._query(statement, parameters)
 
     async def _query(self, statement: str, parameters: Sequence[object] = ()) -> Rows:
+        self.reads.parameters.update([each for each in parameters if type(each) is str])
         members = {"statement": statement, **parameter_members(parameters)}
         found = await self._statement(members, lambda answer: answer.decode_exactly(QueryRows))
         return rows_of(found, typed=self._typed)
@@ -670,8 +674,11 @@ class Transaction:
 
     async def _send_commit(self) -> None:
         is_repeat = self.state.begin_commit(self.id)
+        request = Request(
+            "POST", f"{self.path}/commit", body=self._commit_body, only_reads=self.state.only_reads
+        )
         try:
-            response = await self._send(Request("POST", f"{self.path}/commit", body=self._commit_body))
+            response = await self._send(request)
             answer = response.decode(SessionCommitted)
         except SteleError as error:
             if isinstance(error, NotFound | Forbidden) and self._habits is not None:

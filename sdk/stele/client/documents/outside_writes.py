@@ -24,6 +24,7 @@ Place = tuple[str | None, str | None]
 """A table in lower case, as statements may name it, and a key. None is unknown."""
 
 _NAMES = re.compile(r"'(?:[^']|'')*'|\"([^\"]+)\"|(\w+)")
+_TABLE_IN_PATH = re.compile("/v1/ledgers/[^/]+/tables/([^/]+)")
 _CLIENTS_KEY = re.compile(r"expires-[0-9-]{11}[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f-]{21}")
 
 _current: ContextVar[OutsideWrites | None] = ContextVar("stele outside writes", default=None)
@@ -38,6 +39,8 @@ class _Message(msgspec.Struct):
     seq: int | None = None
     read_seq: int | None = None
     rows: list[Any] = []
+    operations: list[_Message] = []
+    transactions: list[_Message] = []
     revisions: list[_Message] = []
     outcomes: list[_Message] = []
     committed: _Message | None = None
@@ -45,7 +48,10 @@ class _Message(msgspec.Struct):
     def places(self) -> set[Place]:
         if self.table is not None:
             return {(self.table.lower(), self.key)}
-        parts = [*self.revisions, *self.outcomes, *filter(None, [self.committed])]
+        if self.statement:
+            return {(table, None) for table in _names_in(self.statement)}
+        parts = [*self.operations, *self.transactions, *self.revisions, *self.outcomes]
+        parts += filter(None, [self.committed])
         return {place for part in parts for place in part.places()}
 
 
@@ -64,9 +70,8 @@ class OutsideWrite:
             self.places = set()
 
     def note_response(self, request: Request, body: bytes) -> None:
-        try:
-            response = msgspec.json.decode(body, type=_Message)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        response = _decoded(body)
+        if response is None:
             return  # The caller reports it, and the outcome stays unknown.
         self.seq = response.seq or response.read_seq
         if request.documents:
@@ -74,9 +79,8 @@ class OutsideWrite:
         if not request.path.endswith("/query"):
             self.places = response.places()
             return
-        tables = _names_in(msgspec.json.decode(request.body or b"", type=_Message).statement)
         keys = {_key_in(row) for row in response.rows} or ({None} if b'"tag"' in body else set())
-        self.places = {(table, key) for table in tables for key in keys}
+        self.places = {(table, key) for table, _ in self.places for key in keys}
 
 
 @dataclass
@@ -87,6 +91,8 @@ class ReadSet:
     """By table and key: whether the document was found."""
     prefixes: set[tuple[str, str]] = field(default_factory=set)
     statements: set[str] = field(default_factory=set)
+    parameters: set[str] = field(default_factory=set)
+    """The texts among the parameters of statements. They can be keys."""
 
     def conflicts(self, place: Place, failure: SteleError) -> bool:
         """Whether a write of `place` has changed something that was read, or may have."""
@@ -97,9 +103,10 @@ class ReadSet:
             return True
         if any(name.lower() == table and (key or start).startswith(start) for name, start in self.prefixes):
             return True
-        if not isinstance(failure, ConditionFailed):
-            return False
-        if not any(table in _names_in(each) for each in self.statements):
+        statements = [each for each in self.statements if table in _names_in(each)]
+        if any(key in self.parameters or f"'{key}'" in each for each in statements):
+            return True
+        if not statements or not isinstance(failure, ConditionFailed):
             return False
         # Only the leader knows what a statement has read. Its conflict names a document, or else a table.
         detail = str(failure)
@@ -134,7 +141,7 @@ class _Guard:
 class OutsideWrites:
     """Context manager: collects the outside writes of one run of a function, and of the tasks that it starts.
 
-    Threads do not inherit the context, so their writes are not seen.
+    The writes of a thread are seen only if it inherits the context, as with `asyncio.to_thread`.
     """
 
     def __init__(
@@ -157,12 +164,14 @@ class OutsideWrites:
         self._outer, self._is_running = _running(), True
         self._token = _current.set(self)
 
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         self._is_running = False
         if kind is not GeneratorExit:  # The garbage collector runs in another context.
             _current.reset(self._token)
-        if kind is None or issubclass(kind, Exception):  # Also if the function has given up.
+        if error is None:  # Also if the function has aborted.
             self._transaction.state.check_required_writes()
+        elif self._guard is not None and error is not self._guard.error:
+            error.add_note(f"In an earlier run, {self._guard.error}")
 
     @property
     def has_written(self) -> bool:
@@ -186,17 +195,14 @@ class OutsideWrites:
             error = _conflict(write, min(places, key=str))
             required = 0 if self._guard is None else self._guard.required_writes
             self._guard = _Guard(error, reads, failure, used_keys, required)
-            if self._is_of_another_writer(write):
-                continue
+            if write.session.transport is not self._session.transport:
+                continue  # Another client may stand for another writer, who does the work first.
             key = write.idempotency_key
             has_own_key = key is not None and not _CLIENTS_KEY.fullmatch(key)
-            if not has_own_key and any(reads.has_seen(each, failure) for each in places):
+            is_direct = self._task in (None, write.task)
+            if is_direct and not has_own_key and any(reads.has_seen(each, failure) for each in places):
                 raise error from failure
             self._guard.required_writes = self._transaction.state.writes
-
-    def _is_of_another_writer(self, write: OutsideWrite) -> bool:
-        """Whether the write comes from another client, or from a task that the function has started."""
-        return write.session.transport is not self._session.transport or self._task not in (None, write.task)
 
     def _is_here(self, write: OutsideWrite) -> bool:
         own, other = self._session, write.session
@@ -213,8 +219,7 @@ def note_request(session: LedgerSession, request: Request) -> OutsideWrite | Non
         return None
     if request.idempotency_key is None and not request.path.endswith(("/commit", "/batches")):
         return None
-    places: set[Place] = {(table.lower(), key) for _, table, key in request.documents}
-    write = OutsideWrite(session, places or {(None, None)}, request.idempotency_key, asyncio.current_task())
+    write = OutsideWrite(session, _places_of(request), request.idempotency_key, asyncio.current_task())
     _record(write, [each for each in _running() if request.path != f"{each._transaction.path}/commit"])
     return write
 
@@ -222,6 +227,23 @@ def note_request(session: LedgerSession, request: Request) -> OutsideWrite | Non
 def note_load(session: LedgerSession, table: str, idempotency_key: str) -> None:
     """As `note_request`, for a bulk load."""
     _record(OutsideWrite(session, {(table.lower(), None)}, idempotency_key, None), _running())
+
+
+def _places_of(request: Request) -> set[Place]:
+    """The documents that a request may write."""
+    if request.documents:
+        return {(table.lower(), key) for _, table, key in request.documents}
+    if in_path := _TABLE_IN_PATH.match(request.path):
+        return {(in_path[1].lower(), None)}
+    message = _decoded(request.body or b"")
+    return (set() if message is None else message.places()) or {(None, None)}
+
+
+def _decoded(body: bytes) -> _Message | None:
+    try:
+        return msgspec.json.decode(body, type=_Message)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return None
 
 
 def _record(write: OutsideWrite, runs: list[OutsideWrites]) -> None:
@@ -252,8 +274,8 @@ def _conflict(write: OutsideWrite, place: Place) -> OwnWriteConflict:
     what = "a document" if place[1] is None else f"document {place[1]!r}"
     outcome = "may have been committed" if write.seq is None else f"was committed as block {write.seq}"
     error = OwnWriteConflict(
-        f"the function wrote {what} outside its transaction, through a ledger or a nested transact, and "
-        f"so conflicted with its own write. That write {outcome}; the transaction was not. Do not repeat the "
+        f"the function wrote {what} outside its transaction, through a ledger or a nested transact, and the "
+        f"transaction had read there. That write {outcome}; the transaction was not. Do not repeat the "
         "call: check the ledger, and make the function write through its transaction"
     )
     error.may_have_happened = True

@@ -80,6 +80,6 @@ def warn_of_unchecked_reads() -> None:
     message = (
         "the write does not check all that was read: `read_seq` alone checks nothing, and `reads` checks "
         "only the objects that get, scan and history of this ledger have returned. Pass `conditions`, such "
-        "as Unchanged(table, key)"
+        "as Unchanged(table, key), or pass the results in a list"
     )
     warnings.warn(message, UncheckedReadWarning, stacklevel=1)

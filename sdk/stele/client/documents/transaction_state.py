@@ -20,6 +20,7 @@ from stele.client.errors import (
     ConditionFailed,
     Invalid,
     OutcomeUnknown,
+    OwnWriteConflict,
     SteleError,
     TransactionCommitted,
     TransactionEnded,
@@ -50,6 +51,8 @@ class TransactionState:
         self.is_run = False
         """Whether the transaction is a run of `transact`."""
         self.unstarted_calls = 0
+        self.only_reads = True
+        """Whether no call has tried to write."""
         self.writes = 0
         """The calls that have written."""
         self.required_writes: tuple[int, SteleError] | None = None
@@ -59,7 +62,7 @@ class TransactionState:
         self._closing: asyncio.Event | None = None
         """Present while `commit` runs. It is set when the last of the running calls ends."""
         self._late_writers: list[asyncio.Task[Any]] = []
-        self._failed_writers: set[asyncio.Task[Any]] = set()
+        self._failed_callers: set[asyncio.Task[Any]] = set()
 
     # Spoiling
 
@@ -101,20 +104,21 @@ class TransactionState:
 
     def end_call(self, error: BaseException | None, *, writes: bool) -> None:
         self._running_calls -= 1
+        self.only_reads &= not writes
         self.writes += writes and error is None
         if self._closing is not None and not self._running_calls:
             self._closing.set()
-        if not writes or (error is None and self._closing is None):
-            return
-        if error is not None and not isinstance(error, Exception):
-            self.note_interrupted_write()
-        elif error is not None and self._closing is not None:
+        is_late_write = writes and self._closing is not None
+        if error is None:
+            if is_late_write:
+                self._late_writers += filter(None, [asyncio.current_task()])
+        elif not isinstance(error, Exception):
+            if writes:
+                self.note_interrupted_write()
+        elif is_late_write:
             self.note_unawaited("a write that has failed")
         elif (task := asyncio.current_task()) is not None:
-            if error is None:
-                self._late_writers.append(task)
-            else:
-                self._failed_writers.add(task)
+            self._failed_callers.add(task)
 
     # The end
 
@@ -126,7 +130,7 @@ class TransactionState:
             await closing.wait()
         if self.unstarted_calls or not all(map(asyncio.Task.done, self._late_writers)):
             self.note_unawaited()
-        if any(map(_has_unseen_error, (*self._late_writers, *self._failed_writers))):
+        if any(map(_has_unseen_error, (*self._late_writers, *self._failed_callers))):
             self.note_unawaited("a task that has failed")
         self.check_required_writes()
 
@@ -158,7 +162,9 @@ class TransactionState:
 
     def note_failed_commit(self, error: SteleError, *, is_repeat: bool) -> SteleError:
         """Enter the state that the error of a commit shows. Returns the error to raise."""
-        if _is_outcome(error):
+        if isinstance(error, OwnWriteConflict):  # An enclosing `transact` has not let it leave.
+            self.phase, self.failure = "spoiled", error
+        elif _is_outcome(error):
             error.may_have_happened = error.problem is not None and error.problem.may_have_happened
             self.phase, self.failure = "spoiled", error
         elif is_repeat or error.may_have_happened:
@@ -221,7 +227,7 @@ class TransactionState:
         if self.idempotency_key is None:
             advice = (
                 "Do not repeat the transaction, which has no idempotency key: "
-                f'ledger.transaction("{self._id}") tells whether it was committed'
+                f"pass its id {self._id} to ledger.transaction() or `stele transaction show` for the outcome"
             )
         else:
             advice = "Repeat the transaction with the same idempotency key"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import AsyncIterable, Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncIterable, Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
@@ -19,7 +19,7 @@ from stele.client.documents.batches import write_batch
 from stele.client.documents.open_transaction import Habits, Looked, Transaction
 from stele.client.documents.operations import documents_in, with_encoded_data
 from stele.client.documents.outside_writes import note_load
-from stele.client.documents.read_conditions import conditions_of
+from stele.client.documents.read_conditions import conditions_of, warn_of_unchecked_reads
 from stele.client.documents.reruns import Runs
 from stele.client.documents.signed_writes import SignedWrites
 from stele.client.documents.single import Documents
@@ -72,13 +72,13 @@ class Transactions:
             while True:
                 async with self._session.transport.transaction_turn():
                     transaction = await self.next_run(idempotency_key)
-                    if code not in lazy_functions:
+                    if code not in lazy_functions or "read_seq" in getattr(code, "co_names", ()):
                         await transaction.prepare_snapshot()
                     try:
                         async with transaction:
                             with runs.watching(transaction):
                                 result = await finished(work(transaction), transaction)
-                            if not self._habits.needs_snapshot:
+                            if transaction.begun_seq >= 0 and not self._habits.needs_snapshot:
                                 lazy_functions.add(code)
                             return result
                     except Exception as error:
@@ -149,10 +149,12 @@ class Transactions:
 
             await ledger.write([Put("orders", "1", {"item": "tea"}), Delete("carts", "ada")])
         """
-        reads = list(reads)
+        is_iterator, reads = isinstance(reads, Iterator), list(reads)
         read_seq = _oldest(reads, read_seq)
         if read_seq is not None and not conditions:
             conditions = conditions_of(self._session.name, reads, read_seq)
+        elif is_iterator and not conditions:  # It was probably used up.
+            warn_of_unchecked_reads()
         body: dict[str, Any] = {"operations": list(operations)}
         if conditions:
             body["conditions"] = list(conditions)

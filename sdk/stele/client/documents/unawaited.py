@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Awaitable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Coroutine
 from functools import cache, partial, update_wrapper
-from inspect import isawaitable
-from types import AsyncGeneratorType, CoroutineType, FrameType, GeneratorType, MethodType
+from gc import get_referents
+from inspect import isasyncgen, isgenerator
+from types import AsyncGeneratorType, CodeType, CoroutineType, FrameType, GeneratorType, MethodType
 from typing import Any, TypeVar
 
 from stele.client.documents.open_transaction import Transaction
 from stele.client.errors import Invalid
+from stele.query.syntax.tokens import may_change
 
 T = TypeVar("T")
 
 _HOOK = "_warn_unawaited_coroutine"
+_LAZY = frozenset((CoroutineType, GeneratorType, AsyncGeneratorType))
+_PROPERTIES = frozenset(("id", "read_seq", "committed"))
+_CALLS = frozenset(("get", "put", "update", "delete", "scan", "query"))
 
 
 class _Counted(partial[Any]):
@@ -27,9 +32,14 @@ class _Counted(partial[Any]):
         return self if transaction is None else MethodType(self, transaction)
 
     def __call__(self, transaction: Transaction, /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
+        name = self.func.__name__
+        method: Callable[..., Coroutine[Any, Any, Any]] = getattr(Transaction, name)
+        if name == "query" and args and not may_change(args[0]):
+            return method(transaction, *args, **kwargs)
+
         async def call() -> Any:
             transaction.state.unstarted_calls -= 1
-            return await getattr(Transaction, self.func.__name__)(transaction, *args, **kwargs)
+            return await method(transaction, *args, **kwargs)
 
         transaction.state.unstarted_calls += 1
         call.__qualname__ = self.func.__qualname__
@@ -71,7 +81,7 @@ def watch_dropped_coroutines() -> None:
 
 async def finished(call: Awaitable[T], transaction: Transaction) -> T:
     """Await the call of a function. Raises as `check_finished`."""
-    if not isawaitable(call):
+    if isgenerator(call) or isasyncgen(call):
         check_finished(call, transaction)
     result = await call
     check_finished(result, transaction)
@@ -80,29 +90,30 @@ async def finished(call: Awaitable[T], transaction: Transaction) -> T:
 
 def check_finished(result: object, transaction: Transaction) -> None:
     """Raise Invalid if a function's result is code that would use the transaction after its commit."""
-    if isinstance(result, CoroutineType) and transaction in _transactions_in(result.cr_frame):
-        result.close()
-        raise Invalid(f"the function returned {result.__qualname__}() without running it: await that call")
-    if isinstance(result, GeneratorType | AsyncGeneratorType):
-        frame = result.gi_frame if isinstance(result, GeneratorType) else result.ag_frame
-        if transaction in _transactions_in(frame):
+    parts: list[Any] = get_referents(result) if type(result) in (tuple, list, dict) else [result]
+    for part in [each for each in parts if type(each) in _LAZY]:
+        if isinstance(part, CoroutineType):
+            if transaction in _transactions_in(part.cr_frame):
+                part.close()
+                raise Invalid(
+                    f"the function returned {part.__qualname__}() without running it: await that call"
+                )
+            continue
+        frame = part.gi_frame if isinstance(part, GeneratorType) else part.ag_frame
+        if frame and transaction in _transactions_in(frame) and not _only_formats(frame.f_code):
             raise Invalid("the function returned a generator, which would run too late: return a list")
 
 
-def _transactions_in(frame: FrameType | None) -> Iterator[Transaction]:
-    """The transactions among the variables of a frame, and among their members."""
-    for value in () if frame is None else list(frame.f_locals.values()):
-        # `isinstance` would run the code of lazy objects.
-        yield from (each for each in (value, *_members(value)) if issubclass(type(each), Transaction))
+def _only_formats(code: CodeType) -> bool:
+    """Whether this is a generator expression that needs the transaction for a property, such as its id."""
+    names = set(code.co_names)
+    return code.co_name == "<genexpr>" and bool(names & _PROPERTIES) and not names & _CALLS
 
 
-def _members(value: Any) -> list[Any]:
-    """The attributes of an object, or the values of `*args` and `**kwargs`."""
-    if type(value) is tuple:
-        return list(value)
-    if type(value) is dict:
-        return list(value.values())
-    try:
-        return list(object.__getattribute__(value, "__dict__").values())
-    except AttributeError:
-        return []
+def _transactions_in(frame: FrameType | None) -> list[Transaction]:
+    """The transactions among the variables of a frame, and among their attributes and elements."""
+    values = [] if frame is None else list(frame.f_locals.values())
+    members = get_referents(*[each for each in values if not callable(each)])
+    attributes = get_referents(*[each for each in members if type(each) is dict])
+    # `isinstance` would run the code of lazy objects.
+    return [each for each in (*values, *members, *attributes) if issubclass(type(each), Transaction)]

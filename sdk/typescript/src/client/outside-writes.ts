@@ -14,6 +14,7 @@ import type { Request } from "./transport.js";
 /** The runs whose functions have called the current code. Browsers cannot tell. */
 let enclosing: AsyncLocalStorage<readonly OutsideWrites[]> | undefined;
 let loading: Promise<void> | undefined;
+let activeCount = 0;
 
 async function loadStorage(): Promise<void> {
   const runtime = globalThis.process as typeof process | undefined;
@@ -42,7 +43,7 @@ export function followed<T extends Acknowledged>(
   send: () => Promise<T>,
 ): Promise<T> {
   const runs = request.targets ? activeRuns().filter((run) => run.concerns(channel)) : [];
-  for (const run of runs) run.admit(key);
+  for (const run of runs) run.admit(request, key);
   const sent = send();
   for (const run of runs) run.note(channel, request, key, sent);
   return sent;
@@ -57,20 +58,31 @@ interface OutsideWrite extends Write {
 /** The writes of one run of a function to its transaction's ledger, outside the transaction. */
 export class OutsideWrites {
   isActive = true;
+  /** Whether this run or an earlier one has written outside, or may have. */
+  hasWritten: boolean;
   readonly #channel: Channel;
   /** Undefined for a write that was refused. */
   readonly #writes: Promise<OutsideWrite | undefined>[] = [];
   /** The idempotency keys that the function has given, also in earlier runs. */
   readonly #keys: Set<string>;
-  #hasConflicted: boolean;
+  /** Whether a write could repeat the conflict of an earlier run. */
+  #conflictsAgain: ((write: Write) => unknown) | undefined;
   #requiredWrites: number;
   #hasReturned = false;
 
   constructor(channel: Channel, previous: OutsideWrites | undefined) {
     this.#channel = channel;
     this.#keys = previous ? previous.#keys : new Set();
-    this.#hasConflicted = previous ? previous.#hasConflicted : false;
+    this.#conflictsAgain = previous ? previous.#conflictsAgain : undefined;
+    this.hasWritten = previous?.hasWritten ?? false;
     this.#requiredWrites = previous ? previous.#requiredWrites : 0;
+    activeCount++;
+  }
+
+  end(): void {
+    this.isActive = false;
+    // Before Node.js 24, an enabled storage slows every promise of the process.
+    if (--activeCount === 0) enclosing?.disable();
   }
 
   async follow<T>(work: () => T | Promise<T>): Promise<T> {
@@ -89,8 +101,9 @@ export class OutsideWrites {
   }
 
   /** Throws OwnWriteConflict if the write could repeat one that has conflicted in an earlier run. */
-  admit(key: string | undefined): void {
-    if (this.#hasConflicted && (key === undefined || !this.#keys.has(key))) throw ownWriteConflict();
+  admit({ targets = [] }: Request, key: string | undefined): void {
+    if (this.#conflictsAgain?.({ targets }) && (key === undefined || !this.#keys.has(key)))
+      throw ownWriteConflict();
   }
 
   note(channel: Channel, request: Request, key: string | undefined, sent: Promise<Acknowledged>): void {
@@ -99,6 +112,7 @@ export class OutsideWrites {
     const noted = (write: Write): OutsideWrite | undefined => {
       // The response may have shown a ledger of the same name in another cluster.
       if (!this.concerns(channel)) return undefined;
+      this.hasWritten = true;
       const isOfOtherClient = channel.transport !== this.#channel.transport;
       return {
         ...write,
@@ -119,7 +133,7 @@ export class OutsideWrites {
     for (const write of await Promise.all(this.#writes)) {
       if (!write) continue;
       const overlap = reads.overlap(write, failure);
-      if (overlap) this.#hasConflicted = true;
+      if (overlap) this.#conflictsAgain = (next) => reads.overlap(next, failure);
       if (!overlap || write.isOfOtherWriter) continue;
       if (overlap === "changed" && !write.hasOwnKey) throw ownWriteConflict(failure);
       this.#requiredWrites = writes;

@@ -11,7 +11,7 @@ import {
   isPlainObject,
   tablePath,
 } from "./encoding.js";
-import { Conflict, hasCode, invalid, VersionMismatch } from "./errors.js";
+import { Conflict, hasCode, invalid, SteleError, VersionMismatch } from "./errors.js";
 import type { KeyRange, PutOptions, Update, WriteOptions } from "./options.js";
 import { OutsideWrites } from "./outside-writes.js";
 import { effectOf, queryResult, statementRequest, targetsOf } from "./queries.js";
@@ -201,9 +201,9 @@ export async function transact<T>(channel: Channel, work: Work<T>, options: Writ
   };
   if (options.idempotencyKey !== undefined) begin.idempotencyKey = idempotencyKeyOf(options.idempotencyKey);
   const deadline = new Deadline(channel.transport.timeoutMs(options), options.signal);
+  let outside: OutsideWrites | undefined;
   try {
     return await channel.transport.transactions.run(async () => {
-      let outside: OutsideWrites | undefined;
       for (let runs = 0; ; runs++) {
         const begun = await channel
           .call<Begun>(begin, { ...options, signal: deadline.signal })
@@ -228,6 +228,9 @@ export async function transact<T>(channel: Channel, work: Work<T>, options: Writ
         }
       }
     }, deadline.signal);
+  } catch (error) {
+    if (error instanceof SteleError && outside?.hasWritten) error.mayHaveHappened = true;
+    throw error;
   } finally {
     deadline.close();
   }
@@ -236,15 +239,14 @@ export async function transact<T>(channel: Channel, work: Work<T>, options: Writ
 async function runOnce<T>(session: Session, outside: OutsideWrites, work: Work<T>): Promise<T> {
   try {
     return await session.run(async () => {
-      const result = await outside
-        .follow(() => work(new Transaction(session)))
-        .finally(() => outside.checkWrites(session.targets.length));
+      const result = await outside.follow(() => work(new Transaction(session)));
+      outside.checkWrites(session.targets.length);
       // A wrapper hides a generator function.
       if (!session.hasSent) refuseGenerator(result);
       return result;
     });
   } finally {
-    outside.isActive = false;
+    outside.end();
   }
 }
 
