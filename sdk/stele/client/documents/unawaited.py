@@ -6,7 +6,6 @@ import warnings
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import cache, partial, update_wrapper
 from gc import get_referents
-from inspect import isasyncgen, isgenerator
 from types import AsyncGeneratorType, CodeType, CoroutineType, FrameType, GeneratorType, MethodType
 from typing import Any, TypeVar
 
@@ -81,7 +80,7 @@ def watch_dropped_coroutines() -> None:
 
 async def finished(call: Awaitable[T], transaction: Transaction) -> T:
     """Await the call of a function. Raises as `check_finished`."""
-    if isgenerator(call) or isasyncgen(call):
+    if not hasattr(call, "__await__"):
         check_finished(call, transaction)
     result = await call
     check_finished(result, transaction)
