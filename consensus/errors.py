@@ -89,6 +89,10 @@ class InvariantBroken(ConsensusError):
     """A state that Raft rules out was found. The node stops before it can answer wrongly."""
 
 
+class HistoryDiverged(InvariantBroken):
+    """A leader contradicts a committed entry. This node may have the only copy of that entry."""
+
+
 class EntryNotApplied(ConsensusError):
     """The state machine failed on a committed entry; the exception's cause says why.
 

@@ -6,7 +6,7 @@ import zlib
 from typing import NamedTuple
 
 from consensus import membership
-from consensus.errors import InvariantBroken, MalformedMessage
+from consensus.errors import HistoryDiverged, InvariantBroken, MalformedMessage
 from consensus.log import record
 from consensus.log.durable_log import DurableLog
 from consensus.log.record import Kind, RecordCorrupt
@@ -129,7 +129,7 @@ def append(log: DurableLog, commit_index: int, message: Append, terms: list[int]
             # F2. Truncate only on a conflict: entries with the same index and term are equal, and so are all
             # before them (Log Matching, section 3.5). A duplicate or late message must not delete entries.
             if index <= commit_index:
-                raise InvariantBroken(f"the leader contradicts entry {index}; {commit_index} is committed")
+                raise HistoryDiverged(f"the leader contradicts entry {index}; {commit_index} is committed")
             log.truncate_from(index)
         log.append(index, term, message.entries[offset])
     return Answer(True, message.prev_index + len(terms))
@@ -149,7 +149,7 @@ def _conflict(log: DurableLog, commit_index: int, message: Append) -> Answer | N
     if term == message.prev_term:
         return None
     if term is None or prev_index <= commit_index:
-        raise InvariantBroken(f"the leader contradicts entry {prev_index}; {commit_index} is committed")
+        raise HistoryDiverged(f"the leader contradicts entry {prev_index}; {commit_index} is committed")
     return Answer(False, prev_index, log.first_index_of_term_at(prev_index), term)
 
 

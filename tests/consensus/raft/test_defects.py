@@ -12,7 +12,14 @@ from pysyncobj import FAIL_REASON
 from pysyncobj.journal import ResizableFile
 
 from consensus import errors
-from consensus.errors import InvariantBroken, MalformedMessage, NotLeader, OutcomeUnknown, ReplicaStopped
+from consensus.errors import (
+    HistoryDiverged,
+    InvariantBroken,
+    MalformedMessage,
+    NotLeader,
+    OutcomeUnknown,
+    ReplicaStopped,
+)
 from consensus.log.durable_log import DurableLog
 from consensus.raft.messages import Append, AppendResponse, Message, RequestVote, VoteResponse
 from consensus.raft.progress import Progress
@@ -102,7 +109,7 @@ def test_f2_only_what_contradicts_the_leader_is_deleted(tmp_path: Path) -> None:
 def test_f2_contradicting_a_committed_entry_stops_the_node(tmp_path: Path, contradiction: Append) -> None:
     bench = Bench(tmp_path)
     bench.answer_to("n1", append(1, (1, 0), entries(2, 1, 1), commit_index=3))
-    with pytest.raises(InvariantBroken, match="committed"):
+    with pytest.raises(HistoryDiverged, match="committed"):
         bench.core.receive("n2", contradiction)
     with pytest.raises(ReplicaStopped):
         bench.ready()
