@@ -26,9 +26,6 @@ from stele.wire.query_time import TIMEOUT_S_DEFAULT, TIMEOUT_S_MAX
 CLOCK_OFFSET_S_MAX = 5.0
 """How far the leader's clock may be from the median of the voters' clocks."""
 
-SCRUB_ROWS_PER_S = 80
-"""The default rate, which takes less than 1% of a processor."""
-
 CATCH_UP_RATE_MIB_S = 32
 """The rate at which a leader sends old entries and snapshots to nodes that are far behind. It must exceed the
 rate of writes, or they never catch up."""
@@ -273,7 +270,8 @@ class Config:
         MiB of free space that are kept on the disk of data_dir. With less, this node accepts no writes as
         leader, and transfers the leadership if another node has room. Reads and deletions continue.
     scrub_rows_per_s
-        Revisions, buckets and checkpoints that the background scrub checks a second. 0 turns it off.
+        Revisions, buckets and checkpoints that the background scrub checks a second. 0 turns it off. By
+        default, it paces itself to at least one round a week, with up to a twentieth of a core.
     query_timeout_max_s
         The most seconds that a query outside a transaction can ask for. Set the same on every node.
     strict_query_limits
@@ -356,7 +354,7 @@ class Config:
     accept_erasures_until: str = ""
     accept_blocks_from: str = ""
     disk_reserve_mib: int = limits.DISK_RESERVE_MIB
-    scrub_rows_per_s: int = SCRUB_ROWS_PER_S
+    scrub_rows_per_s: int | None = None
     query_timeout_max_s: float = limits.QUERY_TIMEOUT_MAX_S
     strict_query_limits: Annotated[bool, Parameter(negative="")] = False
     read_log_tables: Annotated[tuple[str, ...], Parameter(negative="")] = ()
@@ -398,7 +396,7 @@ class Config:
         _check_time("accept_erasures_until", self.accept_erasures_until)
         _check_time("accept_blocks_from", self.accept_blocks_from)
         _check_range("disk_reserve_mib", self.disk_reserve_mib, limits.DISK_RESERVE_MIB_MIN, 1 << 20)
-        _check_range("scrub_rows_per_s", self.scrub_rows_per_s, 0, 1_000_000)
+        _check_range("scrub_rows_per_s", self.scrub_rows_per_s or 0, 0, 1_000_000)
         _check_range("query_timeout_max_s", self.query_timeout_max_s, TIMEOUT_S_DEFAULT, TIMEOUT_S_MAX)
         if not self.peers and not self.join:
             object.__setattr__(self, "peers", (self._alone(),))

@@ -231,7 +231,9 @@ class Services:
         self.membership = MembershipWatch(replica, self.metrics.membership_changes.inc)
         self.standby_lag = StandbyLag(replica)
         replica.on_notice(self.standby_lag.take)
-        self.scrubbing = Scrubbing(store, self.signing.checkpoints, rows_per_s=config.scrub_rows_per_s)
+        self.scrubbing = Scrubbing(
+            store, self.signing.checkpoints, rows_per_s=config.scrub_rows_per_s, data_dir=config.data_dir
+        )
         self.erasing = Erasing(store, replica, self.committer, self.stamps)
         self.expiry_pause = ExpiryPause(store, replica, self.committer, self.stamps, config.data_dir)
         self.expiring = RetentionExpiry(store, replica, self.committer, self.stamps, self.expiry_pause)

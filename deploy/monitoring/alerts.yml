@@ -52,6 +52,13 @@ groups:
         annotations:
           summary: "A document of {{ $labels.ledger }} expired {{ $value | humanizeDuration }} ago, and is not erased"
           action: "Find the cause in the leader's log (docs/runbooks/README.md, Expiry is overdue)"
+      - alert: SteleScrubOverdue
+        expr: stele_scrub_age_seconds > 14 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not finished a round of its scrub for two weeks"
+          action: "Raise or remove scrub_rows_per_s (docs/runbooks/README.md, The scrub is overdue)"
       - alert: SteleDiskFull
         expr: stele_disk_free_bytes < stele_disk_reserve_bytes
         for: 1m

@@ -289,3 +289,17 @@ tests:
               summary: "A document of stalled expired 1h 32m 0s ago, and is not erased"
               action: "Find the cause in the leader's log (docs/runbooks/README.md, Expiry is overdue)"
       - {alertname: SteleExpiryOverdue, eval_time: 43m, exp_alerts: []}
+
+  - name: a scrub that finishes no round
+    interval: 1m
+    input_series:
+      - {series: 'stele_scrub_age_seconds{job="stele", instance="n0"}', values: "1210000+60x70"}
+      - {series: 'stele_scrub_age_seconds{job="stele", instance="n1"}', values: "600000+60x70"}
+    alert_rule_test:
+      - alertname: SteleScrubOverdue
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: stele, instance: n0}
+            exp_annotations:
+              summary: "n0 has not finished a round of its scrub for two weeks"
+              action: "Raise or remove scrub_rows_per_s (docs/runbooks/README.md, The scrub is overdue)"

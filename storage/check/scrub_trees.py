@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 import msgspec
 
 from stele.format.index_tree import Bucket, Inner, TreeDamaged, node_of, root_of
@@ -12,6 +14,21 @@ from storage.disk import Disk
 from storage.errors import InvariantBroken
 from storage.index.provable import HEAD, NODES, decode_head, node_key
 from storage.ledger_state import LedgerState
+
+
+def tree_rows(disk: Disk, ledger_number: int) -> Iterator[bytes]:
+    """The `start` of each row of a ledger's trees. The store may change between two rows.
+
+    Each kind of row of a tree ends where it did when the walk reached it, so that a growing tree ends too.
+    """
+    trees = start = keys.of_ledger(b"p", ledger_number)
+    while (found := disk.cursor(keys.end_of(trees)).seek(start)) is not None:
+        end = keys.end_of(found[0][: keys.INDEX_PREFIX_SIZE_BYTES + len(NODES)])
+        last, _ = disk.last(found[0], end) or found
+        while found is not None and found[0] <= last:
+            yield found[0].removeprefix(trees)
+            found = disk.cursor(end).seek(found[0] + b"\0")
+        start = end
 
 
 def check_tree_row_at(disk: Disk, state: LedgerState, start: bytes) -> bytes | None:

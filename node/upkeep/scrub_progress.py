@@ -1,0 +1,60 @@
+"""How far the scrub has come, in a file beside the store.
+
+The file has only numbers, because erasures do not reach it. It is not synced: without it, a new round
+begins.
+"""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+import structlog
+
+PROGRESS_FILE = "scrub.json"
+
+_log = structlog.get_logger("node.scrubbing")
+
+_Count = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
+
+
+class LedgerProgress(msgspec.Struct):
+    """A ledger that had `size` blocks when the round began. `position` is within its `part`."""
+
+    number: int
+    size: _Count
+    part: _Count = 0
+    position: _Count = 0
+
+
+class Progress(msgspec.Struct):
+    """`finished_s` is the end of the last round, or else the first start. `ledgers` remain in this round."""
+
+    finished_s: float
+    ledgers: list[LedgerProgress] = []
+
+
+class ProgressFile:
+    """Its failures are only logged: the scrub can go on without the file."""
+
+    def __init__(self, data_dir: Path) -> None:
+        self._path = data_dir / PROGRESS_FILE
+
+    def load(self) -> Progress:
+        try:
+            found = msgspec.json.decode(self._path.read_bytes(), type=Progress)
+        except (OSError, ValueError, msgspec.DecodeError) as error:
+            if not isinstance(error, FileNotFoundError):
+                _log.warning("cannot read the scrub's progress; beginning a new round", reason=str(error))
+            return Progress(time.time())
+        return Progress(min(found.finished_s, time.time()), found.ledgers)
+
+    def save(self, progress: Progress) -> None:
+        temporary = self._path.with_suffix(".tmp")
+        try:
+            temporary.write_bytes(msgspec.json.encode(progress))
+            temporary.replace(self._path)
+        except OSError as error:
+            _log.warning("cannot save the scrub's progress", reason=str(error))
