@@ -21,6 +21,7 @@ from storage import directory, erased_ranges, keys, rows
 from storage.apply.machine import LedgerMachine
 from storage.engine import Batch, Engine
 from storage.erased_ranges import IndexPlaces, Range, stem_of, under
+from storage.index.tombstones import Tombstones
 from storage.ledger_state import LedgerState, declarations_of
 from storage.uncleared import Summary
 
@@ -99,6 +100,7 @@ class Clearing:
         self._engine = engine
         self._machine = machine
         self._lock = lock
+        self._tombstones = Tombstones(engine)
 
     def pending(self) -> list[Pending]:
         """The erasures, deletions and indexes to clear. A ledger's older erasures come first."""
@@ -230,7 +232,12 @@ class Clearing:
             ranges.update(map(under, stems), erased_ranges.of_requests(self._engine, number, stems))
         for places, key, values in work.entries:
             ranges.update(places.ranges(key, values))
+        # A range tombstone can have an erased key in any file of its index.
+        prefixes = {prefix for places, _, _ in work.entries for prefix in places.prefixes}
+        ranges.update(map(under, self._tombstones.among(prefixes)))
         self._engine.rewrite([*ranges])
+        if rebuilt_meanwhile := self._tombstones.among(prefixes):
+            self._engine.rewrite([*map(under, rebuilt_meanwhile)])
         self._lock.check_no_copies()
 
 

@@ -61,6 +61,10 @@ class IndexPlaces(NamedTuple):
                 layouts.append(layout)
         return cls(index.prefix, index.tree_prefix if index.definition.provable else None, layouts)
 
+    @property
+    def prefixes(self) -> list[bytes]:
+        return [self.prefix] if self.tree_prefix is None else [self.prefix, self.tree_prefix]
+
     def ranges(self, key: str, values: list[object]) -> Iterator[Range]:
         """The rows that a document with these values has had."""
         for layout in self.layouts:
