@@ -83,6 +83,12 @@ class Erasing:
         """What this node still has to clear for the erasure in Raft entry `index`."""
         return "log" if self._log.status().first_index <= index else "files"
 
+    def paused_until_us(self) -> int | None:
+        """When the pause after the previous pass ends, since the epoch; None if there is no pause."""
+        due_s = self._awaited_due_s if self._store.clearing.is_awaited else self._expired_due_s
+        left_s = due_s - asyncio.get_running_loop().time()
+        return self._stamps.now_us() + round(left_s * 1_000_000) if left_s > 0 else None
+
     async def run(self) -> None:
         clearing, loop = self._store.clearing, asyncio.get_running_loop()
         while True:

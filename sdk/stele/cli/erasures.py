@@ -162,6 +162,8 @@ def _state(erasure: Erasure) -> str:
 
 
 def _waits(replica: ErasureReplica) -> str:
+    if replica.paused_until is not None:
+        return f"pauses after its previous pass until {replica.paused_until.isoformat(timespec='seconds')}"
     match replica.waiting_for:
         case "block":
             return "has not received it yet"
@@ -182,4 +184,5 @@ def _print(erasure: Erasure, output: Output) -> None:
         return
     if output.format == "table":
         printer.item({name: value for name, value in members.items() if name != "replicas"})
-    printer.items(replicas, REPLICA_COLUMNS)
+    shows_pause = output.format == "table" and any(each.paused_until for each in erasure.replicas)
+    printer.items(replicas, (*REPLICA_COLUMNS, "paused_until") if shows_pause else REPLICA_COLUMNS)

@@ -6,6 +6,8 @@ import asyncio
 from types import SimpleNamespace
 from unittest.mock import Mock
 
+import pytest
+
 from node.upkeep import erasing
 from storage import rows
 from tests.storage.driver import LEDGER, Driver
@@ -33,7 +35,9 @@ async def test_expired_contents_wait_for_a_later_pass_and_a_request_does_not(tmp
     for _ in range(100):
         await asyncio.sleep(0)
     assert log.compact_to.call_count == 1
+    assert task.paused_until_us() == pytest.approx(erasing.EXPIRED_PAUSE_S_MAX * 1e6, rel=0.1)
     pending.add(7, rows.ErasureRow(3, 1, "c"))
+    assert task.paused_until_us() is None
     await cleared()
     assert log.compact_to.call_count == 2
     running.cancel()

@@ -62,6 +62,7 @@ from stele.rules.system import ATTACHMENTS_TABLE, CONTEXTS_TABLE
 from stele.verify.checkpoint import Trust, policy_of
 from stele.verify.erasure_list import Erased, Kept, Ranges
 from stele.wire.inventory import Inventory, StoredTable
+from stele.wire.retention import ErasureReplica
 
 APPROVALS_VALID = timedelta(days=7)
 
@@ -437,11 +438,7 @@ class Subjects:
         async def wait(seq: int) -> None:
             while not (found := await self._erasures.erasure(seq, verify=False)).complete:
                 if loop.time() >= deadline_s:
-                    late = ", ".join(
-                        f"{each.id} (waiting for: {each.waiting_for})"
-                        for each in found.replicas
-                        if not each.complete
-                    )
+                    late = ", ".join(_delay_of(each) for each in found.replicas if not each.complete)
                     raise Unavailable(
                         f"all is committed, but after {wait_s:g} s these nodes have not cleared block "
                         f"{seq}: {late}. Repeat this to wait again"
@@ -547,3 +544,9 @@ def _fingerprint(selection: Selection, salt: str) -> str:
     chosen = [selection.prefix, selection.where, selection.parameters, sorted(selection.tables)]
     text = encode_json(chosen)
     return f"{salt}:{hashlib.scrypt(text, salt=salt.encode(), n=1 << 14, r=8, p=1, dklen=16).hex()}"
+
+
+def _delay_of(replica: ErasureReplica) -> str:
+    until = replica.paused_until
+    pause = "" if until is None else f", after a pause until {until.isoformat(timespec='seconds')}"
+    return f"{replica.id} (waiting for: {replica.waiting_for}{pause})"
