@@ -48,8 +48,9 @@ class Timing:
     An election timeout must be well above a heartbeat and the time a synced write takes (Raft thesis section
     3.9). `leader_fallback_s` is check-quorum (section 6.2): a leader that a majority has not answered for
     this long steps down. `hastened_s_min` to `hastened_s_max` is the random delay before a campaign that need
-    not wait for a timeout, because the leader's process has ended or votes were split. Raises ValueError when
-    the values contradict each other.
+    not wait for a timeout, because the leader's process has ended or votes were split. `start_wait_s` is how
+    long an election waits for all voters after a start (raft/start_wait.py). Raises ValueError when the
+    values contradict each other.
 
     With the defaults, a cluster that is short of processor time keeps its leader; a leader that is silent,
     but not known to be dead, is replaced within about two seconds.
@@ -62,6 +63,7 @@ class Timing:
     hastened_s_min: float = 0.02
     hastened_s_max: float = 0.15
     tick_s: float = 0.02
+    start_wait_s: float = limits.START_WAIT_S
 
     def __post_init__(self) -> None:
         if not 0 < self.tick_s <= self.heartbeat_s:
@@ -72,6 +74,8 @@ class Timing:
             raise ValueError("0 < hastened_s_min < hastened_s_max <= election_s_min must hold")
         if self.leader_fallback_s < self.election_s_min:
             raise ValueError("leader_fallback_s must not be below election_s_min")
+        if self.start_wait_s < 0:
+            raise ValueError("start_wait_s must not be negative")
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,7 +184,8 @@ class MemberStatus:
 
     Known to the leader only, and otherwise None or False: `match_index`, the last entry that it is known to
     hold; `caught_up`, whether that is near enough to the end of the log for a vote; `last_heard_s`, the
-    seconds since it last answered (0 for the leader itself); `snapshotting`, whether it is sent a snapshot.
+    seconds since it last answered (0 for the leader itself); `snapshotting`, whether it is sent a snapshot;
+    `forgotten`, whether it lacks entries that it acknowledged.
     """
 
     id: str
@@ -192,6 +197,7 @@ class MemberStatus:
     last_heard_s: float | None = None
     snapshotting: bool = False
     standby: bool = False
+    forgotten: bool = False
 
 
 @dataclass(frozen=True, slots=True)

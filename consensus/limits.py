@@ -137,6 +137,9 @@ ACCEPT_PAUSE_S = 0.1
 REFUSALS_REPORTED_MAX = 256
 """Distinct pairs of peer and reason that are logged as warnings; later ones are logged at level DEBUG."""
 
+START_WAIT_S = 5.0
+"""How long an election waits for all voters after a start (raft/start_wait.py)."""
+
 CONNECT_TIMEOUT_S = 2.0
 RECONNECT_DELAY_S_MIN = 0.05
 RECONNECT_DELAY_S_MAX = 1.0

@@ -62,5 +62,13 @@ class MembershipHistory:
         return [each for each in self._entries if first is None or each.index >= first.index]
 
     @property
+    def committed_index(self) -> int:
+        """Index of the last membership that the log itself proves to be committed, or 0.
+
+        A leader appends a membership only after the previous one is committed (F9).
+        """
+        return self._entries[-2].index if len(self._entries) > 1 else 0
+
+    @property
     def latest(self) -> MembershipEntry | None:
         return self._entries[-1] if self._entries else None

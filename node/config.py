@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 
 from cyclopts import Parameter, Token
 
-from consensus.limits import ADDRESS_LENGTH_MAX
+from consensus.limits import ADDRESS_LENGTH_MAX, START_WAIT_S
 from node import limits
 from stele.format.api_token import HASH_PATTERN, KEY_ID_PATTERN
 from stele.format.errors import InvalidTime
@@ -251,6 +251,9 @@ class Config:
     allow_erasure
         With false, this node as leader refuses all erasures and expiries, whatever the roles. Set the same on
         every node.
+    start_wait_s
+        Seconds for which an election waits for all voters after a node has started, so that a node with an
+        old copy of its volume cannot outvote an intact node. 0 turns it off. Set the same on every node.
     read_lease
         Let the leader answer strong reads under a lease, without a round to the followers, once a majority
         has this setting. It relies on clocks, and after a leader's failure the cluster always waits for a
@@ -348,6 +351,7 @@ class Config:
     catch_up_rate_mib_s: int = CATCH_UP_RATE_MIB_S
     log_retained_mib: int = LOG_RETAINED_MIB
     allow_erasure: bool = True
+    start_wait_s: float = START_WAIT_S
     read_lease: Annotated[bool, Parameter(negative="")] = False
     clock_drift_max_ppm: int = CLOCK_DRIFT_MAX_PPM
     clock_offset_max_s: float = CLOCK_OFFSET_S_MAX
@@ -390,6 +394,7 @@ class Config:
         _check_range("entries_in_flight_max", self.entries_in_flight_max, 1, 64)
         _check_range("catch_up_rate_mib_s", self.catch_up_rate_mib_s, 1, 10_000)
         _check_range("log_retained_mib", self.log_retained_mib, 1, 65_536)
+        _check_range("start_wait_s", self.start_wait_s, 0, 3_600)
         _check_range("clock_drift_max_ppm", self.clock_drift_max_ppm, 0, 500_000)
         # Two clocks that pass are less than half a minute apart: storage/limits.py, TIME_AHEAD_US.
         _check_range("clock_offset_max_s", self.clock_offset_max_s, 0.1, 10)

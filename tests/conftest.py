@@ -35,6 +35,9 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 # take as long again.
 consensus_limits.CONNECT_TIMEOUT_S = consensus_limits.HANDSHAKE_TIMEOUT_S = 60.0
 
+# Many tests start a bare majority. Earlier releases ignore the variable, but would refuse the setting.
+os.environ["STELED_START_WAIT_S"] = "0.2"
+
 # No test speaks to the internet: spare each process that imports aiohttp from reading all public authorities.
 os.environ["SSL_CERT_FILE"] = os.environ["SSL_CERT_DIR"] = os.devnull
 

@@ -110,6 +110,7 @@ def _timing(rng: random.Random) -> Timing:
         hastened_s_min=0.02,
         hastened_s_max=rng.choice((0.025, 0.15)),
         tick_s=0.02,
+        start_wait_s=0.0,
     )
 
 

@@ -106,11 +106,16 @@ class RaftCore:
 
         So was the membership of a disaster recovery, as soon as its only voter had it on disk. The former
         members are therefore not contacted.
+
+        The state machine records only regular entries, so the log must tell which later membership is
+        committed. Otherwise a voter whose removal was interrupted might not know that it may campaign.
         """
         applied_index = max(1, self._machine.applied_index)
         self._log.check_applied(applied_index)
         self.state.last_applied = applied_index
-        self.state.commit_index = max(applied_index, self.state.membership.recovered_at)
+        self.state.commit_index = max(
+            applied_index, self.state.membership.recovered_at, self._log.memberships.committed_index
+        )
 
     # Input.
 
@@ -136,6 +141,7 @@ class RaftCore:
     def peer_identified(self, peer_id: str, incarnation: bytes) -> None:
         """`peer_id` has connected, with this incarnation of its disk (membership.py)."""
         self.state.incarnations[peer_id] = incarnation
+        self._election.start_wait.arrived(peer_id)
 
     def located(self, member_id: str, location: Location | None) -> None:
         """A member, which may be this one, was reached where it says that it is; None: not there."""
@@ -447,4 +453,5 @@ class RaftCore:
             last_heard_s=last_heard_s,
             snapshotting=progress is not None and progress.stream is not None,
             standby=member.standby,
+            forgotten=progress is not None and progress.forgotten,
         )

@@ -13,6 +13,7 @@ from consensus.config import Role
 from consensus.membership import Membership
 from consensus.raft.messages import PreVote, PreVoteResponse, RequestVote, TimeoutNow, VoteResponse
 from consensus.raft.roles import Roles
+from consensus.raft.start_wait import StartWait
 from consensus.raft.state import State
 
 
@@ -44,6 +45,7 @@ class Election:
         self._ballot: Ballot | None = None
         self._deadline = math.inf
         self._heard_at = -math.inf
+        self.start_wait = StartWait(state)
         self.promise_us = math.floor(1e6 * state.timing.election_s_min) if leases else 0
         # This member may have answered a leader with this promise just before a restart.
         former_us = self._log.identity.promise_us
@@ -73,6 +75,7 @@ class Election:
         if self._state.leader_id != leader_id or self._state.role is not Role.FOLLOWER:
             self._roles.follow(leader_id)
         self._heard_at = self._clock()
+        self.start_wait.leader_found()
         self._ballot = None
         self.reset_timer()
 
@@ -103,6 +106,10 @@ class Election:
         if self._bound_until is not None and self._clock() >= self._bound_until:
             self._bound_until = None
             self._log.identity.promise(self.promise_us)
+        if self.start_wait.expire() and self._ballot is not None and self._ballot.pre_vote:
+            # Ask anew: the answers are old, and other members end their wait at the same time.
+            self._ballot = None
+            self.hasten()
         if not self._promised() and not self._state.leads and self._clock() >= self._deadline:
             if self._may_campaign():
                 self._begin_pre_vote()
@@ -176,9 +183,11 @@ class Election:
         if not self._has_won(ballot.granted):
             return False
         if ballot.pre_vote:
-            self._begin_vote(transfer=False)
+            if not self.start_wait.holds_back(ballot.granted):
+                self._begin_vote(transfer=False)
             return False
         self._ballot = None
+        self.start_wait.leader_found()
         self._roles.win()
         return True
 

@@ -118,7 +118,7 @@ class Replication:
         """Whether this follower could vote without delaying commits (thesis section 4.2.1)."""
         progress = self.progress[peer_id]
         lag = self._log.last_index - progress.match_index
-        return not progress.probing and lag <= limits.CAUGHT_UP_LAG_ENTRIES_MAX
+        return not progress.probing and not progress.forgotten and lag <= limits.CAUGHT_UP_LAG_ENTRIES_MAX
 
     # Sending.
 

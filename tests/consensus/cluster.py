@@ -20,7 +20,7 @@ from tests.waiting import eventually_async
 
 DEADLINE_S = 60.0
 
-PATIENT = Timing(election_s_min=60.0, election_s_max=120.0, leader_fallback_s=60.0)
+PATIENT = Timing(election_s_min=60.0, election_s_max=120.0, leader_fallback_s=60.0, start_wait_s=0)
 """A busy machine may stop this process for seconds. A leader stays all the same until its process ends."""
 
 

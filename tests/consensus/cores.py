@@ -29,7 +29,7 @@ from consensus.raft.state import State
 from consensus.state_machine import StateMachine
 from tests.consensus.rocks import Recorder, RocksStore
 
-TIMING = Timing()
+TIMING = Timing(start_wait_s=0)
 
 
 class Clock:
@@ -84,8 +84,10 @@ class Bench:
         machine: StateMachine | None = None,
         *,
         bootstrap: bool = False,
+        timing: Timing = TIMING,
         **settings: Any,
     ) -> None:
+        self.timing = timing
         self.settings = settings
         self.store = RocksStore(path)
         if not bootstrap:
@@ -106,7 +108,7 @@ class Bench:
             members(self.size),
             log=DurableLog(store),
             state_machine=self.machine,
-            timing=TIMING,
+            timing=self.timing,
             clock=self.clock,
             rng=random.Random(1),
             **self.settings,

@@ -18,7 +18,9 @@ from tests.consensus.cluster import DEADLINE_S, Cluster
 from tests.consensus.rocks import RocksStore
 from tests.waiting import eventually_async
 
-TIMING = Timing(heartbeat_s=0.05, election_s_min=0.4, election_s_max=0.8, leader_fallback_s=0.8)
+TIMING = Timing(
+    heartbeat_s=0.05, election_s_min=0.4, election_s_max=0.8, leader_fallback_s=0.8, start_wait_s=0.2
+)
 """For tests in which a leader falls silent while its process runs."""
 
 PASSING = ("change-in-progress", "not-ready", "not-caught-up", "quorum-at-risk")

@@ -28,7 +28,7 @@ from tests.waiting import eventually
 
 STARTED_WITHIN_S = 60.0
 
-PATIENT = Timing(election_s_min=10.0, election_s_max=20.0, leader_fallback_s=10.0)
+PATIENT = Timing(election_s_min=10.0, election_s_max=20.0, leader_fallback_s=10.0, start_wait_s=0)
 """All nodes share this process, which a busy machine may stop for seconds. They keep their leader then."""
 
 _replica_config = wiring._replica_config

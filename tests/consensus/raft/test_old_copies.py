@@ -63,6 +63,25 @@ def test_what_was_forgotten_does_not_commit_anything(tmp_path: Path) -> None:
     assert bench.state.commit_index == committed
 
 
+def test_a_follower_that_has_forgotten_confirms_no_read(tmp_path: Path) -> None:
+    bench = with_known_disks(tmp_path)
+    state, read = bench.state, Outcome()
+    bench.core.peer_disconnected("n2")
+    bench.core.reads.add(read)
+    bench.ready()
+    denied = AppendResponse(state.term, False, state.log.last_index, HELD + 1, 0, state.read_round)
+    bench.core.receive("n1", denied)
+    bench.ready()
+    assert not read.told
+    n1 = bench.core.status().members[1]
+    assert (n1.voter, n1.forgotten, n1.caught_up) == (True, True, False)
+    bench.core.peer_connected("n2")
+    bench.acknowledge("n2", read_round=state.read_round)
+    bench.ready()
+    assert (read.told, read.error) == (True, None)
+    assert not any(each.forgotten for each in bench.core.status().members)
+
+
 def test_answers_that_come_late_take_no_vote(tmp_path: Path) -> None:
     """However many they are: each was overtaken by what n1 has acknowledged since."""
     bench = with_known_disks(tmp_path)

@@ -72,10 +72,12 @@ def test_a_new_leader_answers_no_read_before_an_entry_of_its_term_is_committed(t
 
 def test_a_refusal_confirms_the_leader_too(tmp_path: Path) -> None:
     bench = replicating(tmp_path)
+    lost = bench.core.propose(b"never reaches n1", Outcome())
+    bench.ready()
     read = Outcome()
     bench.core.reads.add(read)
     [message] = appends_to(bench, "n1")
-    bench.core.receive("n1", AppendResponse(bench.state.term, False, 2, 2, 0, message.round))
+    bench.core.receive("n1", AppendResponse(bench.state.term, False, lost, lost, 0, message.round))
     bench.ready()
     assert read.told
 
