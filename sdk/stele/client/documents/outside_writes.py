@@ -9,16 +9,13 @@ import asyncio
 import re
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 import msgspec
 
+from stele.client.documents.transaction_state import TransactionState
 from stele.client.errors import ConditionFailed, OwnWriteConflict, SteleError
-
-if TYPE_CHECKING:
-    from stele.client.documents.open_transaction import Transaction
-    from stele.client.session import LedgerSession
-    from stele.client.transport.http import Request
+from stele.client.transport.http import Request, Transport
 
 Place = tuple[str | None, str | None]
 """A table in lower case, as statements may name it, and a key. None is unknown."""
@@ -28,6 +25,25 @@ _TABLE_IN_PATH = re.compile("/v1/ledgers/[^/]+/tables/([^/]+)")
 _CLIENTS_KEY = re.compile(r"expires-[0-9-]{11}[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f-]{21}")
 
 _current: ContextVar[OutsideWrites | None] = ContextVar("stele outside writes", default=None)
+
+
+class Session(Protocol):
+    """A LedgerSession."""
+
+    name: str
+    pinned_id: str | None
+    transport: Transport
+
+
+class Run(Protocol):
+    """The Transaction of one run of a function."""
+
+    state: TransactionState
+    reads: ReadSet
+    begun_seq: int
+
+    @property
+    def path(self) -> str: ...
 
 
 class _Message(msgspec.Struct):
@@ -59,7 +75,7 @@ class _Message(msgspec.Struct):
 class OutsideWrite:
     """One request. Until its response comes, it may have written all `places`."""
 
-    session: LedgerSession
+    session: Session
     places: set[Place]
     idempotency_key: str | None
     task: asyncio.Task[Any] | None
@@ -146,8 +162,8 @@ class OutsideWrites:
 
     def __init__(
         self,
-        session: LedgerSession,
-        transaction: Transaction,
+        session: Session,
+        transaction: Run,
         task: asyncio.Task[Any] | None,
         previous: OutsideWrites | None,
     ) -> None:
@@ -213,7 +229,7 @@ class OutsideWrites:
             raise self._transaction.state.spoil(self._guard.error)
 
 
-def note_request(session: LedgerSession, request: Request) -> OutsideWrite | None:
+def note_request(session: Session, request: Request) -> OutsideWrite | None:
     """Record a request if a function of `transact` writes documents with it. Raises OwnWriteConflict."""
     if _current.get() is None or not request.writes:
         return None
@@ -224,7 +240,7 @@ def note_request(session: LedgerSession, request: Request) -> OutsideWrite | Non
     return write
 
 
-def note_load(session: LedgerSession, table: str, idempotency_key: str) -> None:
+def note_load(session: Session, table: str, idempotency_key: str) -> None:
     """As `note_request`, for a bulk load."""
     _record(OutsideWrite(session, {(table.lower(), None)}, idempotency_key, None), _running())
 

@@ -6,16 +6,13 @@ import asyncio
 import logging
 import random
 import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from stele.client.documents.outside_writes import OutsideWrites
+from stele.client.documents.outside_writes import OutsideWrites, Run
 from stele.client.documents.transaction_state import RunAgain
 from stele.client.errors import ConditionFailed, SteleError, TransactionEnded, Unavailable
 from stele.client.limits import RERUN_WAIT_INITIAL_S, RERUN_WAIT_MAX_S
 from stele.client.session import LedgerSession
-
-if TYPE_CHECKING:
-    from stele.client.documents.open_transaction import Transaction
 
 _logger = logging.getLogger("stele.client")
 
@@ -80,13 +77,13 @@ class Runs:
             error.may_have_happened = True
             error.args = (f"{error}. The function has also written outside the transaction, which stays",)
 
-    def watching(self, transaction: Transaction) -> OutsideWrites:
+    def watching(self, transaction: Run) -> OutsideWrites:
         """Context manager around the function."""
         transaction.state.is_run = True
         self._outside = OutsideWrites(self._session, transaction, self._task, self._outside)
         return self._outside
 
-    def wait_s(self, transaction: Transaction, error: Exception) -> float:
+    def wait_s(self, transaction: Run, error: Exception) -> float:
         """The delay before the run that follows `error`. Raises the call's error if no run follows."""
         outside, failure = self._outside, transaction.state.reason_to_rerun(error)
         has_warned = self._has_written_outside
