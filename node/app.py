@@ -43,6 +43,7 @@ from node.trust.keys.key_journal import RecordedKeys
 from node.upkeep.membership import ZoneCheck
 from node.upkeep.open_files import prepare_open_files
 from node.upkeep.recovery import open_store
+from node.upkeep.store_watch import watch_store
 from node.wiring import Services
 from stele.format.structures import work_out_structures
 from storage.store import Store
@@ -160,6 +161,7 @@ class Node:
         for name, work in {
             "clocks": services.clocks.run,
             "disk space": services.disk_space.run,
+            "store": partial(watch_store, services.store),
             "standby lag": services.standby_lag.run,
             "cosigning": services.signing.cosign,
             "tokens": services.signing.watch_tokens,

@@ -28,6 +28,7 @@ from storage.errors import (
     RulesViolated,
     StorageFailed,
     StoreDamaged,
+    StoreRemoved,
 )
 
 RETRY_EXIT_CODE = 1
@@ -85,6 +86,13 @@ def ending_of(error: BaseException, data_dir: Path) -> Ending:
                 "Repair one node at a time. If half of the voters or more have stopped like this one, repair "
                 "none of them: keep all data, and run `steled recover` on the node whose journal is right "
                 "(docs/runbooks/damage.md)",
+            )
+        if isinstance(cause, StoreRemoved):
+            return Ending(
+                cause,
+                FATAL_EXIT_CODE,
+                "if it was moved, move it back. Otherwise start the node, which copies the data from the "
+                "other nodes; a cluster of one needs its backup first (docs/runbooks/recovery.md)",
             )
         if isinstance(cause, LeftBehind):
             return Ending(

@@ -1,6 +1,7 @@
 """A node's data directory, and how a snapshot replaces the database in it.
 
     store/        the database
+    synced        how far it was synced (sync_mark.py)
     checkpoint/   a copy of it that followers fetch (hard links)
     backup/       a copy of it that a client fetches (hard links)
     received/     the part of another node's copy that was received
@@ -9,6 +10,7 @@
     former/       a database that was replaced, being deleted
     restoring/    the part of a backup that `stele backup restore` has written
     damaged-…/    a database that was set aside (`set_aside`), with the time; never deleted automatically
+    kept-…/       the same for a database that may have writes which the cluster lacks
     lock          held by the process that uses the directory
 
 Each step from received/ on is one rename, synced before the next. After a power cut at any moment, the next
@@ -22,6 +24,7 @@ import fcntl
 import os
 import shutil
 from collections.abc import Callable
+from datetime import UTC, datetime
 from pathlib import Path
 
 from stele.common.files import owned_by_other
@@ -37,6 +40,7 @@ from storage.errors import (
 )
 
 STORE = "store"
+SYNCED = "synced"
 CHECKPOINT = "checkpoint"
 BACKUP = "backup"
 RECEIVED = "received"
@@ -46,6 +50,8 @@ FORMER = "former"
 RESTORING = "restoring"
 LOCK = "lock"
 ASIDE = "damaged-"
+KEPT = "kept-"
+_TIME_FORMAT = "%Y%m%dT%H%M%SZ"
 
 COPIES = (CHECKPOINT, BACKUP, RECEIVED, COMPLETING, NEXT, FORMER)
 
@@ -187,7 +193,36 @@ def set_aside(path: Path, name: str) -> Path:
     aside = path / f"{ASIDE}{name}"
     (path / STORE).rename(aside)
     sync_directory(path)
+    _remove_mark(path)
     return aside
+
+
+def keep_copy(path: Path) -> Path:
+    """Copies a closed database that is behind its mark, once; returns the copy's path. Raises OSError.
+
+    Opening the database deletes the tables that its MANIFEST has lost. The copy has hard links to them.
+    """
+    marked_at = datetime.fromtimestamp((path / SYNCED).stat().st_mtime, UTC)
+    kept, part = path / f"{KEPT}{marked_at:{_TIME_FORMAT}}-behind", path / CHECKPOINT
+    if not kept.exists():
+        remove(part)
+        shutil.copytree(path / STORE, part, copy_function=_link_or_copy)
+        sync_tree(part)
+        part.rename(kept)
+        sync_directory(path)
+    return kept
+
+
+def _link_or_copy(source: str, destination: str) -> None:
+    if source.endswith(".sst"):
+        os.link(source, destination)
+    else:
+        shutil.copy2(source, destination)
+
+
+def _remove_mark(path: Path) -> None:
+    (path / SYNCED).unlink(missing_ok=True)
+    sync_directory(path)
 
 
 def was_set_aside(path: Path) -> bool:
@@ -229,6 +264,7 @@ def complete(path: Path, step: Step = nothing) -> None:
 
 def _exchange(path: Path, step: Step) -> None:
     """Replaces store/ by next/. A process may have died after any of the steps."""
+    _remove_mark(path)
     if (path / STORE).exists():
         step("put the former away")
         remove(path / FORMER)

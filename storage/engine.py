@@ -43,6 +43,7 @@ from storage import disk, keys, limits
 from storage.errors import FilesRemain, RewriteDeferred, StoreDamaged, StoreInUse
 from storage.failures import failure, is_locked, opening_failure
 from storage.log_records import check_log_records, newest_log_named
+from storage.sync_mark import LOG_ROWS, LogEnd, Position, SyncMark
 
 RAFT_FAMILY = "raft"
 _FILES_POLL_S = 0.02
@@ -583,8 +584,29 @@ class RaftRows:
         self._family = family
         self._handle = handle
         self._unsynced = unsynced
+        self.mark: SyncMark | None = None
+
+    def keep_mark(self, data_dir: Path) -> None:
+        """Records each sync in the mark of a data directory from now on. Also raises OSError."""
+        position = self.position()
+        self.sync()
+        self.mark = SyncMark(data_dir, position)
+
+    def position(self) -> Position:
+        """How far the database is written, whether synced or not."""
+        return self._position(LogEnd().after((key, row) for key in LOG_ROWS if (row := self.get(key))))
+
+    def _position(self, log: LogEnd) -> Position:
+        try:
+            applied: bytes = self._database.get(keys.APPLIED_INDEX) or b""
+        except Exception as error:
+            raise failure("cannot read the applied index", error) from error
+        return Position(self._database.latest_sequence_number(), int.from_bytes(applied[:8]), log)
 
     def close(self) -> None:
+        if self.mark is not None:
+            self.mark.close()
+            self.mark = None
         del self._database, self._family, self._handle
 
     def write(
@@ -603,12 +625,22 @@ class RaftRows:
             self._database.write(batch, self._unsynced)
         except Exception as error:
             raise failure("cannot write the Raft log", error) from error
+        if self.mark is not None:
+            self.mark.log = self.mark.log.after(puts)
 
     def sync(self) -> None:
         """Syncs everything written so far, including the state machine's rows.
 
         Both share one write-ahead log. May run on a thread of its own, beside other reads and writes.
         """
+        if self.mark is None:
+            self._sync_log()
+            return
+        written = self._position(self.mark.log)
+        self._sync_log()
+        self.mark.record(written)
+
+    def _sync_log(self) -> None:
         try:
             self._database.flush_wal(sync=True)
         except Exception as error:

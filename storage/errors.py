@@ -22,7 +22,11 @@ class StorageFailed(StorageError):
 
 
 class StoreDamaged(StorageFailed):
-    """Data on the disk is damaged. The other nodes have it, too: `steled repair`."""
+    """Data on the disk is damaged. `steled repair` gets another copy from the other nodes."""
+
+
+class StoreRemoved(StorageFailed):
+    """The database was deleted or moved while it was open."""
 
 
 class FilesRemain(StorageError):

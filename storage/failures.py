@@ -55,6 +55,9 @@ def opening_failure(path: Path, error: Exception) -> StorageFailed:
     # For the write-ahead log, RocksDB names the file only in its own log, which is new for each start.
     file = found.file or _dropped_log(path / "LOG")
     where = f" ({file})" if file is not None and file not in str(found) else ""
+    if file is None:  # A read-only open writes no such log.
+        logs = sorted(each.name for each in path.glob("*.log"))
+        where = f" (probably {' or '.join(logs)})" if logs else ""
     return StoreDamaged(f"{found}{where}", errno=found.errno, file=file)
 
 

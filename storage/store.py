@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
@@ -32,6 +33,7 @@ from storage.errors import (
     LedgerReplaced,
     LedgerUnknown,
     NotSealed,
+    StoreDamaged,
     TableUnknown,
 )
 from storage.format_upgrade import STORE_FORMAT, Progress, silent, upgrade, why_unreadable
@@ -44,6 +46,7 @@ from storage.legacy import Legacy, legacy_at
 from storage.outcomes import Committed, Refused
 from storage.retention import TableRules
 from storage.rows import Sealed
+from storage.sync_mark import read_mark
 from storage.view import View
 
 
@@ -122,24 +125,36 @@ class Store:
         self._finished = False
 
     @classmethod
-    def open(cls, path: Path, step: directory.Step = directory.nothing, progress: Progress = silent) -> Store:
+    def open(
+        cls,
+        path: Path,
+        step: directory.Step = directory.nothing,
+        progress: Progress = silent,
+        *,
+        ignore_mark: bool = False,
+    ) -> Store:
         """Opens the store in the data directory `path`, and creates it if there is none.
 
         A completed snapshot replaces its database first. `progress` reports a conversion of the previous
         format. Raises `OSError`, `OwnedByOther`, `StoreInUse`, `StorageFailed`, `DiskSpaceShort`,
         `FormatUnknown`, or `InvariantBroken` when what is stored contradicts itself.
+
+        A database that is behind its mark raises `StoreDamaged`, and stays as it is. With `ignore_mark`, the
+        mark is neither checked nor written.
         """
         lock = directory.DirectoryLock(path)
         try:
             database = directory.prepare(path, step)
             directory.check_room_to_start(path)
-            return cls._open(database, lock, progress)
+            if not ignore_mark and (loss := lost_writes(path)) is not None:
+                raise StoreDamaged(f"cannot open {database}: {loss}")
+            return cls._open(database, lock, progress, ignore_mark)
         except BaseException:
             lock.release()
             raise
 
     @classmethod
-    def _open(cls, path: Path, lock: directory.DirectoryLock, progress: Progress) -> Store:
+    def _open(cls, path: Path, lock: directory.DirectoryLock, progress: Progress, ignore_mark: bool) -> Store:
         engine = Engine(path)
         try:
             upgrade(engine, progress)
@@ -149,6 +164,8 @@ class Store:
                 engine.write(batch, sync=True)
             elif (reason := why_unreadable(engine)) is not None:
                 raise FormatUnknown(f"{path} was written by another version: {reason}")
+            if not ignore_mark:
+                engine.raft_rows.keep_mark(path.parent)
             return cls(engine, lock)
         except BaseException:
             engine.close()
@@ -159,6 +176,9 @@ class Store:
         if not self._finished:
             self._finished = True
             self.machine.finish()
+            if self.raft_rows.mark is not None:
+                self.raft_rows.sync()
+                self.raft_rows.mark.sync()
             self.engine.flush()
             self.engine.stop_rewriting(at_once=True)
 
@@ -538,6 +558,16 @@ class Store:
         if state is None:
             raise LedgerUnknown(ledger)
         return state
+
+
+def lost_writes(data_dir: Path) -> str | None:
+    """What the closed database of a locked directory lacks of its mark. Raises StorageFailed and OSError."""
+    marked = read_mark(data_dir)
+    if marked is None:
+        return None
+    # Opening it for writing would delete the tables that a shortened MANIFEST does not name.
+    with closing(Engine(data_dir / directory.STORE, read_only=True)) as engine:
+        return engine.raft_rows.position().loss_since(marked)
 
 
 def _info(state: LedgerState) -> LedgerInfo:

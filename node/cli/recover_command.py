@@ -18,7 +18,7 @@ from node.trust.keys.signing_keys import SigningKeyInvalid
 from node.upkeep.recovery import NotRecovered, recover
 from stele.hardware import HardwareKeyError
 from storage.check import fsck
-from storage.check.findings import Progress
+from storage.check.findings import SYNC_MARK_PLACE, Progress
 from storage.errors import NotAStore, OwnedByOther, RestoreUnfinished, StorageError, StoreInUse
 
 recover_app = App(name="recover", config=SOURCES)
@@ -93,6 +93,11 @@ def recover_cluster(
         "warning: holds that only the lost nodes had are missing, so expiry waits. Place them again before "
         "you erase anything, then run: stele retention resume\n"
     )
+    if done.loss:
+        sys.stderr.write(
+            f"warning: {done.loss}. The new cluster continues without those writes; another node or a "
+            "backup may have them\n"
+        )
     if done.silent:
         sys.stderr.write(
             f"warning: something accepts connections for {', '.join(done.silent)}, but no node answers. If "
@@ -104,7 +109,8 @@ def recover_cluster(
 
 
 def _first_fault(settings: Config, show: Progress, unchecked: tuple[str, ...]) -> str | None:
-    findings = fsck.check(settings.data_dir, show, fault_of_log, unchecked).findings
+    report = fsck.check(settings.data_dir, show, fault_of_log, unchecked)
+    findings = [each for each in report.findings if each.where != SYNC_MARK_PLACE]
     if not findings:
         return None
     first = findings[0]

@@ -42,7 +42,7 @@ from storage.commands import (
 )
 from storage.errors import ClockBehind, NotAStore
 from storage.format_upgrade import Progress
-from storage.store import LedgerInfo, Store
+from storage.store import LedgerInfo, Store, lost_writes
 
 RECOVERIES_TABLE = "recoveries"
 """A table of the ledger $system that records recoveries: who, when, lost members and shared blocks."""
@@ -59,6 +59,7 @@ class Recovery(NamedTuple):
     `log_key_reset`: the log continues with a new key. `silent`: lost members at whose address something
     accepts connections without answering as that member. `shared`: by ledger, the last block that the former
     cluster certainly has too. `has_unapplied`: the log has entries that can add more blocks of that cluster.
+    `loss`: the synced writes that the database had lost, and where its former files are.
     """
 
     is_copy: bool
@@ -67,6 +68,7 @@ class Recovery(NamedTuple):
     silent: tuple[str, ...] = ()
     shared: Mapping[str, int] = {}
     has_unapplied: bool = False
+    loss: str | None = None
 
 
 class _FutureEntry(NamedTuple):
@@ -102,7 +104,8 @@ def recover(
         raise NotAStore(
             f"data_dir: {config.data_dir} has no database: restore a backup first (stele backup restore)"
         )
-    store = Store.open(config.data_dir)
+    loss = _keep_if_behind(config)
+    store = Store.open(config.data_dir, ignore_mark=True)
     try:
         members = _members_of(config, store)
         others = _other_members(config, store)
@@ -122,7 +125,7 @@ def recover(
             )
         # Recovered, and not started since.
         is_recovered = members.ids == {config.node_id} and store.checkpoints.cosigner_keys() is None
-        if is_recovered and log_key is None and discard_from is None:
+        if is_recovered and log_key is None and discard_from is None and loss is None:
             return Recovery(True, ())
         is_copy = not _holds_own_key(config, store)
         silent: tuple[str, ...] = ()
@@ -137,7 +140,7 @@ def recover(
     fault = check() if is_copy else None
     if fault is not None:
         raise NotRecovered(f"the data is damaged: {fault}")
-    store = Store.open(config.data_dir)
+    store = Store.open(config.data_dir, ignore_mark=True)
     try:
         if is_copy:
             store.checkpoints.forget_cosigner_keys()
@@ -147,6 +150,8 @@ def recover(
         lost = [each.id for each in others]
         if future is not None:
             reason += f" (log entries were discarded, the first one dated {format_time(future.at_us)})"
+        if loss is not None:
+            reason += " (the database had lost synced writes)"
         unapplied_us = None
         if not discard_unapplied:
             unapplied = payloads_after(store.raft_rows, store.machine.applied_index)
@@ -156,11 +161,23 @@ def recover(
         ledgers = [each for each in store.ledgers() if each.name not in OWN_LEDGERS]
         note = _note(own, lost, reason, log_key, unapplied_us, ledgers)
         make_only_voter(store.raft_rows, member, note, discard_from=discard_from)
+        store.raft_rows.keep_mark(config.data_dir)
         (config.data_dir / directory.STORE / RESTORE_MARK).unlink(missing_ok=True)
     finally:
         store.close()
     shared = {each.name: each.size - 1 for each in ledgers}
-    return Recovery(is_copy, tuple(lost), log_key is not None, silent, shared, unapplied_us is not None)
+    return Recovery(is_copy, tuple(lost), log_key is not None, silent, shared, unapplied_us is not None, loss)
+
+
+def _keep_if_behind(config: Config) -> str | None:
+    """Copy a database that is behind its mark, and describe the loss."""
+    lock = directory.DirectoryLock(config.data_dir)
+    try:
+        directory.prepare(config.data_dir)
+        loss = lost_writes(config.data_dir)
+        return loss and f"{loss}. Its former files are in {directory.keep_copy(config.data_dir)}"
+    finally:
+        lock.release()
 
 
 def recovery_times(store: Store) -> list[int]:

@@ -19,6 +19,9 @@ def no_progress(_what: str, _done: int, _total: int) -> None:
 STORE_FORMAT_PLACE = "store format"
 """The `where` of a store that this version cannot read."""
 
+SYNC_MARK_PLACE = "sync mark"
+"""The `where` of a store that has lost synced writes."""
+
 
 class Finding(NamedTuple):
     """One thing that is wrong: `where` names the ledger and the row, `what` says what and at which byte."""

@@ -16,7 +16,14 @@ from pathlib import Path
 import msgspec
 
 from storage import directory, keys, rows
-from storage.check.findings import STORE_FORMAT_PLACE, Finding, FsckReport, Progress, no_progress
+from storage.check.findings import (
+    STORE_FORMAT_PLACE,
+    SYNC_MARK_PLACE,
+    Finding,
+    FsckReport,
+    Progress,
+    no_progress,
+)
 from storage.check.fsck_indexes import check_indexes
 from storage.check.fsck_journal import JournalCheck, check_journal
 from storage.check.fsck_records import check_records
@@ -25,6 +32,7 @@ from storage.check.fsck_state import ReplayedState
 from storage.engine import Engine, RaftRows, linked
 from storage.errors import FormatUnknown, NotAStore, StorageFailed, StoreInUse
 from storage.format_upgrade import PREVIOUS_FORMATS, why_unreadable
+from storage.sync_mark import read_mark
 
 __all__ = [
     "CheckLog",
@@ -74,7 +82,10 @@ def check(
             report.add("store", str(error).replace(str(links), str(database)))
             return report
         try:
-            if engine.get(keys.FORMAT) in PREVIOUS_FORMATS:
+            marked = read_mark(path)
+            if marked is not None and (loss := engine.raft_rows.position().loss_since(marked)):
+                report.add(SYNC_MARK_PLACE, loss)
+            elif engine.get(keys.FORMAT) in PREVIOUS_FORMATS:
                 raise FormatUnknown(
                     f"{path} has the format of an older version: start the node once, which converts it"
                 )

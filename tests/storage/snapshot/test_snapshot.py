@@ -108,7 +108,7 @@ def test_a_snapshot_is_the_store_as_it_was(leader: Driver, tmp_path: Path) -> No
     assert list(follower.raft_rows.scan(b"", b"\xff")) == [(b"b", b"this node's log")]
     follower.close()
     assert fsck.check(tmp_path / "follower").findings == []
-    assert sorted(each.name for each in (tmp_path / "follower").iterdir()) == ["lock", "store"]
+    assert sorted(each.name for each in (tmp_path / "follower").iterdir()) == ["lock", "store", "synced"]
     snapshots.release()
     snapshots.remove()
     assert not (leader.path / directory.CHECKPOINT).exists()
@@ -336,7 +336,7 @@ def test_kill_9_at_every_step_leaves_one_whole_store(leader: Driver, tmp_path: P
     assert (store.raft_rows.get(b"b") is not None) == STEPS[step]
     store.close()
     assert fsck.check(path).findings == []
-    left = {each.name for each in path.iterdir()} - {"lock", "store"}
+    left = {each.name for each in path.iterdir()} - {"lock", "store", "synced"}
     assert left == ({directory.RECEIVED} if step == "take" else set())
 
 

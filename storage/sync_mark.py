@@ -1,0 +1,180 @@
+"""The file `synced` beside the database, which records how far the database was synced.
+
+A database cannot notice that it went back in time: a shortened log looks like a power cut. The mark is read
+from the database before a sync and written afterwards, so it may lag, but never leads.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+import threading
+import zlib
+from collections.abc import Iterable
+from pathlib import Path
+from typing import NamedTuple
+
+from storage import directory
+from storage.errors import StoreRemoved
+from storage.failures import failure
+
+_TAG = "LOCK.synced"
+"""An empty file in each database that has had a mark. Copies of the folder have it; backups and snapshots,
+which earlier releases put in place without resetting the mark, do not."""
+
+_BODY = struct.Struct(">qQQ16sQQQI")
+"""The time of the database's file IDENTITY, and a `Position`. Its CRC-32 follows."""
+_CHECKSUM_SIZE_BYTES = 4
+
+# Rows of the Raft log, and their fields (consensus/log/rows.py).
+LOG_ROWS = _BOUNDS_ROW, _VOTE_ROW, _IDENTITY_ROW = b"b", b"h", b"i"
+_LAST_INDEX, _LAST_TERM = slice(13, 21), slice(21, 29)
+_VOTE_CHECKSUM, _TERM = slice(0, 4), slice(4, 12)
+_INCARNATION = slice(4, 20)
+_NO_INCARNATION = bytes(16)
+
+
+class LogEnd(NamedTuple):
+    """The owner of a Raft log, its term, its last entry, and a checksum of its vote."""
+
+    incarnation: bytes = _NO_INCARNATION
+    term: int = 0
+    last_term: int = 0
+    last_index: int = 0
+    vote: int = 0
+
+    def after(self, puts: Iterable[tuple[bytes, bytes]]) -> LogEnd:
+        """The end of the log once these rows are written."""
+        incarnation, term, last_term, last_index, vote = self
+        for key, row in puts:
+            if key == _BOUNDS_ROW:
+                last_term, last_index = int.from_bytes(row[_LAST_TERM]), int.from_bytes(row[_LAST_INDEX])
+            elif key == _VOTE_ROW:
+                term, vote = int.from_bytes(row[_TERM]), int.from_bytes(row[_VOTE_CHECKSUM])
+            elif key == _IDENTITY_ROW:
+                incarnation = row[_INCARNATION]
+        return LogEnd(incarnation, term, last_term, last_index, vote)
+
+
+class Position(NamedTuple):
+    """How far a database is written.
+
+    `sequence` is RocksDB's count of written rows. It does not suffice: the MANIFEST has a copy, which
+    survives the loss of the write-ahead log or of one column family's newest file.
+    """
+
+    sequence: int
+    applied_index: int
+    log: LogEnd
+
+    def loss_since(self, marked: Position) -> str | None:
+        """What this database lacks of a marked position; None if nothing, or if the mark is foreign."""
+        log, before = self.log, marked.log
+        if log.incarnation not in (before.incarnation, _NO_INCARNATION):
+            return None
+        # Raft may replace entries that are not applied, but that changes one of the two terms.
+        is_continued = (log.term, log.last_term) == (before.term, before.last_term)
+        kept_index = before.last_index if is_continued else min(before.last_index, marked.applied_index)
+        for what, found, synced in (
+            ("last log entry", log.last_index, kept_index),
+            ("last applied entry", self.applied_index, marked.applied_index),
+            ("term", log.term, before.term),
+            ("sequence number", self.sequence, marked.sequence),
+        ):
+            if found < synced:
+                return f"the database has lost synced writes: its {what} is {found}, but {synced} was synced"
+        return None
+
+
+def read_mark(data_dir: Path) -> Position | None:
+    """The marked position; None if the mark is missing, torn, or of another database. Raises OSError."""
+    try:
+        with (data_dir / directory.SYNCED).open("rb") as file:
+            body, checksum = file.read(_BODY.size), file.read(_CHECKSUM_SIZE_BYTES)
+    except FileNotFoundError:
+        return None
+    if checksum != _checksum(body):
+        return None
+    created_ns, sequence, applied_index, *log = _BODY.unpack(body)
+    marked, database = Position(sequence, applied_index, LogEnd(*log)), data_dir / directory.STORE
+    # A copy from before the first mark has no tag, but most tools keep the times of its files.
+    is_same = (database / _TAG).exists() or 0 != created_ns == _created_ns(database)
+    return marked if is_same and marked.log.incarnation != _NO_INCARNATION else None
+
+
+def _created_ns(database: Path) -> int:
+    """When a new database, a snapshot or a backup was first opened; 0 if it was not."""
+    try:
+        return (database / "IDENTITY").stat().st_mtime_ns
+    except FileNotFoundError:
+        return 0
+
+
+def _checksum(body: bytes) -> bytes:
+    return zlib.crc32(body).to_bytes(_CHECKSUM_SIZE_BYTES)
+
+
+class SyncMark:
+    """Keeps the mark of an open database. Its methods raise StorageFailed."""
+
+    def __init__(self, data_dir: Path, synced: Position) -> None:
+        """Replaces any former mark durably. Also raises OSError."""
+        self.log = synced.log
+        """The end of the Raft log as written, which its writer keeps up to date."""
+        self._path = data_dir / directory.SYNCED
+        self._database = data_dir / directory.STORE
+        self._created_ns = _created_ns(self._database)
+        self._recorded = synced
+        self._recording = threading.Lock()
+        self._is_dirty = False
+        self._descriptor = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o666)
+        try:
+            self.record(synced)
+            self.sync()
+            directory.sync_directory(data_dir)
+            # The tag comes last, so that it never makes the mark of a former database valid.
+            if not (self._database / _TAG).exists():
+                (self._database / _TAG).touch()
+                directory.sync_directory(self._database)
+        except BaseException:
+            self.close()
+            raise
+
+    def record(self, synced: Position) -> None:
+        """Writes a position that is on disk. Syncs the mark only after a vote or a new term."""
+        body = _BODY.pack(self._created_ns, synced.sequence, synced.applied_index, *synced.log)
+        with self._recording:
+            before = self._recorded
+            if synced.sequence < before.sequence:
+                return  # A later sync on another thread has ended first.
+            try:
+                os.pwrite(self._descriptor, body + _checksum(body), 0)
+            except OSError as error:
+                raise failure(f"cannot write {self._path}", error) from error
+            self._recorded, self._is_dirty = synced, True
+        if synced.log.vote != before.log.vote:
+            self._sync()
+
+    def sync(self) -> None:
+        """Syncs the mark if it has changed. May run on a thread of its own."""
+        if self._is_dirty:
+            self._sync()
+
+    def _sync(self) -> None:
+        self._is_dirty = False
+        try:
+            os.fdatasync(self._descriptor)
+        except OSError as error:
+            raise failure(f"cannot sync {self._path}", error) from error
+
+    def check_database(self) -> None:
+        """Raises StoreRemoved if the database is gone: RocksDB would go on writing to deleted files."""
+        try:
+            (self._database / "CURRENT").stat()
+        except FileNotFoundError as error:
+            raise StoreRemoved(f"{self._database} was deleted or moved while the node ran") from error
+        except OSError as error:
+            raise failure(f"cannot read {self._database}", error) from error
+
+    def close(self) -> None:
+        os.close(self._descriptor)
