@@ -183,14 +183,15 @@ def prepare(path: Path, step: Step = nothing) -> Path:
     return path / STORE
 
 
-def set_aside(path: Path, name: str) -> Path:
-    """Renames the database of a locked data directory to ASIDE and `name`; returns its path.
+def set_aside(path: Path, prefix: str) -> Path:
+    """Renames the database of a locked data directory to `prefix` and the time; returns its path.
 
     Everything else in the directory stays, above all the keys. Raises NotAStore and OSError.
     """
     if not (path / STORE).is_dir():
         raise NotAStore(f"{path} holds no store")
-    aside = path / f"{ASIDE}{name}"
+    # A second call within the same second fails, without harm.
+    aside = path / f"{prefix}{datetime.now(UTC):{_TIME_FORMAT}}"
     (path / STORE).rename(aside)
     sync_directory(path)
     _remove_mark(path)
@@ -227,7 +228,7 @@ def _remove_mark(path: Path) -> None:
 
 def was_set_aside(path: Path) -> bool:
     """Whether a database was set aside here. Such a node must rejoin, not bootstrap a cluster."""
-    return path.is_dir() and any(path.glob(f"{ASIDE}*"))
+    return path.is_dir() and any(each.name.startswith((ASIDE, KEPT)) for each in path.iterdir())
 
 
 def unused_databases(path: Path) -> list[Path]:

@@ -49,6 +49,10 @@ class RestoreUnfinished(StorageError):
     """The data directory has a part of a backup, and no database."""
 
 
+class RecoveryNeeded(StorageError):
+    """The database is a restored backup of a cluster that does not run."""
+
+
 class NotAStore(StorageError):
     """The directory is not the data directory of a node."""
 

@@ -8,7 +8,6 @@ bootstraps a cluster, even if all other nodes were repaired, too (docs/runbooks/
 from __future__ import annotations
 
 from collections.abc import Callable
-from datetime import UTC, datetime
 from pathlib import Path
 
 from consensus.errors import LogCorrupt
@@ -42,8 +41,7 @@ def repair(data_dir: Path, *, force: bool, progress: Callable[[str, int, int], N
         raise NothingDamaged(f"{data_dir}: nothing is damaged; --force sets the database aside anyway")
     lock = directory.DirectoryLock(data_dir)
     try:
-        # Readable for operators. A second repair within the same second fails, without harm.
-        aside = directory.set_aside(data_dir, f"{datetime.now(UTC):%Y%m%dT%H%M%SZ}")
+        aside = directory.set_aside(data_dir, directory.ASIDE if findings else directory.KEPT)
     finally:
         lock.release()
     return aside, f"damaged: {findings[0].where}: {findings[0].what}" if findings else "no damage was found"

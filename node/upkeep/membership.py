@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Protocol
 
 import msgspec
 import structlog
 
-from consensus.membership import Membership
-from node.config import Peer
+from consensus.membership import Member, Membership
+from consensus.wire.probe import Presence, probe
+from node.config import Config, Peer
 
 MEMBERSHIP_SETTLE_TIMEOUT_S = 3.0
 """How long a membership change waits for the previous one."""
@@ -32,6 +35,19 @@ def with_addresses(membership: Membership, peers: Iterable[Peer]) -> Membership:
             each = msgspec.structs.replace(each, host=peer.raft_host, port=peer.raft_port, http=peer.http_url)
         members.append(each)
     return Membership(tuple(members), membership.retired, membership.recovered_at)
+
+
+def probe_members(config: Config, members: Sequence[Member], recovered_at: int) -> dict[str, Presence]:
+    """By id, what answers at each member's replication address. Blocks for some seconds at most."""
+    ask = partial(
+        probe,
+        cluster=config.cluster,
+        node_id=config.node_id,
+        recovered_at=recovered_at,
+        secured=not config.replicates_in_plain,
+    )
+    with ThreadPoolExecutor(max(1, len(members))) as pool:
+        return dict(zip((each.id for each in members), pool.map(ask, members), strict=True))
 
 
 class ZoneCheck:

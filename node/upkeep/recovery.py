@@ -5,8 +5,6 @@ from __future__ import annotations
 import hmac
 import time
 from collections.abc import Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 from typing import NamedTuple
 
 import msgspec
@@ -15,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from consensus.errors import InvariantBroken, LogCorrupt
 from consensus.membership import Member, Membership
 from consensus.raft.recovery import make_only_voter, members_of, payloads_after, possible_memberships
-from consensus.wire.probe import Presence, probe
+from consensus.wire.probe import Presence
 from node.config import Config, ConfigInvalid, Peer
 from node.ledger.own_ledgers import SYSTEM_LEDGER
 from node.stamps import Stamps
@@ -23,7 +21,8 @@ from node.trust.hardware import log_secret
 from node.trust.keys.log_key_reset import check_log_key
 from node.trust.keys.signing_keys import CosignerKeys
 from node.upkeep.expiry_pause import PAUSES_TABLE, WHOLE_CLUSTER, pausing
-from node.upkeep.membership import with_addresses
+from node.upkeep.membership import probe_members, with_addresses
+from node.upkeep.restored import note_unstarted, rejoin_if_restored
 from node.upkeep.retention_expiry import check_time
 from stele.backup.mark import RESTORE_MARK
 from stele.format.canonical import canonicalize
@@ -104,6 +103,7 @@ def recover(
         raise NotAStore(
             f"data_dir: {config.data_dir} has no database: restore a backup first (stele backup restore)"
         )
+    note_unstarted(config.data_dir)
     loss = _keep_if_behind(config)
     store = Store.open(config.data_dir, ignore_mark=True)
     try:
@@ -163,6 +163,7 @@ def recover(
         make_only_voter(store.raft_rows, member, note, discard_from=discard_from)
         store.raft_rows.keep_mark(config.data_dir)
         (config.data_dir / directory.STORE / RESTORE_MARK).unlink(missing_ok=True)
+        directory.sync_directory(config.data_dir / directory.STORE)
     finally:
         store.close()
     shared = {each.name: each.size - 1 for each in ledgers}
@@ -207,6 +208,7 @@ def open_store(config: Config, progress: Progress) -> Store:
 
     Raises ConfigInvalid, StorageError and OSError.
     """
+    rejoin_if_restored(config, progress)
     if not config.is_restored:
         return Store.open(config.data_dir, progress=progress)
     missing = ConfigInvalid(
@@ -322,15 +324,7 @@ def _check_stopped(config: Config, members: Membership, others: list[Member]) ->
             f"recover its data, copy {config.data_dir / directory.STORE} to a node with a new id: see "
             'docs/runbooks/recovery.md, "Recover from the loss of all nodes"'
         )
-    ask = partial(
-        probe,
-        cluster=config.cluster,
-        node_id=config.node_id,
-        recovered_at=members.recovered_at,
-        secured=not config.replicates_in_plain,
-    )
-    with ThreadPoolExecutor(max(1, len(others))) as pool:
-        found = dict(zip((each.id for each in others), pool.map(ask, others), strict=True))
+    found = probe_members(config, others, members.recovered_at)
     running = [each for each in found if found[each] is Presence.RUNS]
     if running:
         ids = sorted([config.node_id, *(each.id for each in others)])

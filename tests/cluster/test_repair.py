@@ -186,7 +186,7 @@ def test_repairing_everybody_founds_no_empty_cluster(members: Members) -> None:
     # An operator who knows better brings the databases back.
     for node_id in NODES:
         members.stop(node_id)
-        (aside,) = (members.root / node_id).glob("damaged-*")
+        (aside,) = (members.root / node_id).glob("kept-*")
         (members.root / node_id / directory.STORE).rename(members.root / node_id / "empty")
         aside.rename(members.root / node_id / directory.STORE)
     members.start()

@@ -1,0 +1,81 @@
+"""Keeps a node from voting with the log of its backup, which lacks its later votes and entries."""
+
+from __future__ import annotations
+
+import os
+from contextlib import closing
+from pathlib import Path
+
+import structlog
+
+from consensus.membership import Member, Membership
+from consensus.raft.recovery import members_of
+from consensus.wire.probe import Presence
+from node.config import Config
+from node.upkeep.membership import probe_members, with_addresses
+from stele.backup.mark import RESTORE_MARK
+from storage import directory
+from storage.errors import RecoveryNeeded
+from storage.format_upgrade import Progress
+from storage.store import Store
+
+_log = structlog.get_logger("node")
+
+
+def note_unstarted(data_dir: Path) -> bool:
+    """Record and return whether the database is a backup on which no node has run. Raises OSError.
+
+    Call this before opening the database, which creates its file LOCK. A backup with that file and an empty
+    restore mark was opened by an earlier release, and may have acknowledged writes since.
+    """
+    mark = data_dir / directory.STORE / RESTORE_MARK
+    if not mark.exists():
+        return False
+    if not mark.with_name("LOCK").exists():
+        with mark.open("wb", buffering=0) as file:
+            file.write(b"unstarted\n")
+            os.fsync(file.fileno())
+    return mark.stat().st_size > 0
+
+
+def rejoin_if_restored(config: Config, progress: Progress) -> None:
+    """Set a backup of this node aside if its cluster runs, so that it rejoins as a new incarnation.
+
+    The backup of a cluster of one stays. Raises RecoveryNeeded, other StorageError, LogCorrupt and OSError.
+    """
+    data_dir = config.data_dir
+    if not note_unstarted(data_dir):
+        return
+    with closing(Store.open(data_dir, progress=progress, ignore_mark=True)) as store:
+        members, keys = members_of(store.raft_rows), store.checkpoints.cosigner_keys()
+    if keys is not None and not keys.startswith(f"{config.cluster}/{config.node_id}+"):
+        return  # The start refuses the data of another node.
+    others = _others(config, members)
+    if not others:
+        return
+    voters = [each for each in others if each.voter]
+    running = list(probe_members(config, voters, members.recovered_at).values()).count(Presence.RUNS)
+    if 2 * running <= len(members.voter_ids | {each.id for each in voters}):
+        raise RecoveryNeeded(
+            f"{data_dir} has a restored backup, which must not vote, and no majority of its cluster answers. "
+            "If the other nodes have their data, start them first, or run "
+            f"`steled repair {data_dir} --force`: this node then copies their data. If a majority is lost, "
+            "run `steled recover` on one node (docs/runbooks/recovery.md)"
+        )
+    lock = directory.DirectoryLock(data_dir)
+    try:
+        aside = directory.set_aside(data_dir, directory.KEPT)
+    finally:
+        lock.release()
+    _log.warning("the restored backup is set aside; copying the running cluster's data", backup=str(aside))
+
+
+def _others(config: Config, members: Membership) -> list[Member]:
+    """The other members of a backup, and the peers that have joined since."""
+    joined = [
+        Member(id=peer.id, zone=peer.zone, host=peer.raft_host, port=peer.raft_port)
+        for peer in config.peers
+        if peer.id not in members.ids and peer.id not in members.retired
+    ]
+    known = with_addresses(members, config.peers).members
+    return [each for each in (*known, *joined) if each.id != config.node_id]
