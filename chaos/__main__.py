@@ -100,6 +100,7 @@ def run_lab(
     disks: Literal["auto", "images", "folders"] = "auto",
     zone_latency_ms: Latency = limits.ZONE_LATENCY_MS,
     upgrade_to: Path | None = None,
+    commit: str | None = None,
     out: Path | None = None,
 ) -> int:
     """Run real nodes in simulated zones under load and faults, and check what their clients saw.
@@ -121,11 +122,15 @@ def run_lab(
     disks: images, which lose unsynced data in a power cut and need root and namespaces; folders; or auto
     zone_latency_ms: latency from one zone to another, one way
     upgrade_to: a checkout of another build, for rolling upgrades; by default this one under another version
+    commit: test the nodes of this commit; not with region-lost
     out: a new folder for the results; by default under var/chaos
     """
     known = {each.__module__.rpartition(".")[2]: each for each in TRIALS}
     if not known.keys() >= set(trial):
         print(f"--trial must be one of {', '.join(known)}", file=sys.stderr)
+        return 2
+    if commit is not None and scenario == REGION_LOST:
+        print(f"--commit cannot be combined with the scenario {REGION_LOST}", file=sys.stderr)
         return 2
     trials = tuple(each for name, each in known.items() if name in trial) or TRIALS
     try:
@@ -140,7 +145,7 @@ def run_lab(
     folder.mkdir(parents=True)
     print(f"seed {chosen}, everything in {folder}", flush=True)
     sizes = minutes * 60, nodes, zones, clients
-    plan = Plan(folder.resolve(), chosen, *sizes, images=images, upgrade_to=upgrade_to)
+    plan = Plan(folder.resolve(), chosen, *sizes, images=images, upgrade_to=upgrade_to, commit=commit)
     plan = replace(plan, zone_latency_s=zone_latency_ms / 1_000, operations_max=operations, trials=trials)
     if scenario == REGION_LOST:
         outcome = asyncio.run(region.run(plan, partial(print, flush=True)))

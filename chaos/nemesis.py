@@ -6,15 +6,22 @@ import asyncio
 import random
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
 from typing import get_args
 
 from chaos.checkers.anomaly import Anomaly
 from chaos.faults.clocks import OFFSETS_S, ClockSkew
-from chaos.faults.disks import BitFlip, FailingDisk, PowerLoss, TornWrite, WipedDisk
-from chaos.faults.fault import Fault, Happened, Then
-from chaos.faults.operations import CertificateRotation, MembershipChange, RollingRestart, Transfer
+from chaos.faults.disks import BitFlip, FailingDisk, HungDisk, PowerLoss, TornWrite, WipedDisk
+from chaos.faults.fault import Fault, Happened, PromiseBroken, Then
+from chaos.faults.operations import (
+    CertificateRotation,
+    IdleMembershipChange,
+    MembershipChange,
+    RollingRestart,
+    Transfer,
+)
 from chaos.faults.partitions import (
     BANDWIDTH,
     DELAY,
@@ -31,6 +38,7 @@ from chaos.faults.partitions import (
     ring,
 )
 from chaos.faults.processes import Kill, Pause, Restart, zone_lost
+from chaos.faults.synced_data import Damage, SyncedDataLost
 from chaos.faults.upgrades import RollingUpgrade
 from chaos.lab.cluster import Cluster
 from chaos.lab.disk import Disk, DiskMode
@@ -44,6 +52,9 @@ _AIM_AT_LEADER = 0.5
 _OF_LEADERS = ("isolate, then kill",)
 """Faults that have no effect at other nodes."""
 _SECOND_AFTER_S = 1.0
+_FAILING: tuple[DiskMode, ...] = ("full", "write fails", "sync fails", "slow")
+_IN_TURN = frozenset({*get_args(Damage), HungDisk.kind})
+"""Faults of a schedule that wait for each other, because a cluster need not survive two bad disks."""
 
 
 class Nemesis:
@@ -66,6 +77,8 @@ class Nemesis:
         self._rng = rng
         self._record = record
         self._found = found
+        self._turn = asyncio.Lock()
+        self._is_broken = False
         self._makers: Mapping[str, Callable[[Node], Fault]] = {
             "kill": lambda node: Kill([node]),
             "kill a majority": self._kill_majority,
@@ -105,15 +118,21 @@ class Nemesis:
         makers: dict[str, Callable[[Node], Fault]] = {}
         nodes = self._cluster.nodes.values()
         if all(node.disk is not None for node in nodes):
-            for mode in get_args(DiskMode)[1:]:
+            for mode in _FAILING:
                 makers[f"disk {mode}"] = partial(_failing, mode=mode)
+            if len(nodes) > 2:
+                makers[HungDisk.kind] = lambda node: HungDisk(self._cluster, node, _disk_of(node))
         if all(node.keeps_what_was_synced for node in nodes):
             makers["torn write"] = partial(_torn, rng=self._rng)
-            makers["power loss"] = lambda node: PowerLoss([node])
-            makers["power loss of all"] = lambda _: PowerLoss(list(nodes), "power loss of all")
+            makers["power loss"] = lambda node: PowerLoss([node], self._rng)
+            makers["power loss of all"] = lambda _: PowerLoss(list(nodes), self._rng, "power loss of all")
         if len(nodes) > 2:
             makers["disk wiped"] = partial(WipedDisk, self._cluster)
             makers["bit flip"] = partial(BitFlip, self._cluster, rng=self._rng)
+        # With an even number of voters, two majorities share more than one node.
+        if len(nodes) > 2 and len(nodes) % 2:
+            for damage in get_args(Damage):
+                makers[damage] = partial(SyncedDataLost, self._cluster, damage=damage, rng=self._rng)
         return makers
 
     def _shapes(self) -> dict[str, Callable[[Node], Fault]]:
@@ -129,6 +148,7 @@ class Nemesis:
     def _operations(self) -> dict[str, Callable[[Node], Fault]]:
         makers: dict[str, Callable[[Node], Fault]] = {
             "membership change": lambda _: MembershipChange(self._cluster),
+            "idle membership change": lambda _: IdleMembershipChange(self._cluster),
             "standby member": lambda _: MembershipChange(self._cluster, standby=True),
             "leadership transfer": lambda _: Transfer(self._cluster),
             "rolling restart": lambda _: RollingRestart(self._cluster),
@@ -166,7 +186,10 @@ class Nemesis:
     async def _step(self, step: Step, stopped: asyncio.Event) -> None:
         if await _waited(stopped, step.at_s):
             return
-        await self._once(self._makers[step.kind](await self._aim(step.target)), step.hold_s)
+        async with self._turn if step.kind in _IN_TURN else nullcontext():
+            # After a loss, each further fault would wait minutes for a whole cluster.
+            if not self._is_broken:
+                await self._once(self._makers[step.kind](await self._aim(step.target)), step.hold_s)
 
     async def _aim(self, target: str) -> Node:
         """The node that a schedule's `target` means now; any node while there is no leader."""
@@ -194,7 +217,7 @@ class Nemesis:
         return self._rng.choice(list(self._cluster.nodes.values()))
 
     async def _once(self, fault: Fault, hold_s: float) -> None:
-        """Injects and heals a fault. A timeout is an anomaly, and the fault is not recorded."""
+        """Injects and heals a fault. After a timeout or another anomaly, the fault is not recorded."""
         began_ns = time.monotonic_ns()
         evidence = ""
         try:
@@ -204,6 +227,10 @@ class Nemesis:
                 await asyncio.sleep(hold_s)
             finally:
                 evidence = await fault.heal()
+        except PromiseBroken as error:
+            self._is_broken = True
+            self._found(error.anomaly)
+            return
         except TimeoutError as error:
             self._found(Anomaly("a healed cluster is whole again", f"at {fault.kind}: {error}"))
             return

@@ -101,6 +101,8 @@ class Plan:
     """Whether each node has a disk whose power can be cut (lab/image.py)."""
     upgrade_to: Path | None = None
     """A checkout of the build that rolling upgrades go to; by default this one under another version."""
+    commit: str | None = None
+    """The commit whose code the nodes run; by default the running code."""
     zone_latency_s: float = limits.ZONE_LATENCY_MS / 1_000
     """Latency from one zone to another, one way."""
     operations_max: int = limits.OPERATIONS_MAX
@@ -190,7 +192,7 @@ def _settings(plan: Plan) -> folder.Settings:
     return folder.Settings(
         seed=plan.seed,
         version=__version__,
-        revision=_revision(),
+        revision=plan.commit or _revision(),
         began=f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}",
         seconds=plan.seconds,
         zones=zones_of(plan.nodes, plan.zones),
@@ -285,7 +287,8 @@ class Laboratory:
 
     async def start(self) -> None:
         self._progress(f"starting {self._plan.nodes} nodes in {self._plan.zones} zones")
-        packages = builds.copied(self._plan.folder / "build")
+        commit, build = self._plan.commit, self._plan.folder / "build"
+        packages = builds.copied(build) if commit is None else builds.of_commit(commit, build)
         for node in self._cluster.nodes.values():
             node.environment.update(self._plan.environment)
             # Run a copy of the code, so that changes of the working tree do not affect a long run.
@@ -421,10 +424,12 @@ class Laboratory:
         self._progress(f"BROKEN: {anomaly}")
 
     def look_for_the_dead(self) -> None:
-        """Reports nodes that are down or found a contradiction, after all faults were healed."""
+        """Reports nodes that are down after healing, or ever refused their data or were contradicted."""
         for node in self._cluster.nodes.values():
             if node.pid is None:
                 self.result.anomalies.append(Anomaly("a node ends only when its disk fails", node.ending))
+            for ending in node.refusals:
+                self.result.anomalies.append(Anomaly("a node refuses only damaged data", ending))
             if node.found_contradiction():
                 what = f"{node.id} stopped itself; see {node.place.log_file}"
                 self.result.anomalies.append(Anomaly("no node is ever contradicted", what))

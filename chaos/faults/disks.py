@@ -1,25 +1,27 @@
-"""Faults of disks: full, failing, slow, wiped, and rotten."""
+"""Faults of disks: full, failing, slow, hung, wiped, and rotten."""
 
 from __future__ import annotations
 
 import asyncio
 import random
-import shutil
 import time
 from collections.abc import Sequence
 from pathlib import Path
 
 from chaos import limits
-from chaos.faults.fault import took_effect
+from chaos.checkers.anomaly import Anomaly
+from chaos.faults.fault import PromiseBroken, took_effect
+from chaos.faults.probe import write_probe
 from chaos.lab.cluster import Cluster
 from chaos.lab.disk import Disk, DiskMode
 from chaos.lab.node import Node
-from node.cli import repairing
 from node.limits import DISK_EXIT_CODE
 from storage.check import fsck
 from storage.errors import StorageError
 
 _SLOW_S = 0.02
+_EXIT_S = 2.0
+"""How long a node that has decided to stop may still seem to run."""
 _CATCH_PERIOD_S = 0.002
 _FILES = ("*.sst", "*.log", "MANIFEST-*")
 """RocksDB's tables, write-ahead logs and manifests; a bit flips in a file of a random kind."""
@@ -62,12 +64,51 @@ class FailingDisk:
         return f"{hits} calls failed, and the node stopped itself for its disk"
 
 
+class HungDisk:
+    """No sync of a node returns. The other nodes must accept writes; the node may stop itself."""
+
+    kind = "disk sync hangs"
+
+    def __init__(self, cluster: Cluster, node: Node, disk: Disk) -> None:
+        self.targets = (node.id,)
+        self._cluster = cluster
+        self._node = node
+        self._disk = disk
+
+    async def inject(self) -> None:
+        await self._cluster.until_whole()
+        self._disk.set("sync hangs")
+        await took_effect(self._others_write_during_hang)
+
+    async def _others_write_during_hang(self) -> bool:
+        hangs = self._disk.hits > 0
+        others = [node for node in self._cluster.nodes.values() if node is not self._node]
+        await write_probe(self._cluster, others)
+        return hangs
+
+    async def heal(self) -> str:
+        hits = self._disk.hits
+        self._disk.set("none")
+        await self._node.ended_within(_EXIT_S)
+        await took_effect(self._is_back_or_ended)
+        status, ending = self._node.exit_code, self._node.ending
+        await self._node.start()
+        if status not in (None, DISK_EXIT_CODE):
+            raise PromiseBroken(Anomaly("a hung disk is reported as a failed disk", ending))
+        conduct = "continued afterwards" if status is None else "stopped itself for its disk"
+        return f"{hits} syncs hung, the others accepted writes, and the node {conduct}" if hits else ""
+
+    async def _is_back_or_ended(self) -> bool:
+        return self._node.pid is None or await self._cluster.whole()
+
+
 class PowerLoss:
     """Kills nodes and discards all data that their disks had not synced."""
 
     kind = "power loss"
 
-    def __init__(self, nodes: Sequence[Node], kind: str = kind) -> None:
+    def __init__(self, nodes: Sequence[Node], rng: random.Random, kind: str = kind) -> None:
+        self._rng = rng
         self.kind = kind
         self.targets = tuple(node.id for node in nodes)
         self._nodes = nodes
@@ -83,7 +124,7 @@ class PowerLoss:
         )
         await asyncio.gather(*(node.kill() for node in struck))
         for node in struck:
-            self._lost_bytes += await node.lose_power()
+            self._lost_bytes += await node.lose_power(self._rng)
 
     async def heal(self) -> str:
         for node in self._nodes:
@@ -206,12 +247,7 @@ class BitFlip:
         found = f"fsck: {self._found or 'clean'}; the node {self._conduct()}"
         await self._node.kill()
         # Force the repair, because fsck finds nothing if the bit is in unused bytes.
-        aside, _ = await asyncio.to_thread(
-            repairing.repair, self._node.place.data, force=True, progress=lambda *_: None
-        )
-        await self._node.start()
-        await self._cluster.until_whole()
-        await asyncio.to_thread(shutil.rmtree, aside)
+        await self._cluster.repair(self._node, force=True)
         return f"{self._where}: {found}; repaired and back"
 
     def _conduct(self) -> str:

@@ -10,6 +10,15 @@ from typing import Protocol
 import msgspec
 
 from chaos import limits
+from chaos.checkers.anomaly import Anomaly
+
+
+class PromiseBroken(Exception):
+    """A fault saw a wrong reaction of the cluster."""
+
+    def __init__(self, anomaly: Anomaly) -> None:
+        super().__init__(str(anomaly))
+        self.anomaly = anomaly
 
 
 class Fault(Protocol):

@@ -8,11 +8,14 @@ from collections.abc import Mapping
 
 from chaos import limits
 from chaos.faults.fault import took_effect
+from chaos.faults.partitions import between
 from chaos.lab.cluster import CLUSTER, Cluster
+from chaos.lab.network import CLIENTS
 from chaos.lab.node import Node
 from node import certificates
 
 _RENEWED_DAYS = 3
+_IDLE_S = 3.0
 _NO_MEMBER = frozenset({"member-removed", "member-unknown"})
 
 
@@ -29,6 +32,7 @@ class MembershipChange:
         self._cluster = cluster
         self._node: Node | None = None
         self._done: list[str] = []
+        self._reachable = list(cluster.nodes.values())
 
     async def inject(self) -> None:
         # A change needs a leader and running voters; those of the last fault may still be starting.
@@ -44,8 +48,11 @@ class MembershipChange:
             self._done.append("caught up")
         else:
             await self._insist(node, "added", "POST", "/v1/cluster/members", member)
-            # Refused until it has caught up.
-            await self._insist(node, "promoted", "POST", f"/v1/cluster/members/{node.id}/promote")
+            await self._promote(node)
+
+    async def _promote(self, node: Node) -> None:
+        # Refused until it has caught up.
+        await self._insist(node, "promoted", "POST", f"/v1/cluster/members/{node.id}/promote")
 
     async def heal(self) -> str:
         node = self._node
@@ -55,7 +62,7 @@ class MembershipChange:
             await self._insist(node, "removed", "DELETE", f"/v1/cluster/members/{node.id}")
         finally:
             await node.kill()
-        return f"{node.id}: {', '.join(self._done)}" if len(self._done) == 3 else ""
+        return f"{node.id}: {', '.join(self._done)}" if len(self._done) >= 3 else ""
 
     async def _insist(
         self, node: Node, done: str, method: str, path: str, body: Mapping[str, object] | None = None
@@ -67,7 +74,7 @@ class MembershipChange:
         refusal = "no node answered"
         deadline_s = time.monotonic() + limits.CHANGE_TIMEOUT_S
         while time.monotonic() < deadline_s:
-            for asked in self._cluster.nodes.values():
+            for asked in self._reachable:
                 answer = await self._cluster.request(method, asked, path, body)
                 if answer is None:
                     continue
@@ -82,6 +89,40 @@ class MembershipChange:
             f"{node.id} was not {done} within {limits.CHANGE_TIMEOUT_S:.0f} s: {refusal}{ended}; "
             f"see {node.place.log_file}"
         )
+
+
+class IdleMembershipChange(MembershipChange):
+    """A new node is promoted and leads while no client writes. All nodes die while it removes itself.
+
+    A write after a change can hide a node's wrong idea of which membership is committed. So the clients are
+    cut off, and the changes go through the new node, which the clients do not know.
+    """
+
+    def __init__(self, cluster: Cluster) -> None:
+        super().__init__(cluster)
+        self.kind = "idle membership change"
+
+    async def _promote(self, node: Node) -> None:
+        founders = self._reachable
+        await self._cluster.until_following(node)
+        await self._cluster.network.block(between([CLIENTS], self._cluster.nodes))
+        self._reachable = [node]
+        try:
+            await asyncio.sleep(_IDLE_S)
+            await super()._promote(node)
+            await self._insist(node, "made leader", "POST", "/v1/cluster/transfer", {"target": node.id})
+            await asyncio.sleep(_IDLE_S)
+            # Only the leader stores its removal. A pause keeps its connections open, so it still leads.
+            for each in founders:
+                each.pause()
+            await self._cluster.request("DELETE", node, f"/v1/cluster/members/{node.id}")
+            await asyncio.gather(*(each.kill() for each in (*founders, node)))
+        finally:
+            self._reachable = founders
+            await self._cluster.network.block(())
+        for each in (*founders, node):
+            await each.start()
+        self._done.append("killed with all others during its removal")
 
 
 class Transfer:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -213,6 +214,14 @@ class Cluster:
             raise NotWhole(
                 f"not whole after {limits.CONVERGE_TIMEOUT_S:.0f} s: members {seen}, not running {dead}"
             ) from error
+
+    async def repair(self, node: Node, *, force: bool) -> None:
+        """Repairs a stopped node by the runbook. Raises CommandFailed and NotWhole."""
+        aside = await node.repair(force=force)
+        await node.start()
+        await self.until_whole()
+        for path in aside:
+            await asyncio.to_thread(shutil.rmtree, path)
 
     async def until_following(self, standby: Node) -> None:
         """Waits until a standby has what the voters have now, without a vote. Raises TimeoutError."""

@@ -17,8 +17,11 @@ from typing import Literal, get_args
 _CONTROL = struct.Struct("=IIQ")
 _SYNCED = "user.stele_synced"
 """The extended attribute in which disk_shim.c records the size of a file at its last sync."""
+_CONTENTS = "user.stele_contents"
+"""The extended attribute with the contents of the mark at its last sync."""
+_MARK = "synced"
 
-DiskMode = Literal["none", "full", "write fails", "sync fails", "slow"]
+DiskMode = Literal["none", "full", "write fails", "sync fails", "slow", "sync hangs"]
 """In the order of the enumeration in disk_shim.c."""
 
 
@@ -55,11 +58,11 @@ class Disk:
         with self._control_file.open("r+b") as file:
             file.write(page)  # In place: the process has the file mapped.
 
-    def lose_power(self) -> int:
+    def lose_power(self, rng: random.Random) -> int:
         """Truncates each file to its size at the last sync; returns how many bytes were lost.
 
         The process must be dead. RocksDB only appends to files, so this is what a power loss does to their
-        ends. Torn pages and lost renames are not simulated.
+        ends. Their torn pages and lost renames are not simulated.
         """
         lost = 0
         for path in self._root.rglob("*"):
@@ -69,6 +72,7 @@ class Disk:
                 if synced < size:
                     os.truncate(path, synced)
                     lost += size - synced
+        _lose_overwrites(self._root / _MARK, rng)
         return lost
 
     def unsynced(self, names: str) -> list[tuple[Path, int, int]]:
@@ -93,9 +97,9 @@ class Disk:
             return ""
         path, synced, size = rng.choice(torn)
         kept = rng.randrange(1, size - synced)
-        beginning = path.read_bytes()[: synced + kept]
-        self.lose_power()
-        path.write_bytes(beginning)
+        # Do not rewrite the file: a power cut soon afterwards would lose its synced bytes, too.
+        os.setxattr(path, _SYNCED, (synced + kept).to_bytes(8, sys.byteorder))
+        self.lose_power(rng)
         return f"{kept} of the last {size - synced} bytes are in {path.name}, behind byte {synced:,}"
 
     @property
@@ -105,11 +109,27 @@ class Disk:
         return int(hits)
 
 
+def _lose_overwrites(path: Path, rng: random.Random) -> None:
+    """Leaves a file that is overwritten in place as last written, as last synced, or torn between both."""
+    synced = _attribute(path, _CONTENTS) if path.exists() else b""
+    # The newest mark beside only the synced part of the store is the likeliest cause of a false refusal.
+    if not synced or rng.random() < 0.5:
+        return
+    written_bytes = rng.choice((0, rng.randrange(len(synced))))
+    with path.open("r+b") as file:
+        file.seek(written_bytes)
+        file.write(synced[written_bytes:])
+
+
 def _synced_size_bytes(path: Path) -> int:
     """The size that the shim recorded; 0 for a file that was never synced."""
+    return int.from_bytes(_attribute(path, _SYNCED), sys.byteorder)
+
+
+def _attribute(path: Path, name: str) -> bytes:
     try:
-        return int.from_bytes(os.getxattr(path, _SYNCED), sys.byteorder)
+        return os.getxattr(path, name)
     except OSError as error:
         if error.errno != errno.ENODATA:
             raise
-        return 0
+        return b""

@@ -14,7 +14,8 @@
 #include <sys/uio.h>
 #include <unistd.h>
 
-enum { NONE, NO_SPACE, WRITE_FAILS, SYNC_FAILS, SLOW };
+enum { NONE, NO_SPACE, WRITE_FAILS, SYNC_FAILS, SLOW, SYNC_HANGS };
+enum { HANG_POLL_US = 5000, SECTOR_SIZE_BYTES = 512 };
 struct control { volatile uint32_t mode, delay_us; volatile uint64_t hits; };
 static struct control *control;
 static const char *root;
@@ -39,9 +40,14 @@ static int ours(int fd) {
 /* The error with which this call must fail, or 0. */
 static int fault(int fd, int sync) {
     uint32_t mode = control ? control->mode : NONE;
-    if (mode == NONE || (sync && mode != SYNC_FAILS && mode != SLOW) || (!sync && mode == SYNC_FAILS)) return 0;
+    int of_syncs = mode == SYNC_FAILS || mode == SYNC_HANGS;
+    if (mode == NONE || (mode != SLOW && sync != of_syncs)) return 0;
     if (!ours(fd)) return 0;
     __sync_fetch_and_add(&control->hits, 1);
+    if (mode == SYNC_HANGS) {
+        while (control->mode == SYNC_HANGS) usleep(HANG_POLL_US);
+        return 0;
+    }
     if (mode != SLOW) return mode == NO_SPACE ? ENOSPC : EIO;
     usleep(control->delay_us);
     return 0;
@@ -62,6 +68,20 @@ static void note_synced(int fd, off_t size_before) {
     if (control && ours(fd)) fsetxattr(fd, "user.stele_synced", &size, sizeof size, 0);
 }
 
+/* Reads the file if it is the node's mark, the only file that is overwritten in place. Otherwise returns -1. */
+static ssize_t read_mark(const struct stat *status, char *contents) {
+    char path[4096];
+    struct stat mark;
+    if (!control) return -1;
+    snprintf(path, sizeof path, "%s/synced", root);
+    if (stat(path, &mark) || mark.st_dev != status->st_dev || mark.st_ino != status->st_ino) return -1;
+    int file = open(path, O_RDONLY | O_CLOEXEC);
+    if (file < 0) return -1;
+    ssize_t size = read(file, contents, SECTOR_SIZE_BYTES);
+    close(file);
+    return size;
+}
+
 #define WRAP_SYNC(name)                                                        \
     int name(int fd) {                                                         \
         static int (*real)(int);                                               \
@@ -71,7 +91,11 @@ static void note_synced(int fd, off_t size_before) {
         /* Before the sync: bytes written during it may not be on disk. */     \
         struct stat status;                                                    \
         int regular = !fstat(fd, &status) && S_ISREG(status.st_mode);          \
+        char mark[SECTOR_SIZE_BYTES];                                          \
+        ssize_t mark_size = regular ? read_mark(&status, mark) : -1;           \
         int failed = real(fd);                                                 \
+        if (!failed && mark_size > 0)                                          \
+            fsetxattr(fd, "user.stele_contents", mark, mark_size, 0);          \
         if (!failed && regular) note_synced(fd, status.st_size);               \
         return failed;                                                         \
     }

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import random
 import shutil
 import signal
 import sys
@@ -15,10 +16,12 @@ from pathlib import Path
 import aiohttp
 
 from chaos import limits
+from chaos.lab import commands
 from chaos.lab.clock import Clock
 from chaos.lab.disk import Disk
 from chaos.lab.image import Image
 from chaos.lab.network import CLIENTS, Network
+from node.fatal import FATAL_EXIT_CODE
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +53,7 @@ class Place:
 
 _LOG_END_SIZE_BYTES = 2000
 
+_CONTRADICTED = (b"InvariantBroken:", b"HistoryDiverged:")
 _DISK_FAILED = (b"IO error", b"No space left")
 
 
@@ -61,6 +65,8 @@ class Node:
         self.id = place.id
         self.zone = place.zone
         self.starts = 0
+        self.refusals: list[str] = []
+        """Each ending with the status for damage that no fault explains, noted at the next start."""
         self.environment: dict[str, str] = {}
         """Additional variables for the next start: shims and their control files."""
         self.disk: Disk | None = None
@@ -92,23 +98,10 @@ class Node:
         """Starts the process unless it is running; does not wait until it serves."""
         if self.pid is not None:
             return
-        # -P: import from PYTHONPATH, which may be another build, not from the working directory.
-        command = [
-            sys.executable,
-            "-P",
-            "-m",
-            "node.cli.main",
-            "serve",
-            "--config",
-            str(self.place.config_file),
-        ]
+        if self.exit_code == FATAL_EXIT_CODE:
+            self.refusals.append(self.ending)
+        command = self._steled("serve", "--config", str(self.place.config_file))
         environment = {name: value for name, value in os.environ.items() if not name.startswith("STELED_")}
-        environment["PYTHONPATH"] = os.pathsep.join(
-            [path for path in (self.environment.get("PYTHONPATH", ""), *sys.path) if path]
-        )
-        # Set by env, for the node only: `ip netns exec` would load a shim, too.
-        own = [f"{name}={value}" for name, value in self.environment.items() if name != "PYTHONPATH"]
-        command = ["env", *own, *command]
         with self.place.log_file.open("ab") as log:
             self._process = await asyncio.create_subprocess_exec(
                 # The nodes end with the laboratory, even after kill -9.
@@ -122,6 +115,23 @@ class Node:
             )
         self.starts += 1
 
+    def _steled(self, *arguments: str) -> list[str]:
+        """The command line of `steled` with this node's build and shims."""
+        paths = [path for path in (self.environment.get("PYTHONPATH", ""), *sys.path) if path]
+        variables = {**self.environment, "PYTHONPATH": os.pathsep.join(paths)}
+        # Set by env, for the node only: `ip netns exec` would load a shim, too.
+        own = [f"{name}={value}" for name, value in variables.items()]
+        # -P: import from PYTHONPATH, which may be another build, not from the working directory.
+        return ["env", *own, sys.executable, "-P", "-m", "node.cli.main", *arguments]
+
+    async def repair(self, *, force: bool) -> list[Path]:
+        """Runs `steled repair` after a fault did damage; returns what it set aside. Raises CommandFailed."""
+        self._process = None  # The damage explains its exit status.
+        before = set(self.place.data.iterdir())
+        options = ["--force"] if force else []
+        await commands.run(*self._steled("repair", str(self.place.data), *options))
+        return [path for path in self.place.data.iterdir() if path.is_dir() and path not in before]
+
     async def serves(self) -> bool:
         """Whether it answers requests."""
         timeout = aiohttp.ClientTimeout(total=limits.OBSERVE_TIMEOUT_S)
@@ -131,18 +141,19 @@ class Node:
         except (aiohttp.ClientError, TimeoutError):
             return False
 
-    async def lose_power(self) -> int:
+    async def lose_power(self, rng: random.Random) -> int:
         """Discards what was not synced; returns how many bytes.
 
         The process must be dead, and `image` must have been cut when it died. Without an image, only bytes
-        that were appended to files can be lost.
+        that were appended to files, and changes of the mark, can be lost.
         """
         if self.image is not None:
+            self._process = None  # It outlived its disk for a moment, so its exit status means nothing.
             before = self.image.sizes()
             await self.image.mount_again()
             after = self.image.sizes()
             return sum(max(size - after.get(path, 0), 0) for path, size in before.items())
-        return 0 if self.disk is None else await asyncio.to_thread(self.disk.lose_power)
+        return 0 if self.disk is None else await asyncio.to_thread(self.disk.lose_power, rng)
 
     @property
     def keeps_what_was_synced(self) -> bool:
@@ -173,7 +184,8 @@ class Node:
         """Whether it ever stopped because an invariant was violated, other than by a failed disk."""
         with self.place.log_file.open("rb") as log:
             return any(
-                b"InvariantBroken:" in line and not any(words in line for words in _DISK_FAILED)
+                any(words in line for words in _CONTRADICTED)
+                and not any(words in line for words in _DISK_FAILED)
                 for line in log
             )
 
@@ -229,6 +241,13 @@ class Node:
     def pause(self) -> bool:
         return self._signal(signal.SIGSTOP)
 
+    async def pause_all_threads(self) -> None:
+        """Like `pause`, but waits until the process changes no more files. Raises TimeoutError."""
+        self.pause()
+        async with asyncio.timeout(limits.STOP_TIMEOUT_S):
+            while self.pid is not None and not _is_stopped(self.pid):
+                await asyncio.sleep(limits.POLL_S)
+
     def resume(self) -> bool:
         return self._signal(signal.SIGCONT)
 
@@ -237,3 +256,10 @@ class Node:
         if self.pid is not None:
             raise RuntimeError(f"{self.id} is running; stop it before its disk is replaced")
         await asyncio.to_thread(shutil.rmtree, self.place.data, ignore_errors=True)
+
+
+def _is_stopped(child_pid: int) -> bool:
+    try:
+        return os.waitid(os.P_PID, child_pid, os.WSTOPPED | os.WNOHANG | os.WNOWAIT) is not None
+    except ChildProcessError:  # It has ended, but asyncio has not noticed yet.
+        return True

@@ -11,6 +11,7 @@ _WORDS: dict[Family, tuple[str, ...]] = {
     "operations": ("member", "transfer", "certificate", "upgrade", "rolling", "restart", "backup"),
     "disks": (
         "disk", "enospc", "eio", "fsync", "space", "power", "torn", "flip", "rot", "wiped", "write error",
+        "shortened", "older store",
     ),
     "network": (
         "isolate", "one way", "cut off", "split", "bridge", "ring", "loss", "delay", "duplicat", "reorder",

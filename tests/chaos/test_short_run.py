@@ -37,3 +37,14 @@ def test_a_standby_takes_over_from_a_lost_region(tmp_path):
     subprocess.run([sys.executable, "-m", "chaos", "run", "--scenario=region-lost", *options], check=True)
     outcome = json.loads((out / "region.json").read_text())
     assert min(outcome["kept_blocks"], outcome["lost_writes"], outcome["new_writes"]) > 0
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+def test_a_node_that_lost_synced_data_refuses_and_is_repaired(tmp_path):
+    out = tmp_path / "run"
+    options = "--scenario=synced-data-lost", "--seed=0", "--operations=2000", "--trial=invoices"
+    subprocess.run([sys.executable, "-m", "chaos", "run", *options, f"--out={out}"], check=True)
+    faults = [json.loads(line) for line in (out / "faults.jsonl").read_text().splitlines()]
+    assert [each["kind"] for each in faults] == [each.kind for each in find("synced-data-lost").faults]
+    assert all("refused" in each["evidence"] for each in faults)
