@@ -89,7 +89,7 @@ class JournalCopy:
             return []
         except (OSError, msgspec.DecodeError) as error:
             raise CopyDamaged(
-                f"cannot read {self._late}: {error}; delete it to count these contents as withheld"
+                f"cannot read {self._late}: {error}; move it away to count these contents as withheld"
             ) from error
 
     def blocks(self, offset_bytes: int | None = None) -> Iterator[bytes]:

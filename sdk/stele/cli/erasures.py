@@ -170,7 +170,10 @@ def _waits(replica: ErasureReplica) -> str:
         case "answer":
             return "does not answer"
         case "copies":
-            return "has a former database, which its alarms name: delete that"
+            return (
+                "has a former database, which its alarms name: delete that once you know that the cluster "
+                "has all its writes (docs/runbooks/damage.md)"
+            )
         case other:
             return f"still has it in its {other}"
 

@@ -88,7 +88,10 @@ def show_ledger(ledger: str, /, *, unverified: Unverified = False, session: Sess
 
 @ledger_app.command(name="delete")
 def delete_ledger(ledger: str, /, *, connection: Connection = CONNECTION) -> None:
-    """Delete a ledger with all its history. Refused while deletion protection is on."""
+    """Delete a ledger with all its history. Refused while deletion protection is on.
+
+    It does not check that a backup, an export or another cluster has a copy.
+    """
     with connection.open() as client:
         client.delete_ledger(ledger)
 

@@ -91,8 +91,8 @@ def move(
     if not moved.proved:
         complain("without --policy and --target-policy the result is not proved: the nodes are trusted")
     complain(
-        "back up both clusters now. Delete the source when you can; until then, repeat later erasures there "
-        "with stele erasure repeat"
+        "back up both clusters now. Delete the source only after stele verify and a backup of the target "
+        "have succeeded; until then, repeat later erasures in the source with stele erasure repeat"
     )
     session.printer().item(moved)
 

@@ -21,6 +21,7 @@ from msgspec import UNSET, Raw, UnsetType
 
 from stele.client import BlockingLedger, ServerFailed, Unavailable
 from stele.client.journal.export import ExportHead
+from stele.common.errors import InputError
 from stele.common.files import destination, is_special
 from stele.common.observer import LOGGING, Observer
 from stele.encryption import Identities, Recipients
@@ -30,6 +31,7 @@ from stele.format.wording import plural
 from stele.load.sources import opened
 from stele.verify import shape
 from stele.verify.erasures import is_named
+from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
 
 _EXPORT_MODE = 0o600
 """An export has contents, which other users must not read."""
@@ -84,6 +86,7 @@ def _write(
         lines = journal.export(from_seq, to_seq, verify=journal.verifies)
         first = next(lines)
         head = ExportHead.parse(first)
+        _warn_of_lost_blocks(file, head, observer)
         out.write(first + b"\n")
         with observer.progress("exporting", "blocks", total=head.to_seq - head.from_seq) as bar:
             for number, line in enumerate(lines, start=1):
@@ -91,6 +94,23 @@ def _write(
                 withheld += withheld_in(line, head.to_seq)
                 bar.update(number, completed=number)
     return withheld, head.to_seq
+
+
+def _warn_of_lost_blocks(file: str, head: ExportHead, observer: Observer) -> None:
+    """Warn if `file` is an export with blocks that its replacement lacks, as after a restore."""
+    if file == "-" or is_special(Path(file)) or not Path(file).is_file():
+        return
+    try:
+        with opened(file) as source:
+            former = ExportHead.parse(source.unpacked.readline(EXPORT_LINE_SIZE_BYTES_MAX))
+    except (InputError, ServerFailed):  # The file is encrypted, or is not an export.
+        return
+    if former.ledger != head.ledger or former.from_seq < head.from_seq or former.to_seq > head.to_seq:
+        observer.warn(
+            f"warning: replacing {file}, which has blocks {former.from_seq} to {former.to_seq - 1} of "
+            f"{former.name!r} ({former.ledger}), with an export that lacks some of them. Give each export "
+            "its own name to keep both"
+        )
 
 
 def _repeat_encrypted(

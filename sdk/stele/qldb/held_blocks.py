@@ -189,7 +189,8 @@ class HeldBlocks:
         )
         if not self._finished:
             return (
-                f"{what}, delete the unfinished ledger, and repeat the import: stele ledger create {name} "
+                f"{what} (otherwise the ledger may have the only copy), delete the unfinished ledger, and "
+                f"repeat the import: stele ledger create {name} "
                 f"--no-deletion-protection && stele ledger delete {name}"
             )
         chosen = list(self._unredacted.items())[:_COMMANDS_SHOWN_MAX]

@@ -74,7 +74,8 @@ def _find_redactions(place: ExportPlace, listing: Listing, searched: _Searched) 
                 found.setdefault(address, False)
         except InvalidIon as error:
             raise ExportUnreadable(
-                f"{file.item.path}: {error}. Other files have its blocks: copy it again, or remove it"
+                f"{file.item.path}: {error}. Other files have its blocks: copy it again, or remove it "
+                "from the export's folder. Keep it until the import has verified the other files"
             ) from error
     return found
 
