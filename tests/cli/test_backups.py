@@ -416,13 +416,20 @@ def test_backups_of_two_clusters_are_told_apart(stele: Stele, backups: Path, tmp
     assert stele("backup", "verify", backups, "--backup", other.id).code == 0
 
 
-def test_nodes_that_were_replaced_do_not_back_up_beside_the_recovered_cluster(
-    stele: Stele, backups: Path
+def test_a_rehearsal_neither_locks_production_out_nor_displaces_it(
+    stele: Stele, backups: Path, tmp_path: Path
 ) -> None:
     repository = Repository(str(backups))
-    repository.complete(msgspec.structs.replace(repository.get(None), recoveries=("n3-1",)))
-    refused = stele("backup", "create", backups)
-    assert (refused.code, "replaces this one" in refused.err) == (1, True)
+    first, second = repository.backups()
+    rehearsal = repository.complete(msgspec.structs.replace(first, recoveries=("n3-1",)))
+    assert stele("backup", "prune", backups, "--keep", 1).code == 0
+    assert repository.backups() == [second, rehearsal]
+    made = stele("backup", "create", backups, "-o", "json")
+    assert (made.code, rehearsal.id in made.err) == (0, True)
+    refused = stele("backup", "restore", backups, tmp_path / "data")
+    assert (refused.code, "--backup" in refused.err) == (1, True)
+    assert stele("backup", "prune", backups, "--keep", 1, "--abandon", rehearsal.id).code == 0
+    assert [each.id for each in repository.backups()] == [made.json["id"]]
 
 
 def test_a_second_restore_replaces_the_first(
@@ -562,3 +569,15 @@ def test_an_export_replaces_the_target_of_a_link(stele: Stele, ledger: str, tmp_
     assert stele("export", ledger, "-o", link).code == 0
     assert link.is_symlink()
     assert ledger in target.read_text()
+
+
+def test_an_export_warns_if_it_replaces_other_blocks(stele: Stele, ledger: str, tmp_path: Path) -> None:
+    def warns(*arguments: object) -> bool:
+        done = stele("export", *arguments, "-o", tmp_path / "export.gz")
+        assert done.code == 0
+        return "warning" in done.err
+
+    assert not warns(ledger)
+    assert not warns(ledger)
+    assert warns(ledger, "--to", 1)
+    assert warns("$system")

@@ -138,7 +138,8 @@ def test_changes_of_recipients_keep_earlier_backups(stele, place, keys, tmp_path
     repository = Repository(str(place))
     (kept,) = repository.backups()
     paths = {each["path"] for each in repository.store.list().collect()}
-    assert paths == {kept.manifest_path, f"backups/{kept.id}.json", *map(kept.path_of, kept.files)}
+    beside = f"backups/{kept.id}.json", f"lineage/{kept.id}.json"
+    assert paths == {kept.manifest_path, *beside, *map(kept.path_of, kept.files)}
     assert "./sdk[age]" in stele("backup", "create", place, "--recipient", keys[0].public).err
 
 

@@ -14,9 +14,10 @@ from typing import cast
 
 import obstore
 import pytest
+from obstore.exceptions import BaseError
 from obstore.store import from_url
 
-from stele.common.object_store import open_store, open_writer, read_pieces
+from stele.common.object_store import is_archived, open_store, open_writer, read_pieces
 from tests.cli.conftest import Stele
 from tests.ports import free_port
 from tests.releases import PREVIOUS, unpack
@@ -42,6 +43,12 @@ class Handler(BaseHTTPRequestHandler):
         cast(Bucket, self.server).requests.append(f"{self.command} {self.path}")
 
     def do_GET(self) -> None:
+        if self.path.startswith("/bucket/error/"):
+            status, code = bytes.fromhex(self.path.rpartition("/")[2]).decode().split("/")
+            self.send_response(int(status))
+            self.end_headers()
+            self.wfile.write(f"<Error><Code>{code}</Code></Error>".encode())
+            return
         start = int(self.headers.get("Range", "bytes=0-").removeprefix("bytes=").partition("-")[0])
         self.send_response(206 if start else 200)
         self.send_header("Content-Length", str(len(CONTENT) - start))
@@ -114,6 +121,14 @@ def test_errors_of_a_store_are_one_line_with_the_way_out(
     assert refused.code == 5
     assert refused.err.endswith("Connection refused\n")
     assert refused.err.count("\n") == 1
+
+
+def test_an_archived_object_is_told_from_a_forbidden_one(bucket: Bucket) -> None:
+    store = open_store("s3://bucket")
+    for answer in ("403/InvalidObjectState", "409/BlobArchived", "403/AccessDenied"):
+        with pytest.raises(BaseError) as raised:
+            obstore.get(store, f"error/{answer.encode().hex()}")  # The error quotes the path.
+        assert is_archived(raised.value) == (answer != "403/AccessDenied")
 
 
 def test_an_upload_has_the_checksum_that_object_lock_requires(bucket: Bucket) -> None:

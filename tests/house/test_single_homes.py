@@ -28,6 +28,7 @@ TO_STELE = {
 READ_MESSAGES = {
     # Libraries that give no code.
     "node/api/edge/parameters.py": "msgspec",
+    "sdk/stele/common/object_store.py": "obstore",
     "sdk/stele/encryption/cipher.py": "pyrage",
     "sdk/stele/load/csv_file.py": "csv",
     "sdk/stele/qldb/ion.py": "amazon.ion",

@@ -72,8 +72,13 @@ class Copying:
         progress: Progress,
         *,
         recipients: Recipients | None = None,
+        reuse_days: float | None = None,
     ) -> None:
-        """`client` must use one node only, because each node has its own database."""
+        """`client` must use one node only, because each node has its own database.
+
+        Files that were stored more than `reuse_days` ago are copied again.
+        """
+        self._reuse_days = reuse_days
         self._client = client
         self._repository = repository
         self._progress = progress
@@ -113,7 +118,7 @@ class Copying:
         }
         if earlier is not None and earlier.recipients == self._recipients.names:
             self._database = earlier.database
-            kept = self._repository.kept_files(earlier)
+            kept = self._repository.kept_files(earlier, self._reuse_days)
             self._known = {(each.name, each.size_bytes, each.modified_us): each for each in kept}
         failures = 0
         while True:

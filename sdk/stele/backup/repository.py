@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import hashlib
+import logging
 import os
 import re
 from collections.abc import Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, suppress
 from datetime import UTC, datetime, timedelta
 from itertools import combinations
@@ -15,14 +17,16 @@ from typing import TYPE_CHECKING, Annotated, BinaryIO, NamedTuple
 import msgspec
 import obstore
 from msgspec import UNSET, Meta, UnsetType
-from obstore.exceptions import AlreadyExistsError, BaseError
+from obstore.exceptions import AlreadyExistsError, BaseError, PermissionDeniedError
 from obstore.store import LocalStore, ObjectStore
 
 from stele.backup.directory import StoredFile, delete_file, list_files, open_folder, replace_file
-from stele.common.object_store import explain, open_store, open_writer, read_pieces
+from stele.common.object_store import explain, is_archived, open_store, open_writer, read_pieces
 
 if TYPE_CHECKING:
     from obstore import WritableFile
+
+_logger = logging.getLogger("stele.backup")
 
 FORMAT = "stele-backup-1"
 ENCRYPTED_FORMAT = "stele-backup-age-1"
@@ -30,11 +34,15 @@ _NOTICE = b'{"this backup is encrypted, and needs Stele 0.3.0 or later": true}\n
 """Takes the name of a plain manifest, so that version 0.2.0 does not restore an older backup unasked."""
 _BACKUPS = "backups"
 _FILES = "files"
+_LINEAGE = "lineage"
+_REQUESTS_MAX = 16
+"""The number of small requests that an object store gets at the same time."""
 ORPHANED_AFTER = timedelta(days=1)
 
 _ID = "[0-9]{8}T[0-9]{6}[.][0-9]{3}Z"
 _has_scheme = re.compile("(s3|gs|az|https?):").match
 _is_manifest = re.compile(f"{_BACKUPS}/({_ID})([.]age)?[.]json").fullmatch
+_is_lineage = re.compile(f"{_LINEAGE}/({_ID})[.]json").fullmatch
 
 _UUID = "[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 _NAME = "[0-9]{6,20}[.](sst|log|blob)|(MANIFEST|OPTIONS)-[0-9]{6,20}|CURRENT|IDENTITY|rocksdict-config[.]json"
@@ -142,8 +150,20 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         )
 
 
+class Lineage(msgspec.Struct, frozen=True):
+    """Places a backup in a history. Earlier versions refuse new members in a manifest.
+
+    `restores`: when the cluster was started on a backup, in the form of ids; None if unknown. `concurrent`:
+    the backups that ended while this one was made. `diverged_from`: earlier backups of other histories.
+    """
+
+    restores: tuple[str, ...] | None = None
+    concurrent: tuple[str, ...] = ()
+    diverged_from: tuple[str, ...] = ()
+
+
 def generation(recoveries: Sequence[str]) -> tuple[int, int]:
-    """Sort key of a cluster and those recovered from it: the one that was recovered last replaces all others.
+    """Sort key of a cluster and those recovered from it: the one that was recovered last comes last.
 
     `recoveries` are of the form "<node>-<seconds since the epoch>".
     """
@@ -154,7 +174,7 @@ def generation(recoveries: Sequence[str]) -> tuple[int, int]:
 def _by_content(backup: Backup) -> tuple[str, str, tuple[int, int], int, str]:
     """Sort backups by cluster, then by what they contain.
 
-    A recovered cluster replaces the former one, also if its log is shorter. Earlier versions did not record
+    A recovered cluster follows the former one, also if its log is shorter. Earlier versions did not record
     recoveries, so their backups are sorted by date.
     """
     index = backup.applied_index if backup.cluster_id else 0
@@ -281,7 +301,12 @@ class Repository:
             for path in paths:
                 delete_file(self._root, path)
         elif paths:
-            obstore.delete(self.store, paths)
+            try:
+                obstore.delete(self.store, paths)
+            except FileNotFoundError:  # Some stores stop at the first missing object.
+                for path in paths:
+                    with suppress(FileNotFoundError):
+                        obstore.delete(self.store, path)
 
     def _delete_manifests(self, ids: Iterable[str]) -> None:
         """Delete manifests, and the notices beside encrypted ones. Raises BaseError and OSError."""
@@ -317,6 +342,12 @@ class Repository:
                     content = bytes(obstore.get(self.store, manifest[0]).bytes())
                 except FileNotFoundError:  # It was pruned since it was listed.
                     continue
+                except BaseError as error:
+                    if not is_archived(error):
+                        raise
+                    # The manifest is not damaged, so `remove_unreadable` must leave it.
+                    unreadable[manifest[1]] = str(self.failure(error, manifest[0]))
+                    continue
                 if content == _NOTICE:
                     continue
                 try:
@@ -334,8 +365,9 @@ class Repository:
         found = self.backups()
         if self.unreadable:
             raise RepositoryFailed(
-                f"nothing was deleted, because the files of {', '.join(self.unreadable)} are unknown: copy "
-                "its manifest from elsewhere, or delete the backup: stele backup prune --delete-unreadable"
+                f"nothing was deleted, because the files of {', '.join(self.unreadable)} are unknown: "
+                "retrieve its manifest, or copy it from elsewhere. If it is damaged, and a later backup has "
+                "its writes, delete it: stele backup prune --delete-unreadable"
             )
         return found
 
@@ -365,24 +397,99 @@ class Repository:
                     f"{self.place} holds backups of several clusters, {', '.join(map(str, origins))}: "
                     "choose one with --backup, from stele backup list"
                 )
+            latest = max(backups, key=lambda each: each.id)
+            if latest.cluster_id and generation(latest.recoveries) < generation(backups[-1].recoveries):
+                raise RepositoryFailed(
+                    f"{backups[-1].id} is of a recovered cluster, but the former cluster has made "
+                    f"{latest.id} since, as after a rehearsal: choose one with --backup"
+                )
             return backups[-1]
         for each in backups:
             if each.id == backup_id:
                 return each
         raise RepositoryFailed(f"{self.place} holds no backup {backup_id!r}: see stele backup list")
 
-    def kept_files(self, backup: Backup) -> list[BackupFile]:
-        """The backup's files that exist with the right size. Their content is not read."""
-        place = f"{_FILES}/{backup.database}"
+    def lineages(self) -> dict[str, Lineage]:
+        """The lineage of each backup that has a readable one, by id."""
+        found = {}
         try:
-            sizes = {each.path: each.size_bytes for each in self._list(place)}
+            for name in filter(None, (_is_lineage(each.path) for each in self._list(_LINEAGE))):
+                try:
+                    content = bytes(obstore.get(self.store, name[0]).bytes())
+                    found[name[1]] = msgspec.json.decode(content, type=Lineage)
+                except FileNotFoundError:  # It was pruned since it was listed.
+                    continue
+                except (msgspec.MsgspecError, ValueError, BaseError) as error:
+                    if isinstance(error, BaseError) and not is_archived(error):
+                        raise
+                    _logger.warning("ignoring %s", self.failure(error, name[0]))
         except (BaseError, OSError) as error:
             raise self.failure(error) from error
-        return [each for each in backup.files if sizes.get(backup.path_of(each)) == each.stored.size_bytes]
+        return found
+
+    def set_lineage(self, backup: Backup, lineage: Lineage) -> None:
+        path = f"{_LINEAGE}/{backup.id}.json"
+        try:
+            with self.writer(path) as file:
+                file.write(msgspec.json.encode(lineage))
+        except (BaseError, OSError) as error:
+            raise self.failure(error, path) from error
+        if self._is_local:
+            os.sync()
+
+    def _present(self, backups: Sequence[Backup]) -> dict[str, StoredFile]:
+        """The files of these backups that exist with the right size, by path."""
+        wanted = {(each.path_of(file), file.stored.size_bytes) for each in backups for file in each.files}
+        folders = {f"{_FILES}/{each.database}" for each in backups}
+        try:
+            listed = [file for folder in folders for file in self._list(folder)]
+        except (BaseError, OSError) as error:
+            raise self.failure(error) from error
+        return {each.path: each for each in listed if (each.path, each.size_bytes) in wanted}
+
+    def _available(self, backups: Sequence[Backup]) -> dict[str, StoredFile]:
+        """The present files that are not archived. A listing does not show that."""
+        present = self._present(backups)
+        if self._root:
+            return present
+        try:
+            with ThreadPoolExecutor(_REQUESTS_MAX) as threads:
+                readable = dict(zip(present, threads.map(self._is_readable, present.values()), strict=True))
+        except PermissionDeniedError as error:  # A backup job may be allowed to read only manifests.
+            _logger.warning("cannot check whether files are archived: %s", self.failure(error))
+            return present
+        except (BaseError, OSError) as error:
+            raise self.failure(error) from error
+        return {path: file for path, file in present.items() if readable[path]}
+
+    def _is_readable(self, file: StoredFile) -> bool:
+        """Read the first byte of an object. Raises BaseError and OSError."""
+        try:
+            obstore.get(self.store, file.path, options={"range": (0, 1)} if file.size_bytes else {}).bytes()
+        except (BaseError, OSError) as error:
+            if isinstance(error, FileNotFoundError) or is_archived(error):
+                return False
+            raise
+        return True
+
+    def kept_files(self, backup: Backup, age_days_max: float | None = None) -> list[BackupFile]:
+        """The backup's files that a new backup can reuse. Their hashes are not checked."""
+        now_s = datetime.now(UTC).timestamp()
+        paths = {
+            path
+            for path, file in self._available([backup]).items()
+            if age_days_max is None or (now_s - file.modified_s) / 86_400 < age_days_max
+        }
+        return [each for each in backup.files if backup.path_of(each) in paths]
+
+    def incomplete(self, backups: Sequence[Backup]) -> set[str]:
+        """The ids of the backups with a file that is missing, archived or of the wrong size."""
+        found = self._available(backups)
+        return {each.id for each in backups if any(each.path_of(file) not in found for file in each.files)}
 
     def has_files(self, backup: Backup) -> bool:
         """Whether all files of the backup exist with the right size."""
-        return len(self.kept_files(backup)) == len(backup.files)
+        return len(self._present([backup])) == len(backup.files)
 
     def complete(self, backup: Backup) -> Backup:
         """Write the backup's manifest, after all its files.
@@ -449,6 +556,8 @@ class Repository:
         except FileNotFoundError as error:
             raise BackupInvalid(f"{path} is missing") from error
         except (BaseError, OSError) as error:
+            if is_archived(error):
+                raise BackupInvalid(f"{path}: {explain(error).text}") from error
             raise self.failure(error, path) from error
         if size_bytes != stored.size_bytes or hashed.hexdigest() != stored.sha256:
             raise BackupInvalid(
@@ -492,13 +601,18 @@ class Repository:
             raise self.failure(error) from error
 
     def remove_orphans(self) -> int:
-        """Delete the files that interrupted backups have left.
+        """Delete the files that interrupted backups have left, and the lineage of deleted backups.
 
         Those of the last day may belong to a running backup, and stay. Returns their number.
         """
-        named = {backup.path_of(file) for backup in self._all_backups() for file in backup.files}
         before_s = (datetime.now(UTC) - ORPHANED_AFTER).timestamp()
         try:
+            # Listed before the manifests, because a lineage is written after its manifest.
+            lineages = [_is_lineage(each.path) for each in self._list(_LINEAGE)]
+            backups = self._all_backups()
+            ids = {each.id for each in backups}
+            self._delete([name[0] for name in lineages if name and name[1] not in ids])
+            named = {backup.path_of(file) for backup in backups for file in backup.files}
             found = [
                 each
                 for each in self._list(_FILES) + self._list(_BACKUPS)

@@ -118,7 +118,9 @@ def _content(
 def _restore(content: _Content, backup: Backup, directory: Path, progress: Callable[[int], None]) -> None:
     if (directory / _STORE).exists():
         raise NotEmpty(
-            f"{directory / _STORE} is a database already: restore into another directory, or move it away"
+            f"{directory / _STORE} is a database already. Keep it: it may have writes that the backup lacks. "
+            "If a majority of its cluster is intact, run steled repair instead of a restore. Otherwise "
+            "restore into another directory, and run steled recover"
         )
     part = directory / _PART
     directory.mkdir(parents=True, exist_ok=True)

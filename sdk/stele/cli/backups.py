@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Set
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -16,15 +16,17 @@ from cyclopts import App, Parameter
 from cyclopts.validators import Number
 
 from stele.backup.create import Copying
+from stele.backup.histories import History, histories_of, record_divergence, to_keep
 from stele.backup.repository import (
     Backup,
     BackupInvalid,
+    Lineage,
     Origin,
     Repository,
     RepositoryFailed,
     RepositoryUnreachable,
     by_origin,
-    generation,
+    id_at,
     mixed,
     with_less,
 )
@@ -93,6 +95,7 @@ def create(
     *,
     node: str | None = None,
     whole: Flag = False,
+    reuse_days: Annotated[float | None, Parameter(validator=Number(gte=0))] = None,
     recipient: RecipientTexts = (),
     plain: Flag = False,
     session: Session = SESSION,
@@ -112,13 +115,16 @@ def create(
         fails. A node that does not reach the leader is refused, because it may lack acknowledged writes.
     whole
         Copy all files again. This repairs plain backups of this node in which a file is damaged.
+    reuse_days
+        Copy a file again if it was stored more than this many days ago. Use it if the bucket locks, archives
+        or expires objects by their age.
     plain
         Do not encrypt, although the place holds encrypted backups or the environment names recipients.
     """
     recipients = _recipients(recipient, plain=plain)
     with session.open() as client:
         status = client.cluster(consistency="strong")
-        cluster_id, recoveries = _cluster_id(client), _recoveries(client)
+        cluster_id, recoveries, restores = _cluster_id(client), _recoveries(client), _restores(client)
     advertised = status.members
     status = asyncio.run(with_reachable_addresses(session, status))
     with _private_files(), _opened(place, create=True) as repository:
@@ -130,11 +136,6 @@ def create(
                 f"{place} holds backups of another cluster, {', '.join(others)}, and this is {own}: give "
                 "each cluster a place of its own, such as another folder"
             )
-        if any(generation(each.recoveries) > generation(recoveries) for each in backups):
-            raise RepositoryFailed(
-                f"{place} holds backups of a cluster that was recovered later and replaces this one: stop "
-                "these nodes, or back them up to another folder"
-            )
         if not (recipients or plain) and any(each.recipients for each in backups):
             raise UsageError(
                 f"{place} holds encrypted backups, and this one would be readable: give --recipient, set "
@@ -144,7 +145,7 @@ def create(
         # If one advertised address is unreachable from here, the others probably are, too.
         *preferred, last = sorted(candidates, key=lambda each: each in advertised)
         reusable = [] if whole else [each for each in backups if each.recipients == recipients.names]
-        copy = partial(_copy, session, repository, recipients, reusable)
+        copy = partial(_copy, session, repository, recipients, reusable, reuse_days)
         for member in preferred:
             try:
                 backup, copied_size_bytes = asyncio.run(copy(member))
@@ -158,7 +159,11 @@ def create(
         backup = repository.complete(
             msgspec.structs.replace(backup, cluster_id=cluster_id, recoveries=recoveries)
         )
+        present = repository.backups()
+        concurrent = {each.id for each in present} - {each.id for each in [*backups, backup]}
+        repository.set_lineage(backup, Lineage(restores, tuple(sorted(concurrent))))
         _point_out_less([*backups, backup], backup)
+        _point_out_histories(repository, present)
         _point_out_plain(place, [*backups, backup])
     session.printer().item({**_shown(backup), "copied_size_bytes": copied_size_bytes})
 
@@ -202,18 +207,34 @@ def _recoveries(client: BlockingClient) -> tuple[str, ...]:
         return ()
 
 
+def _restores(client: BlockingClient) -> tuple[str, ...]:
+    """When the cluster was started on a backup without a recovery, which pauses expiry."""
+    try:
+        pauses = client.ledger("$system").history("expiry_pauses", "cluster", verify=False)
+        return tuple(id_at(each.at) for each in pauses if each.data == {"cause": "restore"})
+    except NotFound:
+        return ()
+
+
 async def _copy(
     session: Session,
     repository: Repository,
     recipients: Recipients,
     backups: list[Backup],
+    reuse_days: float | None,
     member: MemberStatus,
 ) -> tuple[Backup, int]:
     """Back up one node; also returns the bytes copied."""
     earlier = next((each for each in reversed(backups) if each.node == member.id), None)
     with progress_bar(f"Copying the database of {member.id}", "bytes") as bar:
         async with session.open_one(member.http) as client:
-            copying = Copying(client, repository, lambda done, _: bar.update(done), recipients=recipients)
+            copying = Copying(
+                client,
+                repository,
+                lambda done, _: bar.update(done),
+                recipients=recipients,
+                reuse_days=reuse_days,
+            )
             return await copying.run(earlier), copying.copied_size_bytes
 
 
@@ -240,9 +261,13 @@ def _shown(backup: Backup) -> dict[str, object]:
     return {name: getattr(backup, name) for name in COLUMNS} | encryption
 
 
-def _print_list(output: Output, backups: list[Backup]) -> None:
+def _print_list(output: Output, backups: list[Backup], incomplete: Set[str] = frozenset()) -> None:
     default = {"encrypted": False} if any(each.recipients for each in backups) else {}
-    output.printer().items([default | _shown(each) for each in backups], (*COLUMNS, *default))
+    rows, columns = [default | _shown(each) for each in backups], [*COLUMNS, *default]
+    if incomplete:
+        rows = [row | {"incomplete": row["id"] in incomplete} for row in rows]
+        columns.append("incomplete")
+    output.printer().items(rows, columns)
 
 
 def _some(repository: Repository, place: str) -> list[Backup]:
@@ -263,12 +288,33 @@ def _point_out_less(backups: list[Backup], only: Backup | None = None) -> None:
             )
 
 
+def _point_out_histories(repository: Repository, backups: list[Backup]) -> None:
+    """Warn of each cluster whose backups may not contain each other."""
+    lineages = repository.lineages()
+    for of_cluster in by_origin(backups).values():
+        ends = [history[-1] for history in histories_of(of_cluster, lineages)]
+        if len(ends) > 1:
+            names = ", ".join(f"{each.id} of {each.node}" for each in ends)
+            complain(
+                f"warning: {repository.place} holds {len(ends)} histories that may have diverged, as after a "
+                f"restore, recovery or rehearsal. They end with {names}. Each may have the only copy of some "
+                "writes, and stays with its erased contents until you run stele backup prune --abandon ID"
+            )
+
+
+def _point_out_incomplete(ids: Set[str]) -> None:
+    for each in sorted(ids):
+        complain(f"the backup {each} is incomplete: stele backup verify names its missing or archived files")
+
+
 @backup_app.command(name="list")
 def list_backups(place: str, /, *, output: Output = OUTPUT) -> None:
-    """List all backups in a place, the most complete one last."""
+    """List all backups in a place, the most complete one last. Marks those that lack a file."""
     with _opened(place) as repository:
         backups = _some(repository, place)
-        _print_list(output, backups)
+        incomplete = repository.incomplete(backups)
+        _print_list(output, backups, incomplete)
+        _point_out_incomplete(incomplete)
         _point_out_less(backups)
 
 
@@ -314,13 +360,23 @@ def restore_backup(
 
     Then run `steled recover`, place the holds that the backup lacks, run `stele erasure repeat` for the
     erasures made since the backup, and `stele retention resume`. Nothing expires until then.
+
+    A damaged node of a cluster that still has a majority needs no backup: run `steled repair`.
     """
     identities = Identities.read(identity)
     with _opened(place) as repository:
         found = repository.get(backup)
-        _point_out_less(repository.backups(), found)
+        backups = repository.backups()
+        _point_out_less(backups, found)
+        if backup is None:
+            _point_out_histories(repository, backups)
         with _bytes_of(found.size_bytes, f"Restoring {found.id}") as progress:
             restore(repository, found, directory, progress, identities=identities)
+    complain(
+        "if the cluster is lost, run steled recover before you start this node; only a cluster of one node "
+        "starts on its backup as it is. If a majority is intact, a node needs no backup: steled repair lets "
+        "it copy the data of the others"
+    )
     advise_repeating(f"the backup {found.id}")
     output.printer().item(_shown(found))
 
@@ -332,28 +388,33 @@ def prune(
     *,
     keep: Annotated[int, Parameter(validator=Number(gte=1))],
     cluster: str | None = None,
+    abandon: Annotated[tuple[str, ...], Parameter(negative="")] = (),
     delete_unreadable: Flag = False,
 ) -> None:
     """Delete old backups, and the files that only they use.
 
-    Contents erased from a ledger remain in earlier backups until these are pruned.
+    Contents erased from a ledger remain in earlier backups until these are pruned. After a restore or
+    recovery, the newest backup of each history stays until you abandon that history.
 
     Parameters
     ----------
     keep
-        How many backups to keep, those that contain most.
+        How many backups to keep, those that contain most. Incomplete backups do not count.
     cluster
         Name or id of the cluster whose backups are pruned. Necessary if the place holds backups of several
         clusters. Earlier versions recorded no id: such backups are kept if they may be of several clusters
         with the same name, unless this is their name, or '' for all without an id.
+    abandon
+        Delete all backups of the history that ends with this backup. Writes that only this history has are
+        lost. May be repeated.
     delete_unreadable
         Also delete backups whose manifest is damaged. Without this, nothing is deleted while there is one,
         because it may need any of the files.
     """
     with _opened(place) as repository:
         backups = _some(repository, place)
-        if delete_unreadable:
-            repository.remove_unreadable()
+        if not backups:
+            raise BackupInvalid("nothing was deleted, because no backup is readable: make a new backup first")
         origins = by_origin(backups)
         unsure = mixed(origins) if cluster is None else []
         chosen = [each for each in origins if each not in unsure and (cluster is None or cluster in each)]
@@ -370,31 +431,58 @@ def prune(
             )
         if cluster is not None and not chosen:
             raise UsageError(f"{place} holds no backup of the cluster {cluster!r}: see stele backup list")
-        for origin in chosen:
-            kept = origins[origin][-keep:]
-            if not any(map(repository.has_files, kept)):
-                raise BackupInvalid(
-                    f"nothing was deleted, because files of {', '.join(each.id for each in kept)} are "
-                    "missing: make a new backup first. stele backup verify names the files"
-                )
+        lineages = repository.lineages()
+        clusters = _without([histories_of(origins[each], lineages) for each in chosen], abandon)
+        kept = [_kept(repository, histories, keep) for histories in clusters]
+        if delete_unreadable:
+            repository.remove_unreadable()
         if repository.keeps_versions(backups[-1]):
             complain(
                 f"warning: {place} has versioning enabled, so pruned backups and their erased contents "
                 "can stay readable. Add a lifecycle rule that deletes noncurrent versions"
             )
-        for origin in chosen:
-            repository.remove(origins[origin][:-keep])
+        for origin, histories in zip(chosen, kept, strict=True):
+            record_divergence(repository, histories, lineages)
+            ids = {each.id for history in histories for each in history}
+            repository.remove([each for each in origins[origin] if each.id not in ids])
         if recent := repository.remove_orphans():
             complain(
                 f"kept {plural(recent, 'file')} of an unfinished backup, which may still be running. They "
                 "can contain erased contents: prune again after a day"
             )
-        _point_out_plain(place, repository.backups())
+        left = repository.backups()
+        _point_out_histories(repository, left)
+        _point_out_plain(place, left)
         for origin in unsure:
             complain(
                 f"kept {plural(len(origins[origin]), 'backup')} of an earlier version, which may belong to "
                 f"another cluster named {origin.cluster}: if not, prune them with --cluster ''"
             )
+
+
+def _without(clusters: list[list[History]], abandoned: tuple[str, ...]) -> list[list[History]]:
+    """The histories of each cluster, except those that end with an abandoned backup."""
+    ends = [history[-1].id for histories in clusters for history in histories]
+    if unknown := [each for each in abandoned if each not in ends]:
+        raise UsageError(f"--abandon: no history ends with {unknown[0]!r}: choose from {', '.join(ends)}")
+    left = [[each for each in histories if each[-1].id not in abandoned] for histories in clusters]
+    if not all(left):
+        raise UsageError("--abandon would delete all backups of the cluster: keep one history")
+    return left
+
+
+def _kept(repository: Repository, histories: list[History], keep: int) -> list[History]:
+    """The backups of a cluster that stay. Raises BackupInvalid if the latest are all incomplete."""
+    incomplete = repository.incomplete([each for history in histories for each in history])
+    latest = [each.id for each in histories[-1][-keep:]]
+    if incomplete.issuperset(latest):
+        raise BackupInvalid(
+            f"nothing was deleted, because files of {', '.join(latest)} are missing or archived: make a new "
+            "backup first. stele backup verify names the files"
+        )
+    kept = to_keep(histories, keep, lambda each: each.id not in incomplete)
+    _point_out_incomplete(incomplete & {each.id for history in kept for each in history})
+    return kept
 
 
 @contextmanager

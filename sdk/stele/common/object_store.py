@@ -73,8 +73,15 @@ def open_writer(store: ObjectStore, path: str) -> WritableFile:
     return obstore.open_writer(store, path, buffer_size=_PART_SIZE_BYTES, max_concurrency=_PARTS_MAX)
 
 
+def is_archived(error: Exception) -> bool:
+    """Whether an object cannot be read until it is retrieved from an archive tier."""
+    return re.search("InvalidObjectState|BlobArchived|BlobBeingRehydrated", str(error)) is not None
+
+
 def explain(error: Exception) -> Failure:
     """What to print for an error of a store. obstore appends a dump of its data structures."""
+    if is_archived(error):
+        return Failure("the object is archived: retrieve it from the archive tier", is_unreachable=False)
     summary, _, details = str(error).partition("\n\nDebug source:")
     summary = re.sub(r"<\?xml .*<Message>(.*?)</Message>.*", r"\1", summary, flags=re.DOTALL)
     text = " ".join(summary.split())

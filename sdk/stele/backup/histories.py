@@ -1,0 +1,107 @@
+"""Tell the diverged histories of one cluster apart, and choose the backups to keep.
+
+A restore or recovery begins a history that may lack writes of the former one. Both have the cluster's id, so
+a longer log shows that a backup contains another only within one history.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+import msgspec
+
+from stele.backup.repository import Backup, BackupFile, Lineage, Repository
+
+History = list[Backup]
+"""Backups of which each contains those before it."""
+
+_UNKNOWN = Lineage()
+
+
+def histories_of(backups: list[Backup], lineages: Mapping[str, Lineage]) -> list[History]:
+    """Group the backups of one cluster. The history with the latest backup is last."""
+    found: list[History] = []
+    for backup in sorted(backups, key=lambda each: each.id):
+        continued = [each for each in found if _continues(backup, each, lineages)]
+        history = continued[-1] if continued else []
+        found = [each for each in found if each is not history]
+        found.append(sorted([*history, backup], key=_position))
+    return found
+
+
+def _position(backup: Backup) -> int:
+    """How much of the log a backup has; 0 if the manifest does not say whose log."""
+    return backup.applied_index if backup.cluster_id else 0
+
+
+def _continues(backup: Backup, history: History, lineages: Mapping[str, Lineage]) -> bool:
+    """Whether a backup belongs to a history of earlier backups."""
+    last = history[-1]
+    if not (_position(backup) and _position(last)):
+        return True
+    own, former = lineages.get(backup.id, _UNKNOWN), lineages.get(last.id, _UNKNOWN)
+    if backup.recoveries != last.recoveries or any(each.id in own.diverged_from for each in history):
+        return False
+    if any((each.applied_index, each.files) == (backup.applied_index, backup.files) for each in history):
+        return True
+    # A backup has all writes from before its start, so a shorter log means that the cluster went back.
+    if any(_position(backup) < _position(each) for each in history if each.id not in own.concurrent):
+        return False
+    same_node = [each for each in history if each.node == backup.node]
+    if same_node and _was_rolled_back(same_node[-1], backup):
+        return False
+    if own.restores is not None and former.restores is not None:
+        return own.restores == former.restores
+    # A backup of an earlier version has no lineage, but later backups know the restores of its time.
+    later = [each.restores for backup_id, each in lineages.items() if backup_id >= backup.id]
+    if any(last.id < moment <= backup.id for restores in later for moment in restores or ()):
+        return False
+    was_never_restored = () in later
+    return was_never_restored or not (same_node and _was_replaced(same_node[-1], backup))
+
+
+def _namesakes(earlier: Backup, later: Backup) -> list[tuple[BackupFile, BackupFile]]:
+    """The pairs of table files with the same name. A database never changes such a file."""
+    by_name = {each.name: each for each in earlier.files if each.name.endswith(".sst")}
+    return [(by_name[each.name], each) for each in later.files if each.name in by_name]
+
+
+def _was_replaced(earlier: Backup, later: Backup) -> bool:
+    """Whether a node's files were written anew, by a restore or by a harmless snapshot."""
+    return earlier.database != later.database or any(
+        old.modified_us != new.modified_us for old, new in _namesakes(earlier, later)
+    )
+
+
+def _was_rolled_back(earlier: Backup, later: Backup) -> bool:
+    """Whether a node's volume went back: some files are untouched, but a name was used twice."""
+    pairs = _namesakes(earlier, later)
+    has_untouched = any(old.modified_us == new.modified_us for old, new in pairs)
+    return has_untouched and any(old.sha256 != new.sha256 for old, new in pairs)
+
+
+def to_keep(histories: list[History], count: int, is_complete: Callable[[Backup], bool]) -> list[History]:
+    """The end of each history: `count` complete backups in all, and at least one of each.
+
+    An incomplete backup does not count. It stays while it is recent, because its files may come back.
+    """
+    ids = sorted(each.id for history in histories for each in history)
+    recent = set(ids[-count:])
+    kept = []
+    for history in histories:
+        share = max(1, sum(each.id in recent for each in history))
+        complete = [place for place, each in enumerate(history) if is_complete(each)]
+        start = min(len(history) - share, complete[-share:][0]) if complete else 0
+        kept.append(history[start:])
+    return kept
+
+
+def record_divergence(repository: Repository, kept: list[History], lineages: Mapping[str, Lineage]) -> None:
+    """Keep histories apart after the backups that showed their divergence are deleted."""
+    for history in kept:
+        others = sorted(each.id for other in kept if other is not history for each in other)
+        for backup in history:
+            lineage = lineages.get(backup.id, _UNKNOWN)
+            earlier = tuple(each for each in others if each < backup.id)
+            if not set(earlier) <= set(lineage.diverged_from):
+                repository.set_lineage(backup, msgspec.structs.replace(lineage, diverged_from=earlier))
