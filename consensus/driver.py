@@ -19,13 +19,14 @@ from consensus import limits
 from consensus.log.store import LogStore
 from consensus.raft.core import RaftCore
 from consensus.raft.messages import Outgoing
+from consensus.sync_watch import SyncWatch
 
 
 class Driver:
     """Runs the passes of one core.
 
     `send` gets the messages of each step. `on_done` is called after each pass. `on_failed` gets the exception
-    that ended a pass, which is final.
+    that ended a pass, which is final. `on_sync` gets the seconds of each sync.
     """
 
     def __init__(
@@ -36,8 +37,10 @@ class Driver:
         send: Callable[[Outgoing], None],
         on_done: Callable[[], None],
         on_failed: Callable[[BaseException], None],
+        on_sync: Callable[[float], None] = lambda took_s: None,
     ) -> None:
         self.core = core
+        self.syncs = SyncWatch(core.state, on_sync)
         self.loop = asyncio.get_running_loop()
         self._log_store = log_store
         self._send = send
@@ -53,9 +56,16 @@ class Driver:
         self._waiting: deque[tuple[Callable[[RaftCore], None], int]] = deque()
         self._waiting_size_bytes = 0
 
+    @property
+    def is_syncing(self) -> bool:
+        """Whether a sync runs on the thread, so that messages wait."""
+        return self._syncing is not None
+
     def start(self) -> None:
         """Ticks until it is stopped."""
         self._timer = self.loop.call_later(self.core.state.timing.tick_s, self.start)
+        if self.is_syncing:
+            self.syncs.tick()
         self.schedule()
 
     def schedule(self) -> None:
@@ -111,9 +121,11 @@ class Driver:
                     continue
                 if not self._syncs_at_once(size_bytes):
                     self._syncing = steps
+                    self.syncs.began()
                     self._thread.submit(self._sync).add_done_callback(self._sync_done)
                     return
                 self._sync()
+                self.syncs.ended(self._sync_took_s)
                 self.core.synced()
         except BaseException as error:
             self._on_failed(error)
@@ -147,6 +159,7 @@ class Driver:
             self._on_failed(error)
             return
         again, self._scheduled = self._scheduled or bool(self._waiting), False
+        self.syncs.ended(self._sync_took_s)
         self.core.synced()
         self._run(steps)
         while self._waiting and self._syncing is None and not self._stopped:

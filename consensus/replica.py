@@ -1,6 +1,9 @@
 """One member of a Raft group on the running event loop.
 
 Joins RaftCore, its driver and the TCP transport.
+
+The core handles no message during a sync, so it cannot step down while its disk hangs. The replica therefore
+looks at the waiting messages. Once they show a later leader, it gives way without the core.
 """
 
 from __future__ import annotations
@@ -10,17 +13,28 @@ import logging
 import random
 import socket
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
+from typing import NamedTuple
 
 from consensus import limits
 from consensus.config import Address, MemberStatus, Peer, ReplicaConfig, ReplicaStatus, Role, Timing
 from consensus.driver import Driver
-from consensus.errors import LeftBehind, MalformedMessage, ReplicaStopped
+from consensus.errors import LeftBehind, MalformedMessage, NotLeader, OutcomeUnknown, ReplicaStopped
 from consensus.log.durable_log import DurableLog
 from consensus.log.store import LogStore
 from consensus.membership import Location, Member, Membership, MembershipInvalid, MembershipRefused
 from consensus.raft.core import RaftCore
-from consensus.raft.messages import Message, Notice, Outgoing, size_of
+from consensus.raft.messages import (
+    Append,
+    AppendResponse,
+    InstallSnapshot,
+    Message,
+    Notice,
+    Outgoing,
+    size_of,
+)
+from consensus.raft.proposals import fail
 from consensus.raft.snapshot import Snapshot, SnapshotSink, SnapshotSource
 from consensus.raft.state import State
 from consensus.state_machine import StateMachine
@@ -49,6 +63,14 @@ __all__ = [
 logger = logging.getLogger(__name__)
 
 
+_Request = Callable[[RaftCore, asyncio.Future[object]], object]
+
+
+class _Leader(NamedTuple):
+    id: str
+    term: int
+
+
 class Replica:
     """A member that proposes, replicates and applies. Use it on one event loop only.
 
@@ -61,6 +83,7 @@ class Replica:
     `cluster_id` returns the id of the cluster whose data the state machine has, "" for none. Servers whose
     ids differ never exchange messages.
     `recovery_proof` (wire/handshake.py): without it, members that a disaster recovery gave up do not stop.
+    `on_sync` gets the seconds of each sync of the log.
     """
 
     def __init__(
@@ -78,10 +101,12 @@ class Replica:
         listen_socket: socket.socket | None = None,
         cluster_id: Callable[[], str] = lambda: "",
         recovery_proof: RecoveryProof = lambda *_: b"",
+        on_sync: Callable[[float], None] = lambda took_s: None,
     ) -> None:
         self._config = config
         self._log_store = log_store
         self._on_fatal = on_fatal
+        self._on_sync = on_sync
         self._cluster_id_of_data = cluster_id
         self._cluster_id = ""
         self._clock = clock
@@ -106,6 +131,9 @@ class Replica:
         self._memberships: tuple[Membership, ...] = ()
         self._notice_callbacks: list[Callable[[str, bytes], None]] = []
         self._driver: Driver | None = None
+        self._proposed: set[asyncio.Future[object]] = set()
+        self._later_leader: _Leader | None = None
+        """A leader whose messages wait for a long sync, so that the core does not know it yet."""
         self._was_leader = False
         self._had_leader = False
         self._stopped = False
@@ -117,7 +145,12 @@ class Replica:
         clock = self._clock or asyncio.get_running_loop().time
         core = self._new_core(log=DurableLog(self._log_store), clock=clock)
         self._driver = Driver(
-            core, self._log_store, send=self._send, on_done=self._announce, on_failed=self._die
+            core,
+            self._log_store,
+            send=self._send,
+            on_done=self._announce,
+            on_failed=self._die,
+            on_sync=self._on_sync,
         )
         self._memberships = core.state.known_memberships
         self._cluster_id = self._cluster_id_of(core.state)
@@ -140,7 +173,9 @@ class Replica:
     @property
     def is_leader(self) -> bool:
         """Whether this member leads, as far as it knows. Another one may already have been elected."""
-        return not self._stopped and self._driver is not None and self._driver.core.state.leads
+        if self._stopped or self._driver is None:
+            return False
+        return self._later_leader is None and self._driver.core.state.leads
 
     @property
     def is_new_leader(self) -> bool:
@@ -152,7 +187,19 @@ class Replica:
 
     @property
     def leader_id(self) -> str | None:
-        return None if self._stopped or self._driver is None else self._driver.core.state.leader_id
+        if self._stopped or self._driver is None:
+            return None
+        return self._driver.core.state.leader_id if self._later_leader is None else self._later_leader.id
+
+    @property
+    def is_disk_stalled(self) -> bool:
+        """Whether a sync has been running for seconds."""
+        return self._driver is not None and self._driver.syncs.is_stalled
+
+    @property
+    def faster_voter_ids(self) -> list[str]:
+        """The voters that should lead instead, if this leader's disk is much slower than theirs."""
+        return self._running().syncs.faster_ids if self.is_leader else []
 
     @property
     def counters(self) -> Counters:
@@ -189,7 +236,7 @@ class Replica:
         Raises NotLeader, ProposalTooLarge, TooManyProposals, ReplicaStopped. The future fails with
         OutcomeUnknown when leadership is lost first: the payload may still be committed later, or never.
         """
-        return self._ask(lambda core, future: core.propose(payload, future))
+        return self._commit(lambda core, future: core.propose(payload, future))
 
     async def read_barrier(self) -> None:
         """Waits until a read of the local state machine is linearizable.
@@ -263,11 +310,11 @@ class Replica:
         `voter` and `returning` of `member` are ignored. Raises NotLeader, MembershipRefused, OutcomeUnknown,
         TooManyProposals, ReplicaStopped, and MembershipInvalid when a field of `member` is too long.
         """
-        await self._ask(lambda core, future: core.changes.add_learner(member, future))
+        await self._commit(lambda core, future: core.changes.add_learner(member, future))
 
     async def make_standby(self, member_id: str) -> None:
         """Makes a learner a standby; returns when committed. Raises like `add_learner`."""
-        await self._ask(lambda core, future: core.changes.make_standby(member_id, future))
+        await self._commit(lambda core, future: core.changes.make_standby(member_id, future))
 
     async def check_cluster(self, member: Member) -> None:
         """Raises ClusterDiffers or LeftBehind if a server has the data of another cluster."""
@@ -275,7 +322,7 @@ class Replica:
 
     async def promote(self, member_id: str) -> None:
         """Makes a learner a voter; returns when committed. Raises like `add_learner`."""
-        await self._ask(lambda core, future: core.changes.promote(member_id, future))
+        await self._commit(lambda core, future: core.changes.promote(member_id, future))
 
     async def remove(self, member_id: str) -> None:
         """Removes a member and retires its id; returns when the change is committed.
@@ -283,11 +330,14 @@ class Replica:
         A leader may remove itself: it then transfers the leadership and steps down. Raises like
         `add_learner`.
         """
-        await self._ask(lambda core, future: core.changes.remove(member_id, future))
+        await self._commit(lambda core, future: core.changes.remove(member_id, future))
 
     def status(self) -> ReplicaStatus:
         """Raises ReplicaStopped before `start`."""
-        return self._started().status()
+        status, leader = self._started().status(), self._later_leader
+        if leader is None:
+            return status
+        return replace(status, role=Role.FOLLOWER, leader_id=leader.id, term=leader.term)
 
     # Called by the transport.
 
@@ -296,8 +346,38 @@ class Replica:
             if not self._stopped:
                 for callback in self._notice_callbacks:
                     callback(peer_id, message.body)
-        elif not self._submit(lambda core: self._take(core, peer_id, message), size_of(message)):
+            return
+        if not self._submit(lambda core: self._take(core, peer_id, message), size_of(message)):
             self._transport.counters.messages_dropped += 1
+        if self._driver is not None and self._driver.is_syncing and not self._stopped:
+            self._preview(self._driver, peer_id, message)
+
+    def _preview(self, driver: Driver, peer_id: str, message: Message) -> None:
+        """Learns from a message that waits for a sync. Raft's state does not change."""
+        state = driver.core.state
+        if isinstance(message, AppendResponse):
+            driver.syncs.answered(peer_id, message)
+        elif isinstance(message, Append | InstallSnapshot):
+            known_term = state.term if self._later_leader is None else self._later_leader.term
+            if message.term > known_term and driver.syncs.running_s >= state.timing.heartbeat_s:
+                self._give_way(driver, _Leader(peer_id, message.term))
+
+    def _give_way(self, driver: Driver, leader: _Leader) -> None:
+        """Fails what is pending, and names `leader` until the core has got its message."""
+
+        def forget(_: RaftCore) -> None:
+            if self._later_leader is leader:
+                self._later_leader = None
+
+        reason = f"{leader.id} became the leader while {self._config.node_id} waited for its disk"
+        logger.warning("%s", reason)
+        self._later_leader = leader
+        driver.submit(forget)
+        for future in self._proposed:
+            fail(future, OutcomeUnknown(reason))
+        driver.core.reads.fail(reason)
+        driver.core.transfer.fail(reason)
+        self._tell_leadership()
 
     def _take(self, core: RaftCore, peer_id: str, message: Message) -> None:
         try:
@@ -343,9 +423,18 @@ class Replica:
             raise ReplicaStopped("this replica is not running")
         return self._driver
 
-    def _ask(self, request: Callable[[RaftCore, asyncio.Future[object]], object]) -> asyncio.Future[object]:
+    def _commit(self, request: _Request) -> asyncio.Future[object]:
+        """As `_ask`, for a request that appends an entry."""
+        future = self._ask(request)
+        self._proposed.add(future)
+        future.add_done_callback(self._proposed.discard)
+        return future
+
+    def _ask(self, request: _Request) -> asyncio.Future[object]:
         """Makes a request to the core; the returned future is its completion."""
         driver = self._running()
+        if self._later_leader is not None:
+            raise NotLeader(self._later_leader.id)
         future: asyncio.Future[object] = driver.loop.create_future()
         request(driver.core, future)
         driver.schedule()

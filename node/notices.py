@@ -116,6 +116,11 @@ def is_about_time(body: bytes) -> bool:
     return body[1:2] in (b"\x04", b"\x05")
 
 
+def is_keys_held(body: bytes) -> bool:
+    """Whether a notice is KeysHeld, without decoding it."""
+    return body[1:2] == b"\x07"
+
+
 def is_about_disks(body: bytes) -> bool:
     """Whether a notice is DiskLow, without decoding it."""
     return body[1:2] == b"\x08"

@@ -145,6 +145,12 @@ class Metrics:
             buckets=_COMMANDS_BUCKETS,
             registry=self.registry,
         )
+        self.syncs = Histogram(
+            "stele_raft_sync_seconds",
+            "Time of a sync of the Raft log to disk.",
+            buckets=_LATENCY_BUCKETS_S,
+            registry=self.registry,
+        )
         self._group_bytes = Counter(
             "stele_commit_bytes", "Bytes of commands proposed.", registry=self.registry
         )

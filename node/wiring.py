@@ -27,6 +27,7 @@ from node.api.edge.canonicalizer import Canonicalizer
 from node.api.edge.denials import Denials
 from node.api.edge.forward import Forwarder
 from node.api.edge.gate import Gate
+from node.api.edge.leader_reach import LeaderReach
 from node.api.edge.router import Router
 from node.api.edge.server import Dispatcher, RequestHandler
 from node.api.edge.web_pages import WebPages
@@ -168,6 +169,7 @@ class Services:
             tls=self.raft_tls,
             cluster_id=partial(cluster_id, store),
             recovery_proof=lambda *ids: recovery_proof(self.signing.log_key(), *ids),
+            on_sync=self.metrics.syncs.observe,
         )
 
     def _wire_ledger(self, config: Config, store: Store, replica: Replica) -> None:
@@ -296,6 +298,7 @@ class Services:
         self.canonicalizer = Canonicalizer()
         self.bodies = Bodies(self.canonicalizer, gate.check_again, store.declaration)
         leaders_view = LeadersView(config, replica, self.reads, forwarder)
+        self.leader_reach = LeaderReach(replica, forwarder)
         self.health = Health(
             config,
             replica,
@@ -313,6 +316,7 @@ class Services:
             self.read_log,
             self.provider,
             self.expiry_pause,
+            self.leader_reach,
         )
         self.streams = ChangeStreams(
             config, self.machine, replica, self.health, self.views, self.metrics, SharedEvents(), gate

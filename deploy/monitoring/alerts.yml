@@ -66,6 +66,13 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is nearly full: it accepts no writes as leader"
           action: "Give it a larger disk (docs/runbooks/hosts.md, A disk is full)"
+      - alert: SteleDiskSlow
+        expr: rate(stele_raft_sync_seconds_sum[5m]) / rate(stele_raft_sync_seconds_count[5m]) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A sync takes {{ $value | humanizeDuration }} on {{ $labels.instance }}"
+          action: "If it leads, run stele cluster transfer. Check the volume (docs/runbooks/README.md, A disk is slow or hangs)"
       - alert: SteleDiskLow
         expr: stele_disk_free_bytes < 2 * stele_disk_reserve_bytes
         for: 1m

@@ -303,3 +303,20 @@ tests:
             exp_annotations:
               summary: "n0 has not finished a round of its scrub for two weeks"
               action: "Raise or remove scrub_rows_per_s (docs/runbooks/README.md, The scrub is overdue)"
+  # n0 is slow, n1 has one long sync, and n2 is idle.
+  - interval: 1m
+    input_series:
+      - {series: 'stele_raft_sync_seconds_sum{instance="n0"}', values: "0+40x15"}
+      - {series: 'stele_raft_sync_seconds_count{instance="n0"}', values: "0+100x15"}
+      - {series: 'stele_raft_sync_seconds_sum{instance="n1"}', values: "0x10 30x5"}
+      - {series: 'stele_raft_sync_seconds_count{instance="n1"}', values: "0+1x15"}
+      - {series: 'stele_raft_sync_seconds_sum{instance="n2"}', values: "9x15"}
+      - {series: 'stele_raft_sync_seconds_count{instance="n2"}', values: "9x15"}
+    alert_rule_test:
+      - alertname: SteleDiskSlow
+        eval_time: 14m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n0}
+            exp_annotations:
+              summary: "A sync takes 400ms on n0"
+              action: "If it leads, run stele cluster transfer. Check the volume (docs/runbooks/README.md, A disk is slow or hangs)"

@@ -26,6 +26,7 @@ from node.trust.keys.hardware_key_files import outdated_setting
 from node.trust.keys.key_journal import KeyJournal
 from node.trust.keys.key_publishing import KeyPublishing
 from node.trust.keys.own_keys import LogKeys, ReplicaKeys
+from node.trust.keys.voter_keys import VoterKeys
 from node.trust.quorum import CosignerQuorum
 from stele.format.answer import sign_answer
 from stele.hardware import HardwareKeyError
@@ -76,6 +77,9 @@ class Signing:
             time_s=time.time,
             on_statement=self.publishing.stated,
             voters=lambda: replica.membership.voter_ids,
+        )
+        self.voter_keys = VoterKeys(
+            config.node_id, replica, self.keys.history, lambda: own.keys.verifier_keys
         )
         self._config = config
         self._store = store
@@ -235,7 +239,7 @@ class Signing:
         self._work.set()
 
     def _notice(self, peer_id: str, body: bytes) -> None:
-        if not (is_about_time(body) or is_about_disks(body)):
+        if not (is_about_time(body) or is_about_disks(body) or self.voter_keys.take(peer_id, body)):
             self.cosigning.take(peer_id, body)
             self._work.set()
 

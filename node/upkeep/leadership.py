@@ -2,11 +2,14 @@
 
 For example, clients could not verify the writes of a leader that lacks the log key. The node also notifies
 the others that it declines leadership, so that none transfers it to this node.
+
+A leader with a slow disk hands over to a faster voter, but does not decline: it is better than no leader.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 
 import structlog
@@ -18,6 +21,12 @@ _log = structlog.get_logger("node.leadership")
 
 CHECK_PERIOD_S = 1.0
 
+SLOW_DISK_PAUSE_S = 300.0
+"""A node hands over for a slow disk at most once in this time, since the load of leading may be the cause."""
+
+SLOW_DISK_RETRY_S = 10.0
+"""The pause after a failed attempt, which has held up writes."""
+
 
 class Leadership:
     """Declines and transfers the leadership while this node has a fault, as a background task.
@@ -28,6 +37,7 @@ class Leadership:
     def __init__(self, replica: Replica, *faults: Callable[[], str | None]) -> None:
         self._replica = replica
         self._faults = faults
+        self._keep_until_s = -math.inf
 
     async def run(self) -> None:
         declined = False
@@ -43,10 +53,27 @@ class Leadership:
             declined = declines
             if declines and self._replica.is_leader:
                 await self._hand_over()
+            else:
+                await self.leave_slow_disk(asyncio.get_running_loop().time())
             await asyncio.sleep(CHECK_PERIOD_S)
 
-    async def _hand_over(self) -> None:
+    async def leave_slow_disk(self, now_s: float) -> None:
+        """Transfer the leadership to a voter with a much faster disk, if there is one."""
+        faster_ids = self._replica.faster_voter_ids
+        if not faster_ids or now_s < self._keep_until_s:
+            return
+        _log.warning("this leader's disk is slow", faster=faster_ids)
+        self._keep_until_s = now_s + SLOW_DISK_RETRY_S
+        for target_id in faster_ids:
+            # On a slow disk, a transfer may time out although it has worked.
+            if await self._hand_over(target_id) or not self._replica.is_leader:
+                self._keep_until_s = now_s + SLOW_DISK_PAUSE_S
+                return
+
+    async def _hand_over(self, target_id: str | None = None) -> bool:
         try:
-            _log.warning("leadership transferred", to=await self._replica.transfer_leadership())
+            _log.warning("leadership transferred", to=await self._replica.transfer_leadership(target_id))
         except ConsensusError as error:
             _log.debug("could not transfer leadership", reason=str(error))
+            return False
+        return True

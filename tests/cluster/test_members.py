@@ -7,6 +7,7 @@ import os
 import shutil
 import signal
 from collections.abc import Awaitable, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -238,7 +239,15 @@ def bring_back(stele: Stele, lost: JoiningNode, act: Callable[[Path], None]) -> 
     """Start a node that has nothing left but its settings, which name a founder that is gone."""
     lost.stop()
     act(lost.directory / "data")
+    has_key = (lost.directory / "data/cosigner-key.pem").exists()
     lost.start()
+    if not has_key:
+        cure = f"retire-replica {lost.id}"
+        eventually(
+            lambda: cure in stele("status", "--wait", "--wait-s", "0.1").err, "only its key is missing"
+        )
+        with ThreadPoolExecutor(1) as thread:  # The command needs an event loop of its own.
+            thread.submit(steled, "keys", *cure.split(), "--config", lost.directory / "steled.toml").result()
     whole = stele("status", "--wait")
     assert whole.code == 0, whole.err
 

@@ -9,6 +9,7 @@ import sys
 import pytest
 
 from tests.cluster.members import Members
+from tests.commands import steled
 from tests.waiting import eventually
 
 
@@ -33,6 +34,8 @@ def emptied(members: Members, node_id: str) -> None:
     members.kill(node_id)
     shutil.rmtree(members.root / node_id)
     members.start(node_id)
+    eventually(lambda: members.ask(node_id, "GET", "/livez")[0] == 200, "it listens")
+    steled("keys", "retire-replica", node_id, "--config", members.root / f"{node_id}.toml")
     members.until_whole()
 
 

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import shutil
 import time
 
 import pytest
 
 from stele.client import Client, SteleError
 from tests.cluster.members import LEDGER, Members
+from tests.commands import steled
 from tests.waiting import eventually
 
 GAP_S_MAX = 2.0
@@ -67,6 +69,30 @@ async def test_writes_hardly_pause_while_every_node_is_restarted(members: Member
     await loading
     assert load.failed == []
     assert load.longest_gap_s < GAP_S_MAX, gaps
+
+
+def test_the_checks_wait_until_a_voter_on_a_new_disk_cosigns(members: Members) -> None:
+    emptied, intact = sorted(members.http.keys() - {members.leader()})
+    members.kill(emptied)
+    shutil.rmtree(members.root / emptied)
+    members.start(emptied)
+    cure = f"retire-replica {emptied}"
+    for node_id, path in (
+        (emptied, "/readyz?for=majority"),
+        (intact, "/readyz?for=restart"),
+        (intact, "/v1/cluster?consistency=strong"),
+    ):
+
+        def is_refused(node_id: str = node_id, path: str = path) -> bool:
+            answer = members.ask(node_id, "GET", path)[1] or {}
+            return cure in str(answer.get("detail") or answer.get("missing"))
+
+        eventually(is_refused, f"{path} names the cure")
+    assert members.stele("cluster", "status", "--wait", "--wait-s", "0.1").code == 5
+    eventually(lambda: members.ask(intact, "GET", "/readyz?for=majority")[0] == 200, "the others are ready")
+    steled("keys", "retire-replica", emptied, "--config", members.root / f"{emptied}.toml")
+    members.until_whole()
+    eventually(lambda: members.ask(emptied, "GET", "/readyz?for=restart")[0] == 200, "the next may restart")
 
 
 def test_a_node_that_the_majority_needs_says_so_when_it_is_stopped(members: Members) -> None:

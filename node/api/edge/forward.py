@@ -15,6 +15,7 @@ import io
 import ssl
 import time
 from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from typing import Any, cast
 
 import aiohttp
@@ -114,7 +115,9 @@ class Forwarder:
         self._new_transaction_id = new_transaction_id
         self._replica = replica
         self._node_id = node_id
-        self._url_of_node = url_of_node
+        self.url_of_node = url_of_node
+        self.unanswered: set[str] = set()
+        """The nodes that have not responded since the last request to them began."""
         # There is at most one connection for each client (node/upkeep/open_files.py). With a smaller limit,
         # slow clients could occupy all connections, and block the others.
         self._session = aiohttp.ClientSession(
@@ -152,7 +155,7 @@ class Forwarder:
         timer: asyncio.TimerHandle | asyncio.Task[None]
 
         async def probe(node_id: str) -> None:
-            while await self.get(node_id, _LIVENESS_PATH, limits.READ_TIMEOUT_S) is not None:  # noqa: ASYNC110
+            while await self.is_alive(node_id):  # noqa: ASYNC110
                 await asyncio.sleep(FORWARD_LEADER_POLL_S)
             patience.reschedule(loop.time())
 
@@ -189,7 +192,7 @@ class Forwarder:
         if leader_id is None or leader_id == self._node_id:
             self.check_membership()
             raise Problem("no-leader", _why_no_leader(self._node_id, self._replica.membership))
-        url = self._url_of_node(leader_id)
+        url = self.url_of_node(leader_id)
         if url is None:
             raise Problem(
                 "no-leader",
@@ -209,7 +212,7 @@ class Forwarder:
         membership = self._replica.membership
         if membership.get(self._node_id) is None and self._node_id in membership.retired:
             voters = membership.voters[:_NAMED_MAX]
-            others = " or ".join(self._url_of_node(each.id) or each.http for each in voters)
+            others = " or ".join(self.url_of_node(each.id) or each.http for each in voters)
             raise Problem(
                 "not-a-member",
                 f"{self._node_id} was removed from the cluster; send requests to a member, such as {others}",
@@ -227,23 +230,44 @@ class Forwarder:
         }
         if "Authorization" not in headers and call.principal.name != NOBODY.name:
             headers |= self._vouch("GET", WHOAMI_PATH, call.principal.name)
+        self.unanswered.add(leader_id)
         try:
             timeout = aiohttp.ClientTimeout(total=limits.READ_TIMEOUT_S)
-            async with self._session.get(
-                URL(url + WHOAMI_PATH),
-                headers=headers,
-                timeout=timeout,
-                ssl=self._trusted(),
-                allow_redirects=False,
-            ) as answer:
+            async with (
+                self._until_replaced(leader_id),
+                self._session.get(
+                    URL(url + WHOAMI_PATH),
+                    headers=headers,
+                    timeout=timeout,
+                    ssl=self._trusted(),
+                    allow_redirects=False,
+                ) as answer,
+            ):
+                self.unanswered.discard(leader_id)
                 _check_vouch_accepted(call, answer.status)
                 return answer.status, await answer.read()
         except (aiohttp.ClientError, TimeoutError, UnicodeError) as error:
             raise Problem(
                 "no-leader",
-                f"only the leader, {leader_id}, knows these credentials, and it did not answer: {error}",
-                leader=leader_id,
+                f"the leader, {leader_id}, must admit this request, and did not answer at {url}: {error}",
+                leader=self._replica.leader_id or UNSET,
             ) from error
+
+    @asynccontextmanager
+    async def _until_replaced(self, leader_id: str) -> AsyncIterator[None]:
+        """Raise TimeoutError once another node leads."""
+
+        async def watch() -> None:
+            while self._replica.leader_id in (None, leader_id):  # noqa: ASYNC110
+                await asyncio.sleep(FORWARD_LEADER_POLL_S)
+            patience.reschedule(asyncio.get_running_loop().time())
+
+        async with asyncio.timeout(None) as patience:
+            watching = asyncio.create_task(watch())
+            try:
+                yield
+            finally:
+                watching.cancel()
 
     async def _pass_on(self, call: Call, leader_id: str | None, whole: bytes | None) -> Response:
         leader_id, url = self._url_of_leader(call, leader_id)
@@ -253,6 +277,7 @@ class Forwarder:
             open_transaction = call.named("tx")
             call.tx = bytes.fromhex(open_transaction) if open_transaction else self._new_transaction_id()
         body = _Body(call)
+        self.unanswered.add(leader_id)
         try:
             async with self._session.request(
                 call.method,
@@ -264,6 +289,7 @@ class Forwarder:
                 ssl=self._trusted(),
             ) as upstream:
                 body.answered(upstream)
+                self.unanswered.discard(leader_id)
                 _check_vouch_accepted(call, upstream.status)
                 answer = await _relay(call, upstream)
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError, UnicodeError) as error:
@@ -291,12 +317,17 @@ class Forwarder:
             _explain(answer, leader_id)
         return answer
 
+    async def is_alive(self, node_id: str) -> bool:
+        """Whether another node answers a probe at its HTTP address."""
+        return await self.get(node_id, _LIVENESS_PATH, limits.READ_TIMEOUT_S) is not None
+
     async def get(self, node_id: str, path: str, timeout_s: float) -> bytes | None:
         """GET `path` from another node; None without a 200 answer in time."""
-        url = self._url_of_node(node_id)
+        url = self.url_of_node(node_id)
         if url is None:
             return None
         headers = {"Accept-Encoding": "identity", **self._node_requests.headers("GET", path, NODE.name)}
+        self.unanswered.add(node_id)
         try:
             timeout = aiohttp.ClientTimeout(total=timeout_s)
             async with self._session.get(
@@ -306,6 +337,7 @@ class Forwarder:
                 ssl=self._trusted(),
                 allow_redirects=False,
             ) as answer:
+                self.unanswered.discard(node_id)
                 return await answer.read() if answer.status == 200 else None
         except (aiohttp.ClientError, TimeoutError, UnicodeError):  # The last: no host has such a name.
             return None
@@ -315,7 +347,7 @@ class Forwarder:
 
         Returns status and body, or 0 and the reason for which there is no response.
         """
-        url = self._url_of_node(node_id)
+        url = self.url_of_node(node_id)
         if url is None:
             return 0, b"its address is unknown"
         headers = {"Accept-Encoding": "identity", "Content-Type": "application/json"}

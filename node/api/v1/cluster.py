@@ -13,9 +13,11 @@ from node.api.edge.parameters import Consistency, Query
 from node.api.edge.route import Call, Routes
 from node.api.v1 import cluster_schemas
 from node.api.v1.cluster_view import cluster_view
+from node.api.v1.restarts import healthy_voter_ids
 from node.config import Config
 from node.ledger.reads import Reads
 from node.problems import Problem
+from node.trust.signing import Signing
 from node.upkeep.clocks import Clocks
 from node.upkeep.disk_space import DiskSpace
 from node.upkeep.membership import with_addresses
@@ -42,6 +44,7 @@ async def get_cluster(
     disk_space: DiskSpace,
     standby_lag: StandbyLag,
     store: Store,
+    signing: Signing,
 ) -> WholeAnswer[ClusterStatus]:
     """Get the state of the cluster.
 
@@ -59,6 +62,8 @@ async def get_cluster(
         disk_space.warnings(),
         standby_lag.lags_s(),
     )
+    if query.consistency == "strong" and view.missing == []:
+        view = replace(view, missing=await signing.voter_keys.missing(healthy_voter_ids(view)))
     if config.node_id in membership.standby_ids:
         last_us = max((each.last_at for each in store.machine.ledgers.values()), default=0)
         view = replace(view, last_block_at=datetime_of(last_us) if last_us else None)

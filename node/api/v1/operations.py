@@ -18,11 +18,12 @@ from node.access.provider import Provider
 from node.access.read_log import ReadLog
 from node.api.edge.answers import WholeAnswer, answer, answer_struct, encode
 from node.api.edge.gate import Gate
+from node.api.edge.leader_reach import LeaderReach
 from node.api.edge.openapi import build_document
 from node.api.edge.parameters import Query
 from node.api.edge.route import JSON, TEXT, Call, Content, Route, Routes
 from node.api.v1 import schemas
-from node.api.v1.restarts import LeadersView, no_margin, not_counted
+from node.api.v1.restarts import LeadersView, healthy_voter_ids, no_margin, not_counted
 from node.config import Config
 from node.ledger.past import Past
 from node.problems import Problem
@@ -42,6 +43,7 @@ from storage.store import Store
 
 API_VERSION = "v1"
 _DOCS_PAGE = files("node.api.v1").joinpath("docs.html").read_bytes()
+_DISK_STALLED = "a sync of this node's log has been running for seconds: check the disk"
 
 ROUTES = Routes("operations", "")
 
@@ -63,8 +65,8 @@ class ReadinessQuery(Query, kw_only=True, frozen=True, rename={"purpose": "for"}
         Literal["requests", "majority", "restart"],
         Meta(
             description="requests: the node can serve requests, itself or through the leader. majority: it "
-            "also counts towards the majority. restart: the cluster also survives the stop of any one voter, "
-            "so the next node can be restarted."
+            "also counts towards the majority, and cosigns. restart: the cluster also survives the stop of "
+            "any one voter, and the other voters cosign, so the next node can be restarted."
         ),
     ] = "requests"
 
@@ -94,6 +96,7 @@ class Health:
     read_log: ReadLog
     provider: Provider
     expiry_pause: ExpiryPause
+    leader_reach: LeaderReach
     draining = False
     """Whether the node is shutting down."""
 
@@ -109,6 +112,9 @@ class Health:
             raise Problem("not-a-member", "the node waits to be added to a cluster, or was removed from it")
         if self.replica.leader_id is None:
             raise Problem("no-leader", "the node knows no leader")
+        # Clients of the only voter have no better node to turn to.
+        if self.replica.is_disk_stalled and self.replica.membership.voter_ids != {self.config.node_id}:
+            raise Problem("not-caught-up", _DISK_STALLED)
         if self.sink.offered_index and self.replica.status().applied_index < self.sink.offered_index:
             raise Problem("not-caught-up", "the node is far behind, and needs a snapshot from the leader")
         unsigned = self.signing.publishing.why_unsigned()
@@ -123,16 +129,20 @@ class Health:
         cluster = await self.leaders_view.ask(confirmed=True)
         if cluster is None:
             raise Problem("no-leader", "no leader answers, and only it knows the progress of the members")
-        why = not_counted(cluster, self.config.node_id)
+        why = not_counted(cluster, self.config.node_id) or await self.signing.voter_keys.why_unready()
         if why is not None:
             raise Problem("not-counted", why)
         return cluster
 
     async def check_restart(self) -> None:
         """Raise Problem unless this node counts towards the majority, and the next one may be restarted."""
-        why = no_margin(await self.check_majority())
+        cluster = await self.check_majority()
+        why = no_margin(cluster)
         if why is not None:
             raise Problem("no-margin", why)
+        missing = await self.signing.voter_keys.missing(healthy_voter_ids(cluster))
+        if missing:
+            raise Problem("no-margin", "; ".join(missing))
 
     def alarms(self) -> list[Alarm]:
         """Conditions that need an operator's attention while the node can serve (docs/operate/monitor.md)."""
@@ -141,6 +151,8 @@ class Health:
             "timestamps-failing": self.timestamping.alarms(),
             "ledger-time-ahead": self.past.alarms(),
             "disk-low": [self.disk_space.alarm()],
+            "disk-stalled": [_DISK_STALLED] if self.replica.is_disk_stalled else [],
+            "leader-unreachable": [self.leader_reach.alarm()],
             "open-files-low": [few_open_files()],
             "certificate": self.expiry.alarms(),
             "approvers-file-invalid": self.approvers.alarms(),

@@ -51,6 +51,10 @@ class LeadersView:
         return cluster_view(self.config.cluster, replica.status(), replica.membership, {}, [], {})
 
 
+def healthy_voter_ids(cluster: ClusterStatus) -> list[str]:
+    return [each.id for each in cluster.members if each.voter and each.healthy]
+
+
 def not_counted(cluster: ClusterStatus, node_id: str) -> str | None:
     """Why this node does not count towards the majority; None if it does."""
     own = next((each for each in cluster.members if each.id == node_id), None)

@@ -53,8 +53,8 @@ def cluster_status(
     lose
         Ask about one zone: would the cluster survive its loss now? Exit code 4 means no, with the reason.
     wait
-        Wait until the next node may be restarted: there is a leader, every voter is up and caught up, and no
-        membership change is in progress. It does not wait for alarms to end.
+        Wait until the next node may be restarted: there is a leader, every voter is up, has caught up and
+        cosigns, and no membership change is in progress. It does not wait for other alarms to end.
     wait_s
         Timeout for --wait, in seconds; then exit code 5.
     """

@@ -83,7 +83,7 @@ def starting_members(connection: Connection, status: ClusterStatus) -> list[str]
 def wait_until_whole(client: BlockingClient, connection: Connection, wait_s: float) -> ClusterStatus:
     """Wait until the leader reports full redundancy.
 
-    Every voter is then up and has nearly all of the log. Raises Unavailable after `wait_s`.
+    Every voter is then up, has nearly all of the log, and cosigns. Raises Unavailable after `wait_s`.
     """
 
     def look(bar: Meter) -> ClusterStatus | str:

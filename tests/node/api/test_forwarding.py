@@ -525,7 +525,7 @@ def test_a_write_that_a_frozen_leader_has_says_how_to_find_out(
     with socket.create_server(("127.0.0.1", 0)) as frozen, ThreadPoolExecutor(1) as thread:
         url = f"http://127.0.0.1:{frozen.getsockname()[1]}"
         with monkeypatch.context() as freezing:
-            freezing.setattr(follower.node.services.forwarder, "_url_of_node", lambda _node_id: url)
+            freezing.setattr(follower.node.services.forwarder, "url_of_node", lambda _node_id: url)
             asked = thread.submit(follower.ask, "PUT", path, {"n": 1})
             connection, _ = frozen.accept()
             successor = leader.ask("POST", "/v1/cluster/transfer").json["leader"]

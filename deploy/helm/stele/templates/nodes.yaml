@@ -55,7 +55,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # Whether the node counts for the majority: the disruption budget then keeps the others running.
+          # Whether the node counts for the majority and cosigns: the disruption budget then keeps the others running.
           readinessProbe:
             httpGet: {path: "/readyz?for=majority", port: http, scheme: HTTPS}
             periodSeconds: 5

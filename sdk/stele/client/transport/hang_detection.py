@@ -73,11 +73,10 @@ class SilenceWatch:
     async def _hangs(self, url: str) -> bool:
         """Whether the endpoint does not answer a probe while another one does."""
         others = [other for other in self._route.order(time.monotonic()) if other != url]
-        if not others:
+        if not others or await self._ask(url) is not None:
             return False
-        own, *rest = await asyncio.gather(*(self._ask(endpoint) for endpoint in (url, *others)))
-        if own is not None:
-            return False
+        # Only now, because the others may have replaced a hung leader during its probe.
+        rest = await asyncio.gather(*map(self._ask, others))
         answers = [answer for answer in rest if answer is not None]
         led = [status for status in map(_read_status, answers) if status is not None and status.leader]
         if any(_leads(url, status) for status in led):
