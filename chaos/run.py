@@ -23,6 +23,7 @@ from chaos.checkers.anomaly import Anomaly, not_judged, verdict
 from chaos.checkers.replicas import check_disks, check_erased
 from chaos.exports import fetch, keep_one, until_equal
 from chaos.faults.fault import Happened
+from chaos.faults.upgrades import RollingUpgrade
 from chaos.history import HistoryFile, Operation, read_history
 from chaos.judge import Collected, judge, judge_alone
 from chaos.lab import access, builds, namespaces
@@ -294,6 +295,7 @@ class Laboratory:
             # Run a copy of the code, so that changes of the working tree do not affect a long run.
             own = node.environment.get("PYTHONPATH")
             node.environment["PYTHONPATH"] = ":".join([*([own] if own else []), builds.python_path(packages)])
+        self._cluster.spare_environment["PYTHONPATH"] = builds.python_path(packages)
         await self._cluster.start()
         async with aiohttp.ClientSession(headers=access.HEADERS) as session:
             for path in (LEDGER, f"{LEDGER}/tables/{TABLE}"):
@@ -372,7 +374,9 @@ class Laboratory:
             await nemesis.play(schedule.faults, stopped)
 
     def _build(self) -> Sequence[Path]:
-        other = self._plan.upgrade_to
+        schedule, other = self._plan.schedule, self._plan.upgrade_to
+        if schedule is not None and all(step.kind != RollingUpgrade.kind for step in schedule.faults):
+            return ()  # On a busy machine, compiling takes as long as a short scenario.
         return builds.another(self._plan.folder / "upgrade") if other is None else builds.checkout(other)
 
     def _observer(self) -> Observer:

@@ -32,7 +32,8 @@ class MembershipChange:
         self._cluster = cluster
         self._node: Node | None = None
         self._done: list[str] = []
-        self._reachable = list(cluster.nodes.values())
+        self._request = cluster.request
+        self._also_asked: tuple[Node, ...] = ()
 
     async def inject(self) -> None:
         # A change needs a leader and running voters; those of the last fault may still be starting.
@@ -74,8 +75,8 @@ class MembershipChange:
         refusal = "no node answered"
         deadline_s = time.monotonic() + limits.CHANGE_TIMEOUT_S
         while time.monotonic() < deadline_s:
-            for asked in self._reachable:
-                answer = await self._cluster.request(method, asked, path, body)
+            for asked in (*self._cluster.nodes.values(), *self._also_asked):
+                answer = await self._request(method, asked, path, body)
                 if answer is None:
                     continue
                 # The answer to the first request for a removal may have been lost.
@@ -95,7 +96,7 @@ class IdleMembershipChange(MembershipChange):
     """A new node is promoted and leads while no client writes. All nodes die while it removes itself.
 
     A write after a change can hide a node's wrong idea of which membership is committed. So the clients are
-    cut off, and the changes go through the new node, which the clients do not know.
+    cut off, and the changes are requested on the nodes' own hosts.
     """
 
     def __init__(self, cluster: Cluster) -> None:
@@ -103,10 +104,11 @@ class IdleMembershipChange(MembershipChange):
         self.kind = "idle membership change"
 
     async def _promote(self, node: Node) -> None:
-        founders = self._reachable
+        founders = list(self._cluster.nodes.values())
         await self._cluster.until_following(node)
-        await self._cluster.network.block(between([CLIENTS], self._cluster.nodes))
-        self._reachable = [node]
+        await self._cluster.network.block(between([CLIENTS], [*self._cluster.nodes, node.id]))
+        # With proxies, the founders cannot forward to the new node now: they use the clients' link to it.
+        self._request, self._also_asked = self._cluster.request_locally, (node,)
         try:
             await asyncio.sleep(_IDLE_S)
             await super()._promote(node)
@@ -115,10 +117,10 @@ class IdleMembershipChange(MembershipChange):
             # Only the leader stores its removal. A pause keeps its connections open, so it still leads.
             for each in founders:
                 each.pause()
-            await self._cluster.request("DELETE", node, f"/v1/cluster/members/{node.id}")
+            await self._request("DELETE", node, f"/v1/cluster/members/{node.id}")
             await asyncio.gather(*(each.kill() for each in (*founders, node)))
         finally:
-            self._reachable = founders
+            self._request, self._also_asked = self._cluster.request, ()
             await self._cluster.network.block(())
         for each in (*founders, node):
             await each.start()

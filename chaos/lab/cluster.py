@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import shutil
+import sys
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -11,7 +13,7 @@ from typing import Any, NamedTuple
 import aiohttp
 
 from chaos import limits
-from chaos.lab import shim
+from chaos.lab import commands, local_request, shim
 from chaos.lab.access import HEADERS
 from chaos.lab.network import CLIENTS, Network
 from chaos.lab.node import Node, Place
@@ -75,6 +77,8 @@ class Cluster:
             for node_id, zone in zones.items()
         }
         self._joined: list[Node] = []
+        self.spare_environment: dict[str, str] = {}
+        """Additional variables of nodes that are added later."""
         self._shim = shim.build(folder)
         for node in self.nodes.values():
             self._use_shim(node)
@@ -100,6 +104,7 @@ class Cluster:
         ]
         settings = {**self._settings(node_id, zone, ()), "peers": peers, "join": True}
         node = Node(self._place(node_id, zone), self.network, settings)
+        node.environment |= self.spare_environment
         if node.image is not None:
             await node.image.make()
         self._use_shim(node)
@@ -260,6 +265,16 @@ class Cluster:
                     return Answer(answer.status, found)
             except (aiohttp.ClientError, TimeoutError, ValueError):
                 return None
+
+    async def request_locally(
+        self, method: str, node: Node, path: str, body: Mapping[str, object] | None = None
+    ) -> Answer | None:
+        """Like `request`, but from the node's own host, so it works while the clients are cut off."""
+        address = f"{self.network.address(node.id)}:{limits.HTTP_PORT}"
+        given = json.dumps([address, limits.ADMINISTRATION_TIMEOUT_S, method, path, body, HEADERS])
+        command = self.network.command(node.id, [sys.executable, "-IS", local_request.__file__])
+        answer = json.loads(await commands.run(*command, given=given))
+        return None if answer is None else Answer(*answer)
 
     async def leader(self) -> Node | None:
         """The node that claims to lead in the highest term, or None."""

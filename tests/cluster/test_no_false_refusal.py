@@ -189,7 +189,8 @@ def writing(members):
         writer.result()
 
 
-def test_no_crash_makes_a_node_refuse_its_store(tmp_path):
+def test_no_crash_makes_a_node_refuse_its_store(tmp_path, monkeypatch):
+    monkeypatch.delenv("STELED_START_WAIT_S", raising=False)
     library = shim.build(tmp_path)
     if library is None:
         pytest.skip("the shim before the disks needs gcc")

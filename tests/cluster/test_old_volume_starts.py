@@ -23,7 +23,8 @@ def definite_status(members, node_id, *request):
     return eventually(status, f"{node_id} responds")
 
 
-def test_an_old_volume_loses_nothing_when_all_nodes_start(members):
+def test_an_old_volume_loses_nothing_when_all_nodes_start(members, monkeypatch):
+    monkeypatch.delenv("STELED_START_WAIT_S", raising=False)
     volumes = members.root / "volumes"
 
     def kill_and_copy(node_id):
