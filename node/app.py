@@ -81,7 +81,7 @@ class Node:
 
     def __init__(self, config: Config, on_fatal: Callable[[BaseException], None] | None = None) -> None:
         self.config = config
-        self._on_fatal = on_fatal or partial(exit_at_once, data_dir=config.data_dir)
+        self._on_fatal = on_fatal or self._exit
         self._background = Background(self._on_fatal)
         self._tracing = Tracing(config.node_id, node.__version__) if tracing_is_wanted() else None
         self._http: HttpServer
@@ -92,6 +92,11 @@ class Node:
         self._installing: asyncio.Task[None] | None = None
         self._http_tls: HttpTls | None
         self.services: Services
+
+    def _exit(self, error: BaseException) -> None:
+        """End the process. Reads only memory, because the store may have failed."""
+        ledgers = dict(self.services.store.machine.ledgers) if hasattr(self, "services") else {}
+        exit_at_once(error, self.config.data_dir, {name: each.size - 1 for name, each in ledgers.items()})
 
     async def start(self) -> None:
         """Open the store, join the cluster, and serve requests.

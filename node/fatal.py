@@ -10,13 +10,13 @@ import errno
 import os
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple, NoReturn
 
 import structlog
 
-from consensus.errors import LeftBehind, LogCorrupt
+from consensus.errors import HistoryDiverged, LeftBehind, LogCorrupt
 from node import limits
 from node.stderr_queue import drain_stderr
 from storage.errors import (
@@ -75,17 +75,24 @@ def ending_of(error: BaseException, data_dir: Path) -> Ending:
                 f"this database aside by `steled repair {data_dir} --force`: the node gets the leader's when "
                 "it is started again",
             )
-        if isinstance(cause, StoreDamaged | InvariantBroken | LogCorrupt):
-            # An outvoted journal may have no damage that a check finds, so `repair` needs --force.
-            options = " --force" if isinstance(cause, JournalOutvoted) else ""
+        if isinstance(cause, HistoryDiverged | JournalOutvoted):
             return Ending(
                 cause,
                 FATAL_EXIT_CODE,
-                f"if most nodes still run, they have the data, too: `steled repair {data_dir}{options}` puts "
-                "this database aside, and the node gets another one from them when it is started again. "
-                "Repair one node at a time. If half of the voters or more have stopped like this one, repair "
-                "none of them: keep all data, and run `steled recover` on the node whose journal is right "
-                "(docs/runbooks/damage.md)",
+                f"keep the data in {data_dir}, which may be the only copy of acknowledged writes: the other "
+                "nodes may have lost them. Stop the clients' writes, copy every node's data directory, and "
+                'compare the journals (docs/runbooks/damage.md, "Journals differ"). Only then choose between '
+                f"`steled recover` on this node and `steled repair {data_dir} --force`",
+            )
+        if isinstance(cause, StoreDamaged | InvariantBroken | LogCorrupt):
+            return Ending(
+                cause,
+                FATAL_EXIT_CODE,
+                f"if a majority of the voters has kept its data, `steled repair {data_dir}` puts this "
+                "database aside, and the node gets another one from them when it is started again. Keep the "
+                "old database until you have compared the journals. Repair one node at a time. If half of "
+                "the voters or more have stopped like this one, repair none of them: keep all data, and run "
+                "`steled recover` on the node whose journal is right (docs/runbooks/damage.md)",
             )
         if isinstance(cause, StoreRemoved):
             return Ending(
@@ -98,9 +105,10 @@ def ending_of(error: BaseException, data_dir: Path) -> Ending:
             return Ending(
                 cause,
                 FATAL_EXIT_CODE,
-                "find out whether that is true, because a compromised node could claim it. If it is, "
-                f"destroy the data in {data_dir}, and add this host as a new node. Otherwise, or if the "
-                "recovery was a mistake, stop the other node, destroy its data, and start this one again",
+                "find out whether that is true, because a compromised node could claim it. If it is, leave "
+                f"this node stopped, and keep the data in {data_dir}: it may be the only copy of writes that "
+                "the recovery lost (docs/runbooks/recovery.md). Otherwise, or if the recovery was a mistake, "
+                "stop the other node, keep its data likewise, and start this one again",
             )
         if isinstance(cause, ClockBehind | BlockBackdated):
             return Ending(
@@ -149,9 +157,15 @@ def _exit_late(timeout_s: float) -> None:
     os._exit(0)
 
 
-def exit_at_once(error: BaseException, data_dir: Path) -> NoReturn:
-    """Exit at once, without answering: the node's state can no longer be trusted."""
+def exit_at_once(
+    error: BaseException, data_dir: Path, last_blocks: Mapping[str, int] | None = None
+) -> NoReturn:
+    """Exit at once, without answering: the node's state can no longer be trusted.
+
+    `last_blocks` has the last block of each ledger, for a comparison with other nodes.
+    """
     ending = ending_of(error, data_dir)
-    _log.critical("fatal error; stopping", exc_info=error, exit_status=ending.exit_code, **ending.details)
+    log = _log.bind(last_blocks=last_blocks) if last_blocks else _log
+    log.critical("fatal error; stopping", exc_info=error, exit_status=ending.exit_code, **ending.details)
     drain_stderr()
     os._exit(ending.exit_code)

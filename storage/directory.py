@@ -226,9 +226,14 @@ def _remove_mark(path: Path) -> None:
     sync_directory(path)
 
 
+def is_aside(folder: Path) -> bool:
+    """Whether a folder has the name of a database that was set aside."""
+    return folder.name.startswith((ASIDE, KEPT))
+
+
 def was_set_aside(path: Path) -> bool:
     """Whether a database was set aside here. Such a node must rejoin, not bootstrap a cluster."""
-    return path.is_dir() and any(each.name.startswith((ASIDE, KEPT)) for each in path.iterdir())
+    return path.is_dir() and any(is_aside(each) for each in path.iterdir())
 
 
 def unused_databases(path: Path) -> list[Path]:

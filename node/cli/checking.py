@@ -31,7 +31,8 @@ def fsck(
     Parameters
     ----------
     directory
-        The node's data directory, or the directory of a demo, to check each of its nodes.
+        The node's data directory, a database that was set aside in it, or the directory of a demo, to check
+        each of its nodes.
     json_output
         Print the report as JSON, with a line for each data directory.
     """
@@ -70,7 +71,7 @@ def repair(directory: Path, /, *, force: Annotated[bool, Parameter(negative="")]
         The node's data directory.
     force
         Do it even if fsck finds nothing, for example when the node stopped because a majority has another
-        journal.
+        journal. The database is then named kept-TIME: it may have writes that no other node has.
     """
     try:
         with show_progress() as show:
@@ -81,8 +82,10 @@ def repair(directory: Path, /, *, force: Annotated[bool, Parameter(negative="")]
         return fail(str(error), EXIT_USAGE)
     sys.stdout.write(
         f"{found}\n"
-        f"the database is now in {aside}; start the node, and delete this directory once it has caught up\n"
-        "repair no other node until then: the cluster needs the data of more than half of its voters\n"
+        f"the database is now in {aside}; start the node\n"
+        "repair no other node until it has caught up: the cluster needs the data of most of its voters\n"
+        "the old database may be the only copy of some writes: keep it until you have compared the journals "
+        '(docs/runbooks/damage.md, "Compare journals")\n'
     )
     return EXIT_OK
 
@@ -113,6 +116,8 @@ def _show_report(directory: Path, report: storage_fsck.FsckReport, *, as_json: b
         return
     for finding in report.findings:
         sys.stdout.write(f"{finding.where}: {finding.what}\n")
+    for ledger, (seq, leaf_hash) in report.last_blocks.items():
+        sys.stdout.write(f"{ledger}: the last block is {seq}, with leaf_hash {leaf_hash}\n")
     verdict = "sound" if report.blocks else "empty: it has no ledger"
     if report.findings:
         verdict = plural(report.findings_total, "finding")

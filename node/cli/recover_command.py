@@ -39,8 +39,9 @@ def recover_cluster(
 
     The data is that of a surviving node or standby, or of a backup (stele backup restore), which is verified
     first. Data that only lost nodes had is lost; the journal and its proofs continue. The lost members must
-    never run again: destroy their data. Afterwards, start the node and add other nodes. Nothing expires until
-    you have placed the lost holds again, and run stele retention resume.
+    never run again, but keep their data until you have repeated the writes that only they have. Afterwards,
+    start the node and add other nodes. Nothing expires until you have placed the lost holds again, and run
+    stele retention resume. A database that has lost synced writes is accepted with a warning.
 
     Parameters
     ----------
@@ -51,10 +52,10 @@ def recover_cluster(
         do not trust this key yet need a new trust policy.
     discard_unapplied_entries
         Discard all log entries that this node has not applied. Only if the node stops at one of them at every
-        start: otherwise they may be acknowledged writes.
+        start: otherwise they may be acknowledged writes. Copy the data directory first.
     discard_future_entries
         If a compromised leader has dated an erasure ahead to end a retention early: discard that log entry,
-        and all later ones. The journal records this.
+        and all later ones. The journal records this. Copy the data directory first.
     unchecked_ledger
         A ledger that is not verified, so that its damage does not keep the others from being recovered. May
         be repeated.
@@ -93,6 +94,11 @@ def recover_cluster(
         "warning: holds that only the lost nodes had are missing, so expiry waits. Place them again before "
         "you erase anything, then run: stele retention resume\n"
     )
+    if done.counters:
+        sys.stderr.write(
+            f"warning: these columns may repeat the numbers of lost writes: {', '.join(done.counters)}. "
+            "Advance each before clients write: ALTER TABLE t ALTER COLUMN c RESTART WITH n\n"
+        )
     if done.loss:
         sys.stderr.write(
             f"warning: {done.loss}. The new cluster continues without those writes; another node or a "

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hmac
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
 import msgspec
@@ -28,6 +28,7 @@ from stele.backup.mark import RESTORE_MARK
 from stele.format.canonical import canonicalize
 from stele.format.names import OWN_LEDGERS
 from stele.format.times import format_time, parse_time
+from stele.query.postgres.identity import identity_of
 from stele.verify.key_history import KEYS_TABLE
 from storage import directory
 from storage.commands import (
@@ -59,6 +60,7 @@ class Recovery(NamedTuple):
     accepts connections without answering as that member. `shared`: by ledger, the last block that the former
     cluster certainly has too. `has_unapplied`: the log has entries that can add more blocks of that cluster.
     `loss`: the synced writes that the database had lost, and where its former files are.
+    `counters`: the serial and identity columns, which may repeat the numbers of lost writes.
     """
 
     is_copy: bool
@@ -68,6 +70,7 @@ class Recovery(NamedTuple):
     shared: Mapping[str, int] = {}
     has_unapplied: bool = False
     loss: str | None = None
+    counters: tuple[str, ...] = ()
 
 
 class _FutureEntry(NamedTuple):
@@ -159,6 +162,7 @@ def recover(
         elif discard_from is not None:
             reason += f" (unapplied log entries were discarded, from index {discard_from} on)"
         ledgers = [each for each in store.ledgers() if each.name not in OWN_LEDGERS]
+        counters = tuple(_counted_columns(store))
         note = _note(own, lost, reason, log_key, unapplied_us, ledgers)
         make_only_voter(store.raft_rows, member, note, discard_from=discard_from)
         store.raft_rows.keep_mark(config.data_dir)
@@ -167,7 +171,17 @@ def recover(
     finally:
         store.close()
     shared = {each.name: each.size - 1 for each in ledgers}
-    return Recovery(is_copy, tuple(lost), log_key is not None, silent, shared, unapplied_us is not None, loss)
+    return Recovery(
+        is_copy, tuple(lost), log_key is not None, silent, shared, unapplied_us is not None, loss, counters
+    )
+
+
+def _counted_columns(store: Store) -> Iterator[str]:
+    """The serial and identity columns of all tables, as "ledger/table.column"."""
+    for ledger, state in sorted(store.machine.ledgers.items()):
+        for name, table in sorted(state.tables.items()):
+            if table.active and (declared := table.entry.declaration) is not None:
+                yield from (f"{ledger}/{name}.{each.name}" for each in declared.fields if identity_of(each))
 
 
 def _keep_if_behind(config: Config) -> str | None:

@@ -49,6 +49,8 @@ class FsckReport:
     tiles: int = 0
     rows: int = 0
     roots: dict[str, str] = field(default_factory=dict)
+    last_blocks: dict[str, tuple[int, str]] = field(default_factory=dict)
+    """By ledger, the number and the leaf hash of its last block."""
 
     def add(self, where: str, what: str) -> None:
         self.findings_total += 1

@@ -47,10 +47,15 @@ __all__ = [
 
 
 def is_store(path: Path) -> bool:
-    """Whether `path` is the data directory of a node."""
-    store = path / directory.STORE
+    """Whether `path` is the data directory of a node, or a database that was set aside."""
+    store = _database_in(path)
     # A restored backup has no LOCK before it is opened; a damaged database may have no CURRENT.
     return any((store / name).is_file() for name in ("LOCK", "CURRENT"))
+
+
+def _database_in(path: Path) -> Path:
+    database = path / directory.STORE
+    return path if directory.is_aside(path) and not database.exists() else database
 
 
 CheckLog = Callable[[RaftRows, int], str | None]
@@ -74,7 +79,9 @@ def check(
     with the data is a finding, never an exception. Writes nothing to `path`.
     """
     report = FsckReport()
-    database = path / directory.STORE
+    if not is_store(path):
+        raise NotAStore(f"{path} is not the data directory of a node: there is no store in it")
+    database = _database_in(path)
     with _locked(database), linked(database) as links:
         try:
             engine = Engine(links, read_only=True)
@@ -111,8 +118,6 @@ def _locked(path: Path) -> Iterator[None]:
 
     A database that is opened read-only does not take the lock.
     """
-    if not is_store(path.parent):
-        raise NotAStore(f"{path.parent} is not the data directory of a node: there is no store in it")
     if not (path / "LOCK").exists():  # No node has opened a restored backup yet.
         yield
         return

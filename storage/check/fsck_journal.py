@@ -298,6 +298,7 @@ def check_journal(blocks: JournalCheck, progress: Progress) -> CheckedJournal:
     if end is None:
         return result
     if result.tree.size:
+        report.last_blocks[name] = end.size - 1, end.head.hex()
         report.roots[name] = result.tree.root(result.tree.size).hex()
     _check_genesis(report, name, row, engine)
     _count_rows(engine, report, name, row.number, b"B", end.size, "blocks")

@@ -58,7 +58,8 @@ def _check_room(data_dir: Path, size_bytes: int) -> None:
     except DiskSpaceShort as error:
         raise DiskSpaceShort(
             f"{data_dir} has no room for the missed rows beside the snapshot: enlarge the "
-            "disk, or run `steled repair --force`, after which the node trusts the leader's files"
+            "disk, or run `steled repair --force` and move the old database to another disk, after which "
+            "the node trusts the leader's files"
         ) from error
 
 

@@ -57,6 +57,7 @@ def test_a_wrong_leader_stops_itself_and_the_majority_goes_on(members: Members) 
     eventually(lambda: members.ended(WRONG) is not None, "the wrong leader has stopped")
     assert members.ended(WRONG) == fatal.FATAL_EXIT_CODE
     assert "JournalOutvoted" in members.log(WRONG)
+    assert "last_blocks" in members.log(WRONG)
     assert f"steled repair {members.root / WRONG} --force" in members.log(WRONG)
 
     leader = members.leader(*SOUND)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.errors import EntryNotApplied, LeftBehind, LogCorrupt
+from consensus.errors import EntryNotApplied, HistoryDiverged, LeftBehind, LogCorrupt
 from node import fatal, limits
 from node.fatal import ending_of
 from node.upkeep.retention_expiry import check_time
@@ -54,7 +54,6 @@ def test_a_disk_that_failed_may_be_tried_again_by_another_process(error: Excepti
         caused_by(StoreDamaged("bad block", file="000012.sst")),
         InvariantBroken("block 7"),
         LogCorrupt("entry 9 is missing", 9),
-        JournalOutvoted("ledger 'books': a majority has another root"),
     ],
 )
 def test_damage_is_to_be_repaired_first(error: Exception) -> None:
@@ -65,8 +64,16 @@ def test_damage_is_to_be_repaired_first(error: Exception) -> None:
     assert "steled recover" in str(ending.cure)
 
 
-def test_data_that_only_this_node_has_is_kept() -> None:
-    ending = ending_of(caused_by(RulesViolated("journal", "the leader's snapshot lacks block 7")), DATA)
+@pytest.mark.parametrize(
+    "error",
+    [
+        caused_by(RulesViolated("journal", "the leader's snapshot lacks block 7")),
+        JournalOutvoted("ledger 'books': a majority has another root"),
+        HistoryDiverged("the leader contradicts entry 15; 34 is committed"),
+    ],
+)
+def test_data_that_only_this_node_has_is_kept(error: Exception) -> None:
+    ending = ending_of(error, DATA)
     assert ending.exit_code == fatal.FATAL_EXIT_CODE
     assert str(ending.cure).startswith(f"keep the data in {DATA}")
     assert "have the data, too" not in str(ending.cure)
@@ -76,7 +83,7 @@ def test_a_node_that_a_recovery_gave_up_does_not_return() -> None:
     ending = ending_of(LeftBehind("n0 is in a cluster that steled recover made, without n1"), DATA)
     assert ending.exit_code == fatal.FATAL_EXIT_CODE, "a supervisor must not restart it"
     assert str(ending.cure).startswith("find out whether that is true")
-    assert f"If it is, destroy the data in {DATA}" in str(ending.cure)
+    assert f"keep the data in {DATA}" in str(ending.cure)
 
 
 def test_a_clock_that_is_behind_is_no_damage() -> None:

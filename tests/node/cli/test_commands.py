@@ -98,7 +98,9 @@ def test_fsck_of_a_demo_checks_each_of_its_nodes(
         shutil.copytree(stopped, tmp_path / name / "data")
     assert steled("fsck", str(tmp_path)) == 0
     lines = capsys.readouterr().out.splitlines()
-    assert [line.partition(":")[0] for line in lines] == [f"{tmp_path}/{name}/data" for name in ("n0", "n1")]
+    assert [line.partition(":")[0] for line in lines if line.endswith("sound")] == [
+        f"{tmp_path}/{name}/data" for name in ("n0", "n1")
+    ]
 
     for damaged in (tmp_path / "n1" / "data" / "store").glob("*.sst"):
         damaged.unlink()

@@ -13,7 +13,9 @@ from node.cli.repairing import repair
 from node.fatal import FATAL_EXIT_CODE, ending_of
 from node.upkeep.recovery import NotRecovered, open_store, recover
 from stele.backup.mark import RESTORE_MARK
+from stele.client import BlockingClient
 from storage import directory
+from storage.check import fsck
 from storage.check.findings import no_progress
 from storage.errors import RecoveryNeeded, StoreDamaged, StoreRemoved
 from storage.format_upgrade import silent
@@ -98,6 +100,25 @@ def test_a_store_behind_its_mark_can_be_repaired_or_recovered(config, tmp_path):
     (kept,) = directory.unused_databases(config.data_dir)
     assert str(kept) in loss
     assert starts_with_data(config)
+
+
+def test_a_sound_database_is_kept_and_can_be_compared(tmp_path):
+    with ServedNode(tmp_path) as node, BlockingClient(node.url) as client:
+        cars = client.ledger(node.ledger("cars"))
+        cars.checkpoint()
+        size = node.size("cars")
+        last = size - 1, cars.inclusion(size - 1, size).leaf_hash
+    aside, _ = repair(node.config.data_dir, force=True, progress=no_progress)
+    assert aside.name.startswith(directory.KEPT)
+    assert fsck.check(aside).last_blocks["cars"] == last
+
+
+def test_a_recovery_names_the_counters(tmp_path):
+    create = {"statement": "CREATE TABLE orders (id serial PRIMARY KEY, n int)", "dialect": "postgres"}
+    with ServedNode(tmp_path) as node:
+        answer = node.ask("POST", f"/v1/ledgers/{node.ledger('shop')}/query", create)
+        assert answer.status == 200, answer.body
+    assert recover(node.config, "a fire", lambda: None).counters == ("shop/orders.id",)
 
 
 def test_a_node_without_its_store_stops(tmp_path):
