@@ -45,6 +45,7 @@ class Everything(Protocol):
     nodes: list[SimulatedNode]
     counts: Counter[str]
     upgraded_s: float
+    idle_until: float
 
 
 @dataclass(slots=True)
@@ -138,6 +139,8 @@ class Client:
             return
         self._plan()
         now = self._scheduler.now
+        if now < self._world.idle_until:
+            return
         if self._call is not None and not self._call.finished:
             if now < self._deadline:
                 return

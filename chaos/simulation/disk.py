@@ -13,11 +13,13 @@ import zlib
 from bisect import bisect_left, insort
 from collections.abc import Callable, Iterator, Sequence
 from enum import Enum
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
 
+from storage import keys
 from storage.disk import Batch
+from storage.sync_mark import LOG_ROWS, LogEnd, Position
 
 Row: TypeAlias = tuple[bytes, bytes]
 Change: TypeAlias = tuple[int, int, bytes, bytes]
@@ -144,6 +146,13 @@ class SimulatedCursor:
         return None if self._at is None else self.seek(self._at + b"\0")
 
 
+class DiskCopy(NamedTuple):
+    """The durable contents of a disk at one time."""
+
+    rows: tuple[OrderedRows, OrderedRows]
+    sequence: int
+
+
 class SimulatedDisk:
     """One node's disk; satisfies `storage.disk.Disk`, and `raft_rows` the log's `LogStore`.
 
@@ -162,11 +171,27 @@ class SimulatedDisk:
         self._unsynced: list[list[Change]] = []
         self._unsynced_log = bytearray()
         self._broken = False
+        # The number of durable records; the mark as written, and as synced at the last vote or new term.
+        self._sequence = 0
+        self._mark = self._synced_mark = self._position()
 
     @property
     def durable_raft_rows(self) -> OrderedRows:
         """The log's rows that a power cut now would leave in any case."""
         return self._durable[RAFT]
+
+    def loss(self) -> str | None:
+        """Why a node must refuse to start on this disk, by the rule of storage/sync_mark.py.
+
+        A power cut may leave either mark, so neither may cause a false refusal.
+        """
+        position = self._position()
+        return position.loss_since(self._mark) or position.loss_since(self._synced_mark)
+
+    def _position(self) -> Position:
+        log_rows = [(key, row) for key in LOG_ROWS if (row := self._durable[RAFT].get(key)) is not None]
+        applied_index = int.from_bytes(self._durable[STATE].get(keys.APPLIED_INDEX) or b"")
+        return Position(self._sequence, applied_index, LogEnd().after(log_rows))
 
     @property
     def size_bytes(self) -> int:
@@ -227,16 +252,30 @@ class SimulatedDisk:
     def _make_durable(self) -> None:
         for changes in self._unsynced:
             _apply(changes, self._durable)
+        self._sequence += len(self._unsynced)
+        self._mark = self._position()
+        if self._mark.log.vote != self._synced_mark.log.vote:
+            self._synced_mark = self._mark
         self._unsynced.clear()
         self._unsynced_log.clear()
 
     def replace(self, rows: tuple[OrderedRows, OrderedRows]) -> None:
-        """Replaces all contents by `rows` in one step, like a rename."""
+        """Replaces all contents by `rows` in one step, like a rename. They get a new mark."""
+        self.put_back(DiskCopy(rows, 0), keeps_mark=False)
+
+    def copy(self) -> DiskCopy:
+        return DiskCopy((self._durable[STATE].copy(), self._durable[RAFT].copy()), self._sequence)
+
+    def put_back(self, copy: DiskCopy, *, keeps_mark: bool) -> None:
+        """Replaces the store alone by `copy`, or the whole volume with its mark."""
+        rows, self._sequence = copy
         self.families = rows
         self._durable = (rows[STATE].copy(), rows[RAFT].copy())
         self._unsynced.clear()
         self._unsynced_log.clear()
         self._broken = False
+        if not keeps_mark:
+            self._mark = self._synced_mark = self._position()
 
     def recover(self, *, power_lost: bool) -> int:
         """Recovers after a crash; returns how many bytes of the write-ahead log are lost."""
@@ -247,6 +286,7 @@ class SimulatedDisk:
             kept = self._rng.choice((0, kept, self._rng.randint(0, kept)))
         for changes in _whole_records(log[:kept]):
             _apply(changes, self._durable)
+            self._sequence += 1
         self.families = (self._durable[STATE].copy(), self._durable[RAFT].copy())
         self._unsynced.clear()
         self._unsynced_log.clear()

@@ -66,6 +66,15 @@ class Evidence:
         self._servers = servers
         self._votes: dict[tuple[str, bytes, int], str] = {}
         self._matched: dict[tuple[str, int, str], int] = {}
+        self._gone_back: set[tuple[str, bytes]] = set()
+
+    def went_back(self, node_id: str) -> None:
+        """Forgets the votes of a server that lost synced data, and leaves it out of `check_safe`.
+
+        Its disk alone would now allow a wrong election. Promises checks that none happens.
+        """
+        self._gone_back.add((node_id, self._servers[node_id].incarnation))
+        self._votes = {key: vote for key, vote in self._votes.items() if key[0] != node_id}
 
     def _rows(self, node_id: str) -> OrderedRows:
         return self._servers[node_id].disk.durable_raft_rows
@@ -206,6 +215,7 @@ class Evidence:
             for each in membership.voters
             if ends[node_id] >= ends[each.id]
             and each.incarnation in (b"", self._servers[each.id].incarnation)
+            and (each.id, each.incarnation) not in self._gone_back
         }
         enough = membership.has_quorum(voters) if named else membership.voter_ids <= voters
         return voters if enough else set()

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import math
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from enum import Enum
 
 from consensus import limits
 from consensus.config import CatchUp, ReadLease, Timing
@@ -40,6 +41,22 @@ FAULTS = (
 )
 
 
+class Incident(Enum):
+    """A sequence of faults that follows the random ones (incidents.py)."""
+
+    SYNCED_DATA_LOST = "synced data lost"
+    OLD_VOLUME = "old volume"
+    SYNC_HANGS = "leader's sync hangs"
+    REMOVAL_INTERRUPTED = "removal interrupted"
+
+
+_INCIDENT_PERIOD_SEEDS = 41
+"""The last seeds of each period have one incident each. A prime, to meet all sizes and workloads."""
+
+_BLOCK_SEEDS = 250
+"""Every second block of seeds has the start wait, and may have hung syncs and idle periods. These leave less
+time for writes, so the other blocks find most broken rules sooner."""
+
 CLOCK_RATES = (0.85, 1.2)
 """How slow and how fast the clocks of nodes may run."""
 
@@ -69,6 +86,10 @@ class Weather:
     catch_up: CatchUp
     read_lease: ReadLease | None
     leases_alike: bool
+    # How long a slow disk's first sync may hang, and how long clients pause at an operator's request.
+    hang_s_max: float = 0.0
+    idle_s: float = 0.0
+    incident: Incident | None = None
 
     @classmethod
     def drawn(cls, rng: random.Random) -> Weather:
@@ -94,6 +115,22 @@ class Weather:
             ),
             read_lease=rng.choice((None, None, ReadLease(CLOCK_DRIFT_PPM))),
             leases_alike=rng.random() < 0.5,
+        )
+
+    def varied(self, seed: int) -> Weather:
+        """Adds the faults and settings that depend on the seed alone."""
+        place = seed % _INCIDENT_PERIOD_SEEDS - _INCIDENT_PERIOD_SEEDS
+        if place >= -len(Incident):
+            timing = replace(self.timing, start_wait_s=1.0)
+            return replace(self, seconds=self.seconds / 2, timing=timing, incident=list(Incident)[place])
+        if seed // _BLOCK_SEEDS % 2 == 0:
+            return self
+        rng = random.Random(f"varied {seed}")
+        return replace(
+            self,
+            timing=replace(self.timing, start_wait_s=rng.choice((0.2, 1.0))),
+            hang_s_max=rng.choice((0.0, 3.0)),
+            idle_s=rng.choice((0.0, 0.0, 1.0)),
         )
 
 

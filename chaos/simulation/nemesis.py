@@ -23,6 +23,7 @@ class Everything(Cluster, Protocol):
 
     network: Network
     ids: list[str]
+    idle_until: float
 
     def block(self, links: Iterable[tuple[str, str]]) -> None: ...
 
@@ -70,6 +71,7 @@ class Nemesis:
             node.writes_until_fate = 0
             node.fate_after_deletion = False
             node.sync_s_max = 0.001
+            node.next_sync_hangs_s = 0.0
 
     def _plan(self) -> None:
         self._scheduler.after(self._rng.expovariate(self._weather.faults_per_s), self._act)
@@ -81,6 +83,8 @@ class Nemesis:
             (kind,) = self._rng.choices(FAULTS, self._weather.weights)
             self._world.counts[kind] += 1
             self._scheduler.note("nemesis", kind)
+            if kind in self._operators.acts:
+                self._world.idle_until = self._scheduler.now + self._weather.idle_s
             self._acts[kind]()
         self._plan()
 
@@ -147,6 +151,8 @@ class Nemesis:
     def _slow_disk(self) -> None:
         node = self._victim()
         node.sync_s_max, before = self._rng.uniform(0.02, _SLOW_SYNC_S_MAX), node.sync_s_max
+        if self._weather.hang_s_max:
+            node.next_sync_hangs_s = self._rng.uniform(_SLOW_SYNC_S_MAX, self._weather.hang_s_max)
 
         def recover() -> None:
             node.sync_s_max = min(before, node.sync_s_max)

@@ -6,7 +6,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from typing import Protocol
 
-from chaos.simulation.disk import DiskFailed, Fate, OrderedRows, PowerLost, SimulatedDisk
+from chaos.simulation.disk import DiskCopy, DiskFailed, Fate, OrderedRows, PowerLost, SimulatedDisk
 from chaos.simulation.faults import Weather
 from chaos.simulation.promises import Promises
 from chaos.simulation.scheduler import Scheduler
@@ -83,6 +83,8 @@ class SimulatedNode:
         self.disk = SimulatedDisk(rng, self._fate)
         self.machine = LedgerMachine(self.disk)
         self.sync_s_max = _SYNC_S_MAX
+        self.next_sync_hangs_s = 0.0
+        self.kept_down = False
         self.writes_until_fate = 0
         self.next_fate = Fate.DONE
         self.fate_after_deletion = False
@@ -103,6 +105,7 @@ class SimulatedNode:
         # Pending calls, and whether each is a client's.
         self._inbox: deque[tuple[Callable[[], None], bool]] = deque()
         self._waking = False
+        self._went_back = False
 
     @property
     def incarnation(self) -> bytes:
@@ -126,6 +129,11 @@ class SimulatedNode:
     def _fate(self, synced: bool, deletes: bool) -> Fate:
         if synced:
             self._lag_s += self._scheduler.rng.uniform(0.0001, self.sync_s_max)
+            if self.next_sync_hangs_s and self.core is not None:
+                self._scheduler.note(self.id, "hangs in a sync for", self.next_sync_hangs_s)
+                self._world.counts["hung syncs"] += 1
+                self._lag_s += self.next_sync_hangs_s
+                self.next_sync_hangs_s = 0.0
         self.fate_after_deletion &= not deletes
         if self.writes_until_fate and not self.fate_after_deletion:
             self.writes_until_fate -= 1
@@ -147,7 +155,13 @@ class SimulatedNode:
 
     def start(self) -> None:
         """Starts from what is on the disk. Any failure but one of the disk breaks a promise."""
-        if self.core is not None:
+        if self.core is not None or self.kept_down:
+            return
+        if (loss := self.disk.loss()) is not None:
+            if not self._went_back:
+                raise Violation(f"{self.id} has lost nothing, but refuses to start: {loss}")
+            self._scheduler.note(self.id, "refuses to start:", loss)
+            self._world.counts["starts refused"] += 1
             return
         promises = self._world.promises
         try:
@@ -216,6 +230,13 @@ class SimulatedNode:
         self._sink = SimulatedSink(self._scheduler, self._faults, self._received)
         self._world.promises.lost_disk(self.id)
         self._scheduler.note(self.id, "has lost its disk")
+
+    def go_back(self, copy: DiskCopy, *, keeps_mark: bool) -> None:
+        """Puts an old copy under this stopped node, which keeps its incarnation."""
+        self.disk.put_back(copy, keeps_mark=keeps_mark)
+        self._went_back = True
+        self._world.promises.went_back(self.id)
+        self._scheduler.note(self.id, "goes back to an old copy", f"keeps_mark={keeps_mark}")
 
     def _received(self, snapshot: Snapshot) -> None:
         """Like node/app.py: stops the node, replaces its state in one step, and starts it again."""

@@ -52,7 +52,7 @@ class Operators:
             "lose a disk": self._lose_disk,
         }
 
-    def _ask_leaders(self, request: Callable[[RaftCore], object]) -> None:
+    def ask_leaders(self, request: Callable[[RaftCore], object]) -> None:
         """Asks every node that believes to be the leader."""
         for node in self._world.nodes:
             if node.leads:
@@ -72,9 +72,7 @@ class Operators:
         nodes = self._world.nodes
         behind = min(nodes, key=lambda node: node.core.state.last_applied if node.core else 1 << 60)
         target_id = self._rng.choice((behind.id, None, self._rng.choice(nodes).id))
-        self._ask_leaders(
-            lambda core: core.transfer.begin(target_id, _Told(self._world.counts, "transferred"))
-        )
+        self.ask_leaders(lambda core: core.transfer.begin(target_id, Told(self._world.counts, "transferred")))
 
     # Membership.
 
@@ -102,8 +100,8 @@ class Operators:
         number = self._world.nodes.index(node)
         member = Member(node.id, "zone", "host", number, standby=self._wants_standby())
         what = "standbys added" if member.standby else "added"
-        told = _Told(self._world.counts, what, partial(self._promote_soon, node.id, _PROMOTIONS_TRIED))
-        self._ask_leaders(lambda core: core.changes.add_learner(member, told))
+        told = Told(self._world.counts, what, partial(self._promote_soon, node.id, _PROMOTIONS_TRIED))
+        self.ask_leaders(lambda core: core.changes.add_learner(member, told))
 
     def _promote_soon(self, node_id: str, tries: int) -> None:
         """Promotes a new member soon; this succeeds once it has caught up."""
@@ -112,27 +110,27 @@ class Operators:
     def _try_promotion(self, node_id: str, tries: int) -> None:
         member = self._membership().get(node_id)
         if tries and not self._world.healed and (member is None or not member.voter):
-            self._ask_leaders(partial(self._give_a_vote, node_id))
+            self.ask_leaders(partial(self._give_a_vote, node_id))
             self._promote_soon(node_id, tries - 1)
 
     def _promote(self) -> None:
         """Requests a vote for each learner; for some, to make them standbys first."""
         for learner in self._membership().learners:
             if self._wants_standby():
-                self._ask_leaders(partial(self._make_standby, learner.id))
-            self._ask_leaders(partial(self._give_a_vote, learner.id))
+                self.ask_leaders(partial(self._make_standby, learner.id))
+            self.ask_leaders(partial(self._give_a_vote, learner.id))
 
     def _make_standby(self, node_id: str, core: RaftCore) -> None:
-        core.changes.make_standby(node_id, _Told(self._world.counts, "made standbys"))
+        core.changes.make_standby(node_id, Told(self._world.counts, "made standbys"))
 
     def _give_a_vote(self, node_id: str, core: RaftCore) -> None:
-        core.changes.promote(node_id, _Told(self._world.counts, "promoted"))
+        core.changes.promote(node_id, Told(self._world.counts, "promoted"))
 
     def _remove(self) -> None:
         membership = self._membership()
         if membership.members and len(membership.voters) > _VOTERS_MIN:
             removed = self._rng.choice(membership.members).id
-            self._ask_leaders(partial(self._take_away, removed))
+            self.ask_leaders(partial(self._take_away, removed))
 
     def _take_away(self, node_id: str, core: RaftCore) -> None:
         """Removes a member, unless another voter has lost its disk and no leader can know it yet.
@@ -146,7 +144,7 @@ class Operators:
             silent_s = heard_s[each.id] if lost and each.id != node_id else None
             if silent_s is not None and silent_s <= self._world.weather.timing.leader_fallback_s:
                 return
-        core.changes.remove(node_id, _Told(self._world.counts, "removed"))
+        core.changes.remove(node_id, Told(self._world.counts, "removed"))
 
     def _replace(self) -> None:
         """Requests several changes at once; all but one are refused, or must wait."""
@@ -187,7 +185,7 @@ class Operators:
 
 
 @dataclass(slots=True)
-class _Told:
+class Told:
     """The completion of an operator's request, which counts successes."""
 
     counts: Counter[str]

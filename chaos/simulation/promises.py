@@ -103,6 +103,11 @@ class Promises:
         """Forgets what the node had seen: it returns as another server."""
         self._seen.pop(node_id, None)
 
+    def went_back(self, node_id: str) -> None:
+        """Excuses a node whose disk lost synced data. The cluster must still lose nothing."""
+        self._seen.pop(node_id, None)
+        self._evidence.went_back(node_id)
+
     def check_installed(self, state: RaftState, snapshot: Snapshot) -> None:
         """A snapshot must not undo commits, nor replace entries that the log holds (F4, F5)."""
         if snapshot.index <= state.commit_index or snapshot.index > self.committed_index:

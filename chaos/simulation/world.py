@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
+from functools import cached_property
 
 from chaos.simulation.client import Client
 from chaos.simulation.declared_workload import DeclaredWorkload
@@ -17,6 +18,7 @@ from chaos.simulation.faults import (
     small_storage_limits,
     upgraded_s,
 )
+from chaos.simulation.incidents import Incidents
 from chaos.simulation.nemesis import Nemesis
 from chaos.simulation.network import Network
 from chaos.simulation.node import SimulatedNode
@@ -72,7 +74,7 @@ class World:
     ) -> None:
         self.scheduler = Scheduler(seed, sink)
         rng = self.scheduler.rng
-        self.weather = weather or Weather.drawn(rng)
+        self.weather = weather or Weather.drawn(rng).varied(seed)
         self._is_declared = seed % _DECLARED_ONE_IN == 1
         self.limits = small_limits(rng) | small_storage_limits(seed)
         self._is_provable = self._is_declared and seed // _DECLARED_ONE_IN % 2 == 1
@@ -87,6 +89,7 @@ class World:
         self.counts: Counter[str] = Counter()
         self._nemesis: Nemesis | None = None
         self.healed = False
+        self.idle_until = 0.0
         self.ids: list[str] = []
         self.nodes: list[SimulatedNode] = []
         self.network = Network(self.scheduler, self.weather, self._deliver)
@@ -128,20 +131,30 @@ class World:
         Raises Violation.
         """
         self.start()
-        rng = self.scheduler.rng
-        declared = ProvableWorkload if self._is_provable else DeclaredWorkload
-        workload = declared(rng, self.promises.model) if self._is_declared else Workload(rng)
-        weather = self.weather
-        clients = [
-            Client(f"client{number}", self, workload, weather, reads_only=number >= weather.writers)
-            for number in range(weather.writers + weather.readers)
-        ]
-        nemesis = self._nemesis = Nemesis(self, weather)
-        self.scheduler.advance(weather.seconds)
+        clients = self.start_clients()
+        nemesis = self._nemesis = Nemesis(self, self.weather)
+        self.scheduler.advance(self.weather.seconds)
         nemesis.stop()
         for client in clients:
             client.stopped = True
+        if self.weather.incident is not None:
+            self._settle()
+            Incidents(self).play(self.weather.incident)
         self.recover()
+
+    @cached_property
+    def _workload(self) -> Workload:
+        rng = self.scheduler.rng
+        declared = ProvableWorkload if self._is_provable else DeclaredWorkload
+        return declared(rng, self.promises.model) if self._is_declared else Workload(rng)
+
+    def start_clients(self) -> list[Client]:
+        """Starts the writers and readers, which run until they are stopped."""
+        weather = self.weather
+        return [
+            Client(f"client{number}", self, self._workload, weather, reads_only=number >= weather.writers)
+            for number in range(weather.writers + weather.readers)
+        ]
 
     def counted(self) -> Counter[str]:
         """How much happened."""
@@ -163,6 +176,13 @@ class World:
         )
 
     def recover(self) -> None:
+        """Waits until the cluster works again, and checks that all members agree."""
+        self._settle()
+        members = [node for node in self.nodes if node.id in self._members()]
+        states = [node.core.state for node in members if node.core is not None]
+        self.promises.check_end(states, [node.disk for node in members])
+
+    def _settle(self) -> None:
         """Without faults, a new entry is committed and applied everywhere within a stated time."""
         self.healed = True
         self.scheduler.note("world", "is healed")
@@ -174,9 +194,6 @@ class World:
             if last is None or last.error is not None:
                 last = self._propose_last()
             elif last.told and self._quiet():
-                members = [node for node in self.nodes if node.id in self._members()]
-                states = [node.core.state for node in members if node.core is not None]
-                self.promises.check_end(states, [node.disk for node in members])
                 return
         raise Violation(f"the healed cluster did not come back in {recovery_s:.0f} s")
 

@@ -18,7 +18,9 @@ from consensus.raft.messages import Message, Outgoing, TimeoutNow, VoteResponse
 from consensus.raft.proposals import Completion
 from consensus.raft.replication import Replication
 from consensus.raft.roles import Roles
+from consensus.raft.start_wait import StartWait
 from consensus.raft.transfer import Transfer
+from storage.sync_mark import Position
 
 
 def lost_vote(patch: pytest.MonkeyPatch) -> None:
@@ -125,6 +127,27 @@ def half_is_enough(patch: pytest.MonkeyPatch) -> None:
             len(granted) + 2 >= self._state.membership.quorum + (self._state.node_id in granted)
         ),
     )
+
+
+def mark_ignored(patch: pytest.MonkeyPatch) -> None:
+    """A node that has lost synced writes starts and votes."""
+    patch.setattr(Position, "loss_since", lambda self, marked: None)
+
+
+def no_start_wait(patch: pytest.MonkeyPatch) -> None:
+    """Any majority elects, also right after a start."""
+    patch.setattr(StartWait, "holds_back", lambda self, granted: False)
+
+
+def no_wait_after_reconnection(patch: pytest.MonkeyPatch) -> None:
+    """Only a node's own start begins the wait."""
+    arrived = StartWait.arrived
+
+    def own_start_only(self: StartWait, member_id: str) -> None:
+        if member_id == self._state.node_id:
+            arrived(self, member_id)
+
+    patch.setattr(StartWait, "arrived", own_start_only)
 
 
 # What a test shows, because safety does not depend on it.

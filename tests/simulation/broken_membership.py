@@ -17,6 +17,11 @@ from consensus.raft.replication import Replication
 from consensus.raft.state import State
 
 
+def commit_of_membership_forgotten(patch: pytest.MonkeyPatch) -> None:
+    """After a start, only the state machine tells what is committed."""
+    patch.setattr(MembershipHistory, "committed_index", 0)
+
+
 def two_changes_at_once(patch: pytest.MonkeyPatch) -> None:
     """F9, thesis section 4.1: one change begins before the last one is committed."""
     patch.setattr(State, "membership_committed", property(lambda self: True))

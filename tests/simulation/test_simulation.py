@@ -47,6 +47,23 @@ def test_every_promise_is_kept_in_thousands_of_histories() -> None:
     assert summary.violating is None, summary.violating
 
 
+@pytest.mark.parametrize(
+    ("seed", "event"),
+    [
+        (119, "starts refused"),
+        (161, "old volume"),
+        (243, "old volume"),
+        (39, "hung syncs"),
+        (40, "removal interrupted"),
+    ],
+)
+def test_every_promise_is_kept_in_an_incident(seed: int, event: str) -> None:
+    """These include the seeds that find the broken rules of incidents (mutations.py)."""
+    history = play(seed, nodes_of(seed, "mixed"))
+    assert history.violation is None
+    assert history.counts[event]
+
+
 def test_a_cluster_of_one_keeps_every_promise() -> None:
     played = [play(seed, 1) for seed in range(4)]
     assert [history.violation for history in played if history.violation] == []
