@@ -185,6 +185,7 @@ class Node:
             "timestamping": services.timestamping.run,
             "resources": services.resources.run,
             "leadership": services.leadership.run,
+            "reaching the leader": services.leader_reach.run,
             "sign-in provider": services.provider.run,
             "access control": services.cluster_wide.run,
             "QLDB jobs": services.qldb_jobs.run,

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 
-from consensus.config import CatchUp, ReadLease, ReplicaConfig
+from consensus.config import CatchUp, ReadLease, ReplicaConfig, Timing
 from consensus.config import Peer as ReplicaPeer
 from consensus.raft.snapshot import Snapshot
 from consensus.replica import Replica
@@ -410,6 +410,7 @@ def _replica_config(config: Config) -> ReplicaConfig:
         listen_host=config.raft_host,
         listen_port=config.raft_port,
         catch_up=CatchUp(config.catch_up_rate_mib_s << 20, config.log_retained_mib << 20),
+        timing=Timing(start_wait_s=config.start_wait_s),
         read_lease=ReadLease(config.clock_drift_max_ppm) if config.read_lease else None,
     )
 

@@ -246,6 +246,10 @@ class Engine:
             raise failure(f"cannot make a checkpoint in {path}", error) from error
 
     @property
+    def path(self) -> Path:
+        return self._path
+
+    @property
     def level_zero_files(self) -> int:
         """Memtables that were flushed and are not compacted yet, without those of the Raft log."""
         found: int | None = self._database.property_int_value("rocksdb.num-files-at-level0")

@@ -128,7 +128,7 @@ class Inbound(asyncio.Protocol):
         welcome = Welcome(self._config.node_id, version, self._owner.known.cluster_id)
         accepted = self._owner.accepts(hello.sender, known)
         if not accepted and self._owner.gave_up(hello.sender, known):
-            error = LeftBehind("the recovery gave it up; destroy its data")
+            error = LeftBehind("the recovery gave it up; stop it, and keep its data for a comparison")
             proof = self._owner.recovery_proof(self._config.node_id, hello.sender)
             self._turn_away(hello.sender, error, GivenUp(self._config.node_id, proof))
             return
@@ -254,7 +254,7 @@ class Outbound(asyncio.Protocol):
             return LeftBehind(claim)
         return IdentityRefused(
             f"it does not prove that {claim}. If that is true, the log key was replaced since, or only one "
-            "of the two nodes has it in hardware: stop this node, and destroy its data"
+            "of the two nodes has it in hardware: stop this node, and keep its data for a comparison"
         )
 
     def _fail(self, error: Exception) -> None:

@@ -60,7 +60,7 @@ class Tombstones:
         return set(prefixes) if _ANY_PREFIX in found else found.intersection(prefixes)
 
     def _read_new_files(self) -> None:
-        paths = {path for path in self._engine._path.iterdir() if path.suffix == ".sst"}
+        paths = {path for path in self._engine.path.iterdir() if path.suffix == ".sst"}
         self._prefixes = {path: found for path, found in self._prefixes.items() if path in paths}
         for path in paths - self._prefixes.keys():
             with suppress(FileNotFoundError), path.open("rb") as file:  # An obsolete file may be gone.

@@ -173,6 +173,8 @@ def _warnings(status: ReplicaStatus) -> Iterator[tuple[str, str]]:
 
 
 def _describe_fault(status: ReplicaStatus, member: MemberStatus) -> str:
+    if member.forgotten:
+        return "lacks entries that it acknowledged: its disk may be an old copy"
     if _is_responsive(member):
         return f"is {status.last_index - (member.match_index or 0)} entries behind"
     if member.last_heard_s is None:

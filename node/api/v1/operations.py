@@ -162,9 +162,23 @@ class Health:
             "former-database": _unused_databases(self.config),
             "import-unfinished": _unfinished_imports(self.store),
             "expiry-paused": self.expiry_pause.alarms(),
+            "member-forgot": _forgetful_members(self.replica),
             "clock-off": [self.clocks.alarm()],
         }
         return [Alarm(code, text) for code, texts in by_code.items() for text in texts if text]
+
+
+def _forgetful_members(replica: Replica) -> list[str]:
+    """Alarms of a leader that cannot take the vote of a member that has lost entries."""
+    if not replica.is_leader:
+        return []
+    return [
+        f"{each.id} lacks entries that it acknowledged, so its disk may be an old copy. Writes and strong "
+        "reads need a majority without it: start the other voters. Keep this node running and keep its "
+        "data, which may be the only copy"
+        for each in replica.status().members
+        if each.forgotten
+    ]
 
 
 def _unfinished_imports(store: Store) -> list[str]:
@@ -181,8 +195,9 @@ def _unfinished_imports(store: Store) -> list[str]:
 def _unused_databases(config: Config) -> list[str]:
     """Alarms for former databases, which keep what is erased from the present one."""
     return [
-        f"{each} is a former database or a part of one, and keeps contents that are erased: delete it once "
-        "all nodes are in sync"
+        f"{each} is a former database or a part of one, and keeps contents that are erased: compare it with "
+        "the cluster before you delete it, because it may be the only copy of some writes "
+        '(docs/runbooks/damage.md, "Compare journals")'
         for each in unused_databases(config.data_dir)
     ]
 
