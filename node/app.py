@@ -9,7 +9,7 @@ import gc
 import os
 import signal
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from typing import TypeVar
 
@@ -163,7 +163,7 @@ class Node:
     def _start_background(self) -> None:
         """Start the work that no request asks for."""
         services, replica = self.services, self.services.replica
-        for name, work in {
+        tasks: dict[str, Callable[[], Coroutine[object, object, None]]] = {
             "clocks": services.clocks.run,
             "disk space": services.disk_space.run,
             "store": partial(watch_store, services.store),
@@ -189,7 +189,8 @@ class Node:
             "sign-in provider": services.provider.run,
             "access control": services.cluster_wide.run,
             "QLDB jobs": services.qldb_jobs.run,
-        }.items():
+        }
+        for name, work in tasks.items():
             self._background.start(name, work())
         if self.config.access_control and self.config.first_token:
             giving = give_first_token(self.config.first_token, services.registry, replica)
