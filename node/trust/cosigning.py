@@ -422,12 +422,21 @@ class Cosigning:
         info = self._ledgers.get(wanted.ledger)
         if info is None or wanted.size > info.size or not self._exists(info):
             return
-        found = self._store.checkpoints.cosignatures(info.number, wanted.size)
-        if not found:
-            return
-        root = self._store.journal(info.name).root(wanted.size)
-        for each in found[-COSIGNATURES_PER_ANSWER_MAX:]:
-            self._notify(peer_id, encode_notice(Cosigned(info.id, wanted.size, root, each.line)))
+        for size in self._sizes_to_show(info, wanted.size):
+            found = self._store.checkpoints.cosignatures(info.number, size)
+            root = self._store.journal(info.name).root(size) if found else b""
+            for each in found[-COSIGNATURES_PER_ANSWER_MAX:]:
+                self._notify(peer_id, encode_notice(Cosigned(info.id, size, root, each.line)))
+
+    def _sizes_to_show(self, info: LedgerInfo, wanted_size: int) -> set[int]:
+        """The wanted size, and this node's first checkpoint after the earliest contradiction.
+
+        A replica with another journal seals at other sizes. It would never ask for the checkpoints from which
+        it can learn that it is outvoted.
+        """
+        sizes = [each.size for each in self.contradictions.open_of(info)]
+        following = self._store.checkpoints.listed(info.number, min(sizes), 1) if sizes else []
+        return {wanted_size, *(size for size, _ in following)}
 
 
 def _cosignatures(signers: Sequence[Cosigner], tree: Tree, now_s: int) -> list[Cosignature]:

@@ -148,7 +148,9 @@ class ReplicaKeys:
         if owner != self.name:
             raise SigningKeyInvalid(
                 f"node_id: the data is that of {owner}, and the settings are those of {self.name}; set "
-                "node_id and cluster back, or name another data_dir. A backup needs steled recover first"
+                "node_id and cluster back, or name another data_dir. If this is another node's backup and a "
+                "majority runs, let this node copy their data: steled repair --force. Otherwise a backup "
+                "needs steled recover first"
             )
         if self._path.exists():
             keys = CosignerKeys.read(self.name, self._path)

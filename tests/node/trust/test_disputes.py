@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from node import limits
 from node.trust import disputes
 from storage.commands import Operation, Transact
 from storage.errors import JournalOutvoted
@@ -93,3 +94,19 @@ def test_one_stolen_key_stops_nobody(world: World) -> None:
     at_once(world["n0"].cosigning.round())
     assert len(world["n0"].cosigning.contradictions.alarms()) == 1
     assert world["n0"].cosigning.disputes.alarms() == []
+
+
+def test_a_shorter_journal_learns_that_it_is_outvoted(world: World) -> None:
+    world.write()
+    world.turn()
+    operation = Operation("put", "cars", "car", b"{}", bytes(32))
+    world.apply(Transact(LEDGER, bytes(16), 1, "tester", (operation,)), others("n0"))
+    world.write()
+    world.turn()
+    world["n0"].close()  # It forgets the cosignatures of the larger tree.
+    world["n0"].open()
+    world.write()
+    world.turn()
+    world.pass_time(limits.ASK_AGAIN_S_MIN)
+    with pytest.raises(JournalOutvoted, match="demo/n1, demo/n2"):
+        world.turn()
