@@ -24,6 +24,7 @@ from node.upkeep.expiry_pause import PAUSES_TABLE, WHOLE_CLUSTER, pausing
 from node.upkeep.membership import probe_members, with_addresses
 from node.upkeep.restored import note_unstarted, rejoin_if_restored
 from node.upkeep.retention_expiry import check_time
+from node.upkeep.store_watch import warn_if_store_is_gone
 from stele.backup.mark import RESTORE_MARK
 from stele.format.canonical import canonicalize
 from stele.format.names import OWN_LEDGERS
@@ -222,6 +223,7 @@ def open_store(config: Config, progress: Progress) -> Store:
 
     Raises ConfigInvalid, StorageError and OSError.
     """
+    warn_if_store_is_gone(config.data_dir)
     rejoin_if_restored(config, progress)
     if not config.is_restored:
         return Store.open(config.data_dir, progress=progress)

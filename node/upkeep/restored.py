@@ -54,6 +54,11 @@ def rejoin_if_restored(config: Config, progress: Progress) -> None:
     if not others:
         return
     voters = [each for each in others if each.voter]
+    if not voters:
+        raise RecoveryNeeded(
+            f"{data_dir} has a restored backup of the only voter, and a standby or learner may have later "
+            "writes: run `steled recover` on the node that has most (docs/runbooks/recovery.md)"
+        )
     running = list(probe_members(config, voters, members.recovered_at).values()).count(Presence.RUNS)
     if 2 * running <= len(members.voter_ids | {each.id for each in voters}):
         raise RecoveryNeeded(

@@ -37,7 +37,7 @@ class StoreCopy:
         self._path = data_dir / directory.BACKUP
         self.applied_index = copy_database(engine, self._path)
         self.database = (data_dir / directory.STORE / "IDENTITY").read_text("ascii", "replace").strip()
-        """RocksDB's name of the database, which no other one has."""
+        """RocksDB's name of the database. Snapshots and restored backups keep it."""
         if not re.fullmatch("[A-Za-z0-9-]{1,64}", self.database):
             raise StoreDamaged("the file IDENTITY of the database is damaged", file="IDENTITY")
 

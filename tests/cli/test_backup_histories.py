@@ -208,3 +208,54 @@ def test_old_files_are_copied_again(stele, ledger, tmp_path):
         os.utime(place / first.path_of(file), (0, 0))
     made = stele("backup", "create", place, "--reuse-days", 7, "-o", "json").json
     assert made["copied_size_bytes"] == made["size_bytes"]
+
+
+def test_the_last_sound_backup_stays(bucket):
+    *_, newest = (bucket.add(index) for index in (10, 20, 30))
+    bucket.store.put(newest.path_of(newest.files[0]), b"x")
+    assert bucket.prune(code=6) == [10, 20, 30]
+    assert bucket.prune(keep=2) == [20, 30]
+
+
+@pytest.mark.system
+def test_a_volume_that_went_back_is_noticed_by_its_journals(alone, tmp_path, monkeypatch):
+    # The backups of two nodes have no files in common.
+    monkeypatch.setattr("stele.backup.histories._was_rolled_back", lambda *_: False)
+    place, data = tmp_path / "backups", tmp_path / "data"
+    create_log_key(tmp_path / "log-key.pem")
+
+    def back_up(puts):
+        with ServedNode(tmp_path, {"data_dir": data}) as node, BlockingClient(node.url) as client:
+            if puts:
+                client.delete_ledger("brief")
+            client.create_ledger("brief", deletion_protection=False)
+            client.create_ledger("cars")
+            client.ledger("cars").create_table("cars")
+            for _ in range(puts):
+                client.ledger("cars").add("cars", {})
+            return alone("backup", "create", place, "--endpoints", node.url, "-o", "json").json["id"]
+
+    back_up(0)
+    shutil.copytree(data, tmp_path / "old")
+    lost = back_up(1)
+    shutil.rmtree(data)
+    (tmp_path / "old").rename(data)
+    back_up(9)
+    newest = back_up(1)
+    assert alone("backup", "prune", place, "--keep", 1).code == 0
+    assert [each.id for each in Repository(str(place)).backups()] == [lost, newest]
+
+
+@pytest.mark.system
+def test_a_job_without_access_to_lineages_creates_and_restores(bucket, alone, tmp_path, monkeypatch):
+    listed = obstore.list
+
+    def list_unless_lineage(store, prefix=None, **options):
+        if prefix == "lineage":
+            raise PermissionDeniedError("AccessDenied")
+        return listed(store, prefix, **options)
+
+    monkeypatch.setattr(obstore, "list", list_unless_lineage)
+    with ServedNode(tmp_path) as node:
+        assert alone("backup", "create", PLACE, "--endpoints", node.url).code == 0
+    assert alone("backup", "restore", PLACE, tmp_path / "restored").code == 0

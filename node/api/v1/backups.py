@@ -7,26 +7,29 @@ import os
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import cast
+from typing import Annotated, cast
 
 import msgspec
 from aiohttp import web
 
 from consensus.replica import Replica
 from node import limits
-from node.api.edge.answers import begin_stream
+from node.api.edge.answers import WholeAnswer, answer_struct, begin_stream
 from node.api.edge.bodies import Bodies
 from node.api.edge.connection import Connection
 from node.api.edge.gate import Gate
 from node.api.edge.route import Call, Content, Routes
 from node.api.v1.restarts import LeadersView
-from node.api.v1.schemas import BackupRequest
+from node.api.v1.schemas import BackupRequest, Strict
 from node.background import on_thread
 from node.config import Config
+from node.ledger.reads import Reads
 from node.problems import Problem
 from node.telemetry import Metrics
-from stele.wire.cluster import DatabaseFile, DatabaseHead
+from stele.wire.cluster import DatabaseFile, DatabaseHead, JournalComparison, JournalEnd
+from storage import keys
 from storage.errors import DiskSpaceShort
+from storage.limits import LEDGERS_MAX
 from storage.snapshot.copy import StoreCopy
 from storage.store import Store
 
@@ -183,3 +186,48 @@ async def _send_file(
             raise OSError(f"{file.name} is shorter than it was")
         await response.write(piece)
         sent += len(piece)
+
+
+class EarlierJournal(Strict, kw_only=True, frozen=True):
+    number: Annotated[int, msgspec.Meta(ge=0)]
+    size: Annotated[int, msgspec.Meta(ge=1)]
+    root: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
+
+
+class ComparisonBody(Strict, kw_only=True, frozen=True):
+    """The `journals` of an earlier response."""
+
+    journals: Annotated[tuple[EarlierJournal, ...], msgspec.Meta(max_length=2 * LEDGERS_MAX)] = ()
+
+
+@ROUTES(
+    "POST",
+    "/comparison",
+    "The comparison.",
+    permission="copy",
+    body=ComparisonBody,
+    body_size_bytes_max=BACKUP_REQUEST_SIZE_BYTES_MAX,
+)
+async def compare_journals(
+    call: Call, bodies: Bodies, reads: Reads, store: Store
+) -> WholeAnswer[JournalComparison]:
+    """Tell whether the cluster still has all blocks that it had at the time of an earlier backup.
+
+    Deleted ledgers and unfinished imports do not count. Nothing is written.
+    """
+    asked, _ = await bodies.parse(call, ComparisonBody)
+    await reads.strong()
+    states = {each.number: each for each in store.machine.ledgers.values()}
+    next_number = int.from_bytes(store.engine.get(keys.NEXT_LEDGER) or b"")
+
+    def is_continued(earlier: EarlierJournal) -> bool:
+        if (state := states.get(earlier.number)) is None:
+            return earlier.number < next_number
+        return earlier.size <= state.size and state.tree.root(earlier.size).hex() == earlier.root
+
+    ends = [
+        JournalEnd(each.number, each.size, each.tree.root(each.size).hex())
+        for each in states.values()
+        if not each.row.importing
+    ]
+    return answer_struct(JournalComparison(ends, all(map(is_continued, asked.journals))))

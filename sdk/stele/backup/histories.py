@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 import msgspec
 
 from stele.backup.repository import Backup, BackupFile, Lineage, Repository
+from stele.client import BlockingClient
 
 History = list[Backup]
 """Backups of which each contains those before it."""
@@ -105,3 +106,16 @@ def record_divergence(repository: Repository, kept: list[History], lineages: Map
             earlier = tuple(each for each in others if each < backup.id)
             if not set(earlier) <= set(lineage.diverged_from):
                 repository.set_lineage(backup, msgspec.structs.replace(lineage, diverged_from=earlier))
+
+
+def compared(
+    lineage: Lineage, client: BlockingClient, earlier: list[Backup], repository: Repository
+) -> Lineage:
+    """Add the cluster's journals to a new backup's lineage, and the histories that they do not continue."""
+    lineages, diverged = repository.lineages(), []
+    for history in histories_of(earlier, lineages):
+        known = [each.id for each in history if lineages.get(each.id, _UNKNOWN).journals]
+        if known and not client.compare_journals(lineages[known[-1]].journals).continues:
+            diverged.append(history[-1].id)
+    journals = tuple(client.compare_journals().journals)
+    return msgspec.structs.replace(lineage, diverged_from=tuple(diverged), journals=journals)

@@ -22,6 +22,7 @@ from obstore.store import LocalStore, ObjectStore
 
 from stele.backup.directory import StoredFile, delete_file, list_files, open_folder, replace_file
 from stele.common.object_store import explain, is_archived, open_store, open_writer, read_pieces
+from stele.wire.cluster import JournalEnd
 
 if TYPE_CHECKING:
     from obstore import WritableFile
@@ -155,11 +156,13 @@ class Lineage(msgspec.Struct, frozen=True):
 
     `restores`: when the cluster was started on a backup, in the form of ids; None if unknown. `concurrent`:
     the backups that ended while this one was made. `diverged_from`: earlier backups of other histories.
+    `journals`: where the cluster's journals ended just after the backup.
     """
 
     restores: tuple[str, ...] | None = None
     concurrent: tuple[str, ...] = ()
     diverged_from: tuple[str, ...] = ()
+    journals: tuple[JournalEnd, ...] = ()
 
 
 def generation(recoveries: Sequence[str]) -> tuple[int, int]:

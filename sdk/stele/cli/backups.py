@@ -14,9 +14,10 @@ from typing import Annotated
 import msgspec
 from cyclopts import App, Parameter
 from cyclopts.validators import Number
+from obstore.exceptions import PermissionDeniedError
 
 from stele.backup.create import Copying
-from stele.backup.histories import History, histories_of, record_divergence, to_keep
+from stele.backup.histories import History, compared, histories_of, record_divergence, to_keep
 from stele.backup.repository import (
     Backup,
     BackupInvalid,
@@ -42,6 +43,7 @@ from stele.client import (
     ClusterStatus,
     MemberStatus,
     NotFound,
+    SteleError,
     Unavailable,
     VerificationFailed,
 )
@@ -161,11 +163,27 @@ def create(
         )
         present = repository.backups()
         concurrent = {each.id for each in present} - {each.id for each in [*backups, backup]}
-        repository.set_lineage(backup, Lineage(restores, tuple(sorted(concurrent))))
+        _record_lineage(session, repository, backup, backups, Lineage(restores, tuple(sorted(concurrent))))
         _point_out_less([*backups, backup], backup)
         _point_out_histories(repository, present)
         _point_out_plain(place, [*backups, backup])
     session.printer().item({**_shown(backup), "copied_size_bytes": copied_size_bytes})
+
+
+def _record_lineage(
+    session: Session, repository: Repository, backup: Backup, earlier: list[Backup], lineage: Lineage
+) -> None:
+    """Store a backup's lineage. A failure is only a warning, because the backup is complete."""
+    warning = "warning: prune may not notice if this backup lacks writes of earlier backups"
+    try:
+        with session.open() as client:
+            lineage = compared(lineage, client, earlier, repository)
+    except (SteleError, RepositoryFailed) as error:
+        complain(f"{warning}: {error}")
+    try:
+        repository.set_lineage(backup, lineage)
+    except RepositoryFailed as error:
+        complain(f"{warning}: {error}")
 
 
 def _recipients(given: tuple[str, ...], *, plain: bool) -> Recipients:
@@ -290,7 +308,11 @@ def _point_out_less(backups: list[Backup], only: Backup | None = None) -> None:
 
 def _point_out_histories(repository: Repository, backups: list[Backup]) -> None:
     """Warn of each cluster whose backups may not contain each other."""
-    lineages = repository.lineages()
+    try:
+        lineages = repository.lineages()
+    except RepositoryFailed as error:
+        complain(f"warning: cannot look for diverged histories in lineage/: {error}")
+        return
     for of_cluster in by_origin(backups).values():
         ends = [history[-1] for history in histories_of(of_cluster, lineages)]
         if len(ends) > 1:
@@ -482,7 +504,33 @@ def _kept(repository: Repository, histories: list[History], keep: int) -> list[H
         )
     kept = to_keep(histories, keep, lambda each: each.id not in incomplete)
     _point_out_incomplete(incomplete & {each.id for history in kept for each in history})
+    for history, staying in zip(histories, kept, strict=True):
+        if leaving := history[: -len(staying)]:
+            _check_successors(repository, [each for each in staying if each.id not in incomplete], leaving)
     return kept
+
+
+def _check_successors(repository: Repository, staying: list[Backup], leaving: list[Backup]) -> None:
+    """Raise BackupInvalid unless a backup that stays is as sound as those that leave.
+
+    Files that all of them share are not read, so the cost follows what has changed.
+    """
+    shared = set.intersection(*[set(map(each.path_of, each.files)) for each in leaving])
+    for backup in staying:
+        own = [each for each in backup.files if backup.path_of(each) not in shared]
+        files = SharedFiles(repository, [msgspec.structs.replace(backup, files=own)])
+        try:
+            if not any(files.damage(lambda _: None)):
+                return
+        except RepositoryFailed as error:
+            if not isinstance(error.__cause__, PermissionDeniedError):
+                raise
+            complain(f"warning: cannot check the backups that stay, so run stele backup verify: {error}")
+            return
+    raise BackupInvalid(
+        f"nothing was deleted, because the backups that would stay are damaged, up to {staying[-1].id}: run "
+        "stele backup create --whole first. stele backup verify names the files"
+    )
 
 
 @contextmanager

@@ -371,6 +371,7 @@ class BlockingClient(Bridged):
     cluster = blocking(Client.cluster)
     alarms = blocking(Client.alarms)
     resume_expiry = blocking(Client.resume_expiry)
+    compare_journals = blocking(Client.compare_journals)
     add_member = blocking(Client.add_member)
     promote_member = blocking(Client.promote_member)
     remove_member = blocking(Client.remove_member)

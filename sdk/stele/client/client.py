@@ -24,7 +24,16 @@ from stele.client.trust.policy import TrustPolicy, is_key_of
 from stele.format.note import SigningKey
 from stele.verify.policy import FormerKeys
 from stele.verify.policy import TrustPolicy as Policy
-from stele.wire.cluster import ClusterKeys, ClusterStatus, DatabaseFile, MemberInfo, Readiness, Transferred
+from stele.wire.cluster import (
+    ClusterKeys,
+    ClusterStatus,
+    DatabaseFile,
+    JournalComparison,
+    JournalEnd,
+    MemberInfo,
+    Readiness,
+    Transferred,
+)
 from stele.wire.ledgers import LedgerInfo, LedgerList, TimeCorrection
 from stele.wire.retention import ExpiryResumed
 
@@ -195,6 +204,12 @@ class Client(AccessControl):
         """
         answer = await self._transport.call(Request("POST", "/v1/cluster/expiry/resume"))
         return answer.decode(ExpiryResumed).ledgers
+
+    async def compare_journals(self, earlier: Iterable[JournalEnd] = ()) -> JournalComparison:
+        """The ends of all journals, and whether they continue the `journals` of an earlier result."""
+        body = encode_json({"journals": list(earlier)})
+        request = Request("POST", "/v1/backup/comparison", body=body, only_reads=True)
+        return (await self._transport.call(request)).decode(JournalComparison)
 
     def copy_database(
         self, database: str = "", known: Iterable[DatabaseFile] = ()

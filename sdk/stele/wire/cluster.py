@@ -6,7 +6,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from stele.wire.members import Always, Count, Omitted, Response, Time, one_of
+from stele.wire.members import Always, Count, Hash, Omitted, Response, Time, one_of
 
 
 class MemberInfo(Response, frozen=True):
@@ -141,3 +141,18 @@ class DatabaseHead(Response, frozen=True):
     database: str
     applied_index: Count
     files: list[DatabaseFile]
+
+
+class JournalEnd(Response, frozen=True):
+    """The size and root of a journal. `number` counts the ledgers that the cluster has created."""
+
+    number: Count
+    size: Count
+    root: Hash
+
+
+class JournalComparison(Response, frozen=True):
+    """The present ends of all journals, and whether the journals continue those of the request."""
+
+    journals: list[JournalEnd]
+    continues: bool

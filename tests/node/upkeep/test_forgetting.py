@@ -2,6 +2,7 @@
 
 import shutil
 from contextlib import closing
+from dataclasses import replace
 
 import pytest
 
@@ -130,3 +131,14 @@ def test_a_node_without_its_store_stops(tmp_path):
         error = node.fatal.pop()
     assert isinstance(error, StoreRemoved)
     assert ending_of(error, tmp_path).exit_code == FATAL_EXIT_CODE
+
+
+def test_a_leader_names_a_member_that_has_forgotten(tmp_path, monkeypatch):
+    with ServedNode(tmp_path) as node:
+        replica = node.node.services.replica
+        status = replica.status()
+        assert "member-forgot" not in node.alarms()
+        other = replace(status.members[0], id="n7", forgotten=True)
+        with monkeypatch.context() as patch:
+            patch.setattr(replica, "status", lambda: replace(status, members=(*status.members, other)))
+            assert "n7" in node.alarms()["member-forgot"]
