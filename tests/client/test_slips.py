@@ -523,7 +523,8 @@ async def test_an_idempotency_key_may_be_a_uuid(books):
     assert await balances(books) == [990, 0]
 
 
-async def test_closing_the_client_ends_a_stream(single, books):
+async def test_closing_the_client_ends_a_stream(single, books, monkeypatch):
+    monkeypatch.setattr("stele.client.journal.change_stream.CHANGES_SILENCE_S", 3_600)
     client = Client(url_of(single))
     changes = client.ledger(books.name).changes(from_seq=(await debit(books)).seq)
     await anext(changes)

@@ -282,11 +282,15 @@ class Transport:
         self._node_headers = NodeHeaders()
         self.lazy_functions: weakref.WeakSet[object] = weakref.WeakSet()
         """The functions of `transact` that have run without using `id` or `read_seq`."""
+        self._streams: dict[aiohttp.ClientResponse, asyncio.AbstractEventLoop] = {}
         self.closings = 0
         """How often the client was closed. A later call opens new connections, but a stream ends."""
 
     async def close(self) -> None:
         self.closings += 1
+        for response, loop in self._streams.copy().items():
+            if loop is asyncio.get_running_loop():
+                response.close()  # Closing its connection would not wake its reader.
         watch, self._watch = self._watch, None
         async with AsyncExitStack() as steps:  # Runs all steps, last first, also after a cancellation.
             steps.push_async_callback(self._connections.close)
@@ -517,9 +521,11 @@ class Transport:
         the server sent Retry-After.
         """
         response = await self._response(request, body, await self._authorization())
+        self._streams[response] = asyncio.get_running_loop()
         try:
             yield response
         finally:
+            del self._streams[response]
             # Closes the connection unless the body was read completely.
             response.close()
 
