@@ -272,6 +272,7 @@ class Gate:
         try:
             if self._replica.is_leader:
                 await self._reads.strong()  # A new leader may not have applied all entries of the last one.
+                self._has_heard |= self.is_open  # It may have asked the last one in vain.
                 self.check_known(call)
             else:
                 self._require(call, await self._known_to_leader(call))
