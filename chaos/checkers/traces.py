@@ -23,6 +23,7 @@ _FOOTER_SIZE_BYTES = 53
 _UNCOMPRESSED, _LZ4 = 0, 4
 _LOG_BLOCK_SIZE_BYTES = 32 << 10
 _LOG_HEADER_SIZE_BYTES = 7
+_SEARCHES_MAX = 5
 
 
 def files_with(folder: Path, what: bytes) -> list[str]:
@@ -32,12 +33,16 @@ def files_with(folder: Path, what: bytes) -> list[str]:
 
 def search_files(folder: Path, sought: Collection[bytes]) -> dict[bytes, list[str]]:
     """For each value that is found below `folder`, the names of the files that hold it."""
-    found: dict[bytes, list[str]] = {}
-    for file in sorted(folder.rglob("*"), key=lambda each: each.name):
-        # RocksDB may remove a file meanwhile, which then holds nothing.
-        with suppress(FileNotFoundError):
-            for what in search_bytes(_readable(file), sought) if file.is_file() else ():
-                found.setdefault(what, []).append(file.name)
+    for _ in range(_SEARCHES_MAX):
+        found: dict[bytes, list[str]] = {}
+        files = sorted(folder.rglob("*"), key=lambda each: each.name)
+        for file in files:
+            with suppress(FileNotFoundError):
+                for what in search_bytes(_readable(file), sought) if file.is_file() else ():
+                    found.setdefault(what, []).append(file.name)
+        # If RocksDB has removed a file meanwhile, its rows may be in a file that was not listed.
+        if all(each.exists() for each in files):
+            break
     return found
 
 

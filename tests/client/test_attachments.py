@@ -110,6 +110,12 @@ def interrupt(done_bytes, total_bytes):
         raise Interrupted
 
 
+def interrupt_at_end(done_bytes, total_bytes):
+    """Chunks are sent concurrently, so an earlier interruption could cancel any of them."""
+    if done_bytes == total_bytes:
+        raise Interrupted
+
+
 class Http:
     """The routes below the document "p"."""
 
@@ -313,7 +319,7 @@ async def test_an_erasure_is_complete_only_when_its_files_have_left_the_node(nod
     second = await ledger.attach("people", "p", new, name="b")
     await ledger.attach("people", "p2", other, name="b", data={})
     with pytest.raises(Interrupted):
-        await ledger.attach("people", "p", unfinished, name="c", progress=interrupt)
+        await ledger.attach("people", "p", unfinished, name="c", progress=interrupt_at_end)
     assert all(traces(node, each) for each in (old, new, unfinished))
 
     erasure = await ledger.erase("people", "p", [first.version], reason="r", verify=False)
