@@ -5,7 +5,7 @@
 import pytest
 
 from tests.postgres_server import postgres, postgres_server
-from tests.releases import V0_3, python, tree_of
+from tests.releases import V0_3, V0_4, python, tree_of
 from tests.source.mirrors import mirror, node
 
 pytestmark = pytest.mark.system
@@ -21,9 +21,9 @@ CREATE TABLE t_new (LIKE t INCLUDING ALL); CREATE TABLE gone (LIKE t INCLUDING A
 """
 
 
-def released(mirror, command, *options):
+def released(mirror, command, *options, release=V0_3):
     arguments = "source", command, mirror.ledger.name, mirror.dsn, *options
-    return python(tree_of(V0_3), "-m", "stele.cli", *arguments)
+    return python(tree_of(release), "-m", "stele.cli", *arguments)
 
 
 def test_only_what_has_changed_is_reconciled(mirror):
@@ -36,7 +36,7 @@ def test_only_what_has_changed_is_reconciled(mirror):
     log = mirror.follow().err
     assert {name for name in ("kinds", "t", "altered") if f"reconciled {name} " in log} == {"altered"}
     assert mirror.rows("kinds") == {"8": before | {"id": "8"}}
-    assert (mirror.rows().keys(), mirror.rows("t_new"), mirror.rows("gone")) == ({"5"}, {}, {})
+    assert (mirror.rows().keys(), mirror.rows("t_new"), len(mirror.rows("gone"))) == ({"5"}, {}, 3)
     assert (mirror.compare()["rows"], mirror.has("secret")) == (5, False)
     assert mirror.run("reconcile", "-o", "json").json["altered"] == 0
 
@@ -44,8 +44,27 @@ def test_only_what_has_changed_is_reconciled(mirror):
         return {each.name: each.mirrors for each in mirror.ledger.table("kinds").declaration.fields}
 
     assert not any(types().values())
+    mirror.sql("DROP TABLE altered")
     mirror.follow("--upgrade-types")
+    assert (len(mirror.rows("gone")), len(mirror.rows("altered"))) == (3, 3)
     assert (types()["n"], len(mirror.history("8", "kinds"))) == ("numeric", 1)
+
+
+@pytest.mark.slow
+def test_kept_tables_and_the_option_survive_a_rollback(mirror):
+    mirror.sql("CREATE TABLE u (LIKE t INCLUDING ALL); INSERT INTO u TABLE t")
+    mirror.sql("CREATE TABLE w (LIKE t INCLUDING ALL); INSERT INTO w TABLE t")
+    released(mirror, "postgres", "--once", "--table", "public.*", release=V0_4)
+    mirror.sql("DROP TABLE w")
+    mirror.follow()
+    mirror.sql("DROP TABLE t")
+    mirror.follow("--keep-dropped")
+    released(mirror, "reconcile", "--table", "public.*", release=V0_4)
+    assert "equal" in released(mirror, "compare", release=V0_4)
+    mirror.sql("DROP TABLE u")
+    mirror.follow()
+    assert [len(mirror.rows(each)) for each in "tuw"] == [3, 3, 0]
+    assert mirror.compare()["not_followed"].keys() == {'"public"."t"', '"public"."u"'}
 
 
 def test_the_released_compare_reads_what_this_source_has_written(mirror):

@@ -53,6 +53,12 @@ class SourceOptions:
     upgrade_types: Flag = False
     """Declare PostgreSQL's types in the tables that release 0.3.0 has created. Their documents stay."""
 
+    keep_dropped: bool | None = None
+    """Keep the documents of dropped tables, or delete them, also those kept so far. The ledger remembers it.
+
+    By default, they are kept under a hold or retention, and in a ledger that release 0.3.0 has mirrored.
+    """
+
     slot: str | None = None
     """The name of the replication slot and the publication, at the first start."""
 
@@ -196,6 +202,7 @@ def _options(dsn: str, how: SourceOptions) -> Options:
         how.insert_only,
         how.include,
         how.upgrade_types,
+        how.keep_dropped,
     )
 
 

@@ -255,6 +255,8 @@ class _Run:
 
 def _classify(look: _Look, catalogue: Catalogue, name: str, known: Followed, now: Followed) -> None:
     """Enter a table. The source's role may have other rights than this one, so its own report counts."""
+    if now.is_kept:
+        look.not_followed[now.sql_name] = f"it was dropped, and its documents are kept in {name}"
     if now.is_removed:
         return
     if not now.oid:

@@ -62,7 +62,9 @@ def identified(catalogue: Catalogue, settings: Settings) -> Entries:
             settings.excluded_prefixes
         )
         if is_wanted and not table.is_partition and table.oid not in taken:
-            is_removed = any(each.is_removed and each.has_had(table.oid) for each in before.values())
+            is_removed = any(
+                each.is_removed and not each.is_kept and each.has_had(table.oid) for each in before.values()
+            )
             enter(entries, table, is_removed=is_removed)
     tables = assigned(catalogue, entries)
     for name, entry in entries.items():
@@ -70,6 +72,8 @@ def identified(catalogue: Catalogue, settings: Settings) -> Entries:
         if entry.oid and (found is None or found.oid != entry.oid):
             entry = _without_table(entry)
         if found is not None:
+            if entry.is_kept:
+                entry = replace(entry, is_kept=False, is_removed=False)
             if not entry.oid:
                 entry = _successor(name, replace(entry, oid=found.oid, shape=None), found, before)
             first_name = "" if entry.names[0] == found.sql_name else entry.names[0]

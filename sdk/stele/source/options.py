@@ -13,6 +13,7 @@ from psycopg2.extensions import connection as Connection
 from stele.common.errors import UsageError
 from stele.source.catalogue import Catalogue, read_catalogue, scope_of
 from stele.source.database import query
+from stele.source.dropped import with_choice
 from stele.source.identities import assigned, enter
 from stele.source.reasons import Reason, merged
 from stele.source.state import Settings
@@ -33,6 +34,7 @@ class Options:
     insert_only: Sequence[str] = ()
     included: Sequence[str] = ()
     upgrades_types: bool = False
+    keeps_dropped: bool | None = None
 
     def __repr__(self) -> str:
         return "Options(…)"
@@ -50,7 +52,7 @@ def with_options(connection: Connection, settings: Settings, options: Options) -
     schemas = [_schema(connection, each[:-2]) for each in options.tables if each.endswith(".*")]
     prefixes = [_prefix(connection, each[:-1]) for each in options.excluded_tables if each.endswith("*")]
     settings = replace(
-        settings,
+        with_choice(settings, options.keeps_dropped),
         schemas=tuple(dict.fromkeys([*settings.schemas, *schemas])),
         excluded_prefixes=tuple(dict.fromkeys([*settings.excluded_prefixes, *prefixes])),
     )
@@ -67,7 +69,7 @@ def with_options(connection: Connection, settings: Settings, options: Options) -
     choice = _Choice(read_catalogue(connection, scope._replace(names=names)), settings)
     for name, entry in choice.entries.items():
         if entry.names[0].startswith(tuple(prefixes)):
-            choice.entries[name] = replace(entry, is_removed=True)
+            choice.entries[name] = replace(entry, is_removed=True, is_kept=False)
     for table in removed:
         choice.remove(table)
     named = {choice.follow(table, is_insert_only=table in insert_only) for table in (*keyed, *insert_only)}
@@ -77,7 +79,7 @@ def with_options(connection: Connection, settings: Settings, options: Options) -
         choice.include(table, column)
     if options.upgrades_types:
         choice.upgrade_types()
-    known = {name for name, each in settings.tables.items() if not each.is_removed}
+    known = {name for name, each in settings.tables.items() if each.is_kept or not each.is_removed}
     return Chosen(replace(settings, tables=choice.entries), named - known)
 
 
@@ -90,7 +92,7 @@ class _Choice:
 
     def remove(self, table: str) -> None:
         name = self._entry(table)
-        self.entries[name] = replace(self.entries[name], is_removed=True)
+        self.entries[name] = replace(self.entries[name], is_removed=True, is_kept=False)
 
     def follow(self, table: str, *, is_insert_only: bool) -> str:
         name, found = self._entry(table), self._catalogue.by_name.get(table)

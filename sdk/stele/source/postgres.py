@@ -16,7 +16,7 @@ from psycopg2.extensions import connection as Connection
 from stele.client import Client, Conflict, NotFound
 from stele.common.observer import LOGGING, Observer
 from stele.runner.retries import DatabaseDown, retrying
-from stele.source import checks, declarations, slots
+from stele.source import checks, declarations, dropped, slots
 from stele.source.database import blocking, connect, database_errors, same_server
 from stele.source.errors import Gap, NotReady, SettingsChanged
 from stele.source.metrics import Metrics
@@ -140,7 +140,10 @@ class _Run:
         """Mark all tables as pending, and wait until the running source has reconciled them."""
         source = self._source
         if not source.has_requested:
-            await change_settings(self._ledger, lambda settings: settings.with_reason(_REQUEST))
+            choice = source.options.keeps_dropped
+            await change_settings(
+                self._ledger, lambda settings: dropped.with_choice(settings, choice).with_reason(_REQUEST)
+            )
             source.has_requested = True
             source.notify("the running source reconciles the tables, and logs the differences")
         while (found := await read_state(self._ledger)) is not None and found.settings.reconcilable:
@@ -154,7 +157,10 @@ class _Run:
         found = await blocking(connection, slots.wait_until_idle, slot)
         stored = await read_state(self._ledger)
         options = with_members(source.options, dsn=self._dsn)
-        start = await blocking(connection, planned_start, options, slot, found, stored)
+        known = stored and with_members(
+            stored, settings=await dropped.recalled(self._ledger, stored.settings)
+        )
+        start = await blocking(connection, planned_start, options, slot, found, known)
         gap = await self._checked(start)
         if stored is None:
             await self._create_state_table()

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from psycopg2.extensions import connection as Connection
 
 from stele.common.observer import Observer
-from stele.source import declarations, erasures, slots
+from stele.source import declarations, dropped, erasures, slots
 from stele.source.catalogue import scope_of
 from stele.source.database import blocking
 from stele.source.differences import Difference, Differences
@@ -134,8 +134,12 @@ class Reconciler:
                         self._observer.warn(f"{name} will be reconciled later: {error}")
 
     async def _reconcile(self, taken: Snapshot, name: str, entry: Followed, reason: Reason) -> bool:
-        """Returns False if the reconcile is held. Raises Gap, Unread and Yielded."""
+        """Returns False if the table stays pending. Raises Gap, Unread and Yielded."""
         ledger, key_secret = self._recorder.ledger, self._options.key_secret
+        if not entry.oid and (why := await dropped.why_kept(ledger, self._watcher.settings, name)):
+            if is_kept := await self._watcher.keep(name, entry):
+                self._observer.warn(f"kept the documents of the dropped table {name}, because {why}")
+            return is_kept
         table = taken.table(entry) if entry.oid else None
         blocks = MarkedBlocks(self._recorder, name, reason, self._metrics)
         past = await erasures.past_of(ledger, name, entry.relatives)
@@ -159,6 +163,8 @@ class Reconciler:
                 counts = await self._record(differences, blocks, reason, past.has_erasures)
             self._counts.update(counts)
             shown = ", ".join(f"{count:,} {kind}" for kind, count in sorted(counts.items()))
+            if counts["extra"]:
+                shown += "; the extra documents were deleted, and their history stays"
             self._observer.warn(f"reconciled {name} ({reason}): {shown or 'no differences'}")
         if table is not None:
             await declarations.complete(ledger, name, table)

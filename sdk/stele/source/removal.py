@@ -55,7 +55,9 @@ async def remove_tables(ledger: Ledger, dsn: str, tables: Sequence[str]) -> dict
                 if not names:
                     raise NotFound(f"the ledger does not follow {table}")
                 entry = entries.get(names[0], present[names[0]])
-                entries[names[0]] = replace(entry, is_removed=True, is_published=False, reason=None)
+                entries[names[0]] = replace(
+                    entry, is_removed=True, is_kept=False, is_published=False, reason=None
+                )
                 oids.add(present[names[0]].oid)
             return replace(settings, tables=entries)
 

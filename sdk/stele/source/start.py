@@ -50,7 +50,9 @@ def planned_start(
     advice, gaps = checks.server_advice(connection, int(slot is None)), []
     if connection.server_version < checks.VERSION_MIN:
         raise NotReady(advice)
-    first = Settings(name, "", 0, 0, form=FORM, key_secret_check=secret_check(options.key_secret))
+    first = Settings(
+        name, "", 0, 0, form=FORM, on_drop="keep-protected", key_secret_check=secret_check(options.key_secret)
+    )
     settings = state.settings if state else first
     if not advice:
         with closing(connect(options.dsn, replication=True)) as replication:

@@ -61,6 +61,8 @@ class Followed(msgspec.Struct, frozen=True, omit_defaults=True):
     type_map: int = 1
     is_insert_only: bool = False
     is_removed: bool = False
+    is_kept: bool = False
+    """Its table was dropped, and its documents stay. It is also `is_removed`, which release 0.4.0 obeys."""
     is_recorded: bool = False
     """The ledger has its table."""
     is_published: bool = False
@@ -126,6 +128,8 @@ class Settings(msgspec.Struct, frozen=True, omit_defaults=True):
     key_secret_check: str = ""
     gap: str = ""
     is_rewound: bool = False
+    on_drop: Literal["", "keep", "keep-protected", "delete"] = ""
+    """What happens to the documents of a dropped table. Releases up to 0.4.0 leave it out."""
     publication_oid: int = 0
     cause: Cause | Literal[""] = ""
 

@@ -90,7 +90,8 @@ def _unfitness(catalogue: Catalogue, entry: Followed, table: Table) -> list[str]
 
 
 def _ended(before: Followed, entry: Followed) -> Followed:
-    """An entry without a table. A reconcile deletes its documents."""
+    """An entry without a table. A reconcile deletes or keeps its documents."""
+    entry = replace(entry, is_removed=entry.is_removed or entry.is_kept)
     reason = entry.reason
     if before.oid:
         reason = whole("schema", "the table was dropped, attached to another, or took another's name")
@@ -145,7 +146,7 @@ def _left_out(catalogue: Catalogue, settings: Settings) -> Iterator[tuple[str, s
     covered = {each.oid for each in entries}
     covered |= {partition.oid for each in entries for partition in catalogue.partitions(each.oid)}
     remedy = "Name it with --table, or with --exclude-table."
-    for entry in (each for each in entries if not each.is_removed):
+    for entry in (each for each in entries if each.is_kept or not each.is_removed):
         related = [(each, "inherits from") for each in catalogue.descendants(entry.oid)]
         related += [(catalogue.tables[each], "was") for each in entry.former_oids if each in catalogue.tables]
         for table, relation in related:

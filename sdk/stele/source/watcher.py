@@ -135,6 +135,15 @@ class Watcher:
     async def add_reason(self, name: str, reason: Reason) -> None:
         await self.change_entry(name, lambda entry: replace(entry, reason=merged(entry.reason, reason)))
 
+    async def keep(self, name: str, entry: Followed) -> bool:
+        """Record that a table was dropped and keeps its documents. False if its entry has changed."""
+        async with self._lock:
+            if self.settings.tables[name] != entry:
+                return False
+            tables = {**self.settings.tables, name: replace(entry, is_kept=True)}
+            await self._adopt(replace(self.settings, tables=tables), context={"dropped": name})
+            return True
+
     async def publish(self) -> None:
         """Change the publications, one table at a time. A locked table waits for the next call."""
         if not (changes := self.surveyed.changes):
