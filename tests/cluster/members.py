@@ -129,7 +129,7 @@ class Members:
 
     def until_whole(self) -> None:
         """As the documentation has an operator wait before the next node may go."""
-        waited = self.stele("cluster", "status", "--wait", "--cosigning", "--wait-s", "90")
+        waited = self.stele("cluster", "status", "--wait", "--wait-s", "90")
         assert waited.code == 0, waited.err
 
     def kill(self, node_id: str) -> None:

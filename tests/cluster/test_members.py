@@ -248,7 +248,7 @@ def bring_back(stele: Stele, lost: JoiningNode, act: Callable[[Path], None]) -> 
         )
         with ThreadPoolExecutor(1) as thread:  # The command needs an event loop of its own.
             thread.submit(steled, "keys", *cure.split(), "--config", lost.directory / "steled.toml").result()
-    whole = stele("status", "--wait", "--cosigning")
+    whole = stele("status", "--wait")
     assert whole.code == 0, whole.err
 
 

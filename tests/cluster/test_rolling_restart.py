@@ -85,12 +85,10 @@ def test_the_checks_wait_until_a_voter_on_a_new_disk_cosigns(members: Members) -
 
         def is_refused(node_id: str = node_id, path: str = path) -> bool:
             answer = members.ask(node_id, "GET", path)[1] or {}
-            return cure in str(answer.get("detail") or answer.get("warnings"))
+            return cure in str(answer.get("detail") or answer.get("missing"))
 
         eventually(is_refused, f"{path} names the cure")
-    waited = members.stele("cluster", "status", "--wait", "--wait-s", "90")
-    assert (waited.code, cure in waited.err) == (0, True), waited.err
-    assert members.stele("cluster", "status", "--cosigning", "--wait-s", "0.1").code == 5
+    assert members.stele("cluster", "status", "--wait", "--wait-s", "0.1").code == 5
     eventually(lambda: members.ask(intact, "GET", "/readyz?for=majority")[0] == 200, "the others are ready")
     steled("keys", "retire-replica", emptied, "--config", members.root / f"{emptied}.toml")
     members.until_whole()

@@ -23,7 +23,7 @@ from node.upkeep.disk_space import DiskSpace
 from node.upkeep.membership import with_addresses
 from node.upkeep.standby_lag import StandbyLag
 from stele.format.times import datetime_of
-from stele.wire.cluster import COSIGNER_KEY_LOST, ClusterStatus, ClusterWarning, Transferred
+from stele.wire.cluster import ClusterStatus, Transferred
 from storage.store import Store
 
 ROUTES = Routes("cluster", "/v1/cluster")
@@ -63,10 +63,7 @@ async def get_cluster(
         standby_lag.lags_s(),
     )
     if query.consistency == "strong" and view.missing == []:
-        awaited, tolerated = await signing.voter_keys.awaited_and_tolerated(healthy_voter_ids(view))
-        advice = "before you restart another node or replace its disk"
-        lost = [ClusterWarning(COSIGNER_KEY_LOST, f"{each} {advice}") for each in tolerated]
-        view = replace(view, missing=awaited, warnings=[*view.warnings, *lost])
+        view = replace(view, missing=await signing.voter_keys.missing(healthy_voter_ids(view)))
     if config.node_id in membership.standby_ids:
         last_us = max((each.last_at for each in store.machine.ledgers.values()), default=0)
         view = replace(view, last_block_at=datetime_of(last_us) if last_us else None)

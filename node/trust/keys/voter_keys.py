@@ -58,20 +58,10 @@ class VoterKeys:
 
         Empty if all of them have lost their keys: a restart then has nothing to spoil.
         """
-        awaited, tolerated = await self.awaited_and_tolerated(voter_ids)
-        return sorted([*awaited, *tolerated])
-
-    async def awaited_and_tolerated(self, voter_ids: Collection[str]) -> tuple[list[str], list[str]]:
-        """The reasons of `missing`, with the lost keys apart while a majority still has its keys.
-
-        A script that replaces a disk may wait for the cluster before it retires the lost key.
-        """
         lacks = await self._lacks(voter_ids)
-        lost = [each.text for each in lacks if each.needs_operator]
-        if len(lost) == len(voter_ids):
-            return [], []
-        tolerated = lost if len(voter_ids) - len(lost) >= self._replica.membership.quorum else []
-        return [each.text for each in lacks if each.text not in tolerated], tolerated
+        if sum(each.needs_operator for each in lacks) == len(voter_ids):
+            return []
+        return [each.text for each in lacks]
 
     async def why_unready(self) -> str | None:
         """Why this voter does not cosign, while a majority still can.

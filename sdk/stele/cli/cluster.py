@@ -38,7 +38,6 @@ def cluster_status(
     members_only: Flag = False,
     lose: str | None = None,
     wait: Flag = False,
-    cosigning: Flag = False,
     wait_s: WaitS = WAIT_S_DEFAULT,
     session: Session = SESSION,
 ) -> int:
@@ -54,22 +53,16 @@ def cluster_status(
     lose
         Ask about one zone: would the cluster survive its loss now? Exit code 4 means no, with the reason.
     wait
-        Wait until there is a leader, every voter is up and has caught up, and no membership change is in
-        progress. It does not wait for alarms to end, and only warns if a minority has lost its cosigner keys.
-    cosigning
-        As --wait, and also wait until every voter cosigns. Use it before you restart the next node.
+        Wait until the next node may be restarted: there is a leader, every voter is up, has caught up and
+        cosigns, and no membership change is in progress. It does not wait for other alarms to end.
     wait_s
         Timeout for --wait, in seconds; then exit code 5.
     """
-    wait = wait or cosigning
     if wait:
         # No single call may take longer than the timeout.
         session = replace(session, timeout_s=min(session.timeout_s, max(wait_s, 1.0)))
     with session.open() as client:
-        if wait:
-            status, led = wait_until_whole(client, session, wait_s, cosigning=cosigning), Exit.OK
-        else:
-            status, led = _status_of(client)
+        status, led = (wait_until_whole(client, session, wait_s), Exit.OK) if wait else _status_of(client)
     if lose is not None:
         return max(_print_loss(status, lose, session), led)
     _print_status(status, session, members_only=members_only)

@@ -21,7 +21,6 @@ from stele.client import (
     Unavailable,
 )
 from stele.common.observer import Meter
-from stele.wire.cluster import COSIGNER_KEY_LOST
 
 T = TypeVar("T")
 
@@ -81,13 +80,10 @@ def starting_members(connection: Connection, status: ClusterStatus) -> list[str]
     return found
 
 
-def wait_until_whole(
-    client: BlockingClient, connection: Connection, wait_s: float, *, cosigning: bool = False
-) -> ClusterStatus:
+def wait_until_whole(client: BlockingClient, connection: Connection, wait_s: float) -> ClusterStatus:
     """Wait until the leader reports full redundancy.
 
-    Every voter is then up and has nearly all of the log. With `cosigning`, no voter has a lost key.
-    Raises Unavailable after `wait_s`.
+    Every voter is then up, has nearly all of the log, and cosigns. Raises Unavailable after `wait_s`.
     """
 
     def look(bar: Meter) -> ClusterStatus | str:
@@ -98,8 +94,7 @@ def wait_until_whole(
         bar.update(healthy, completed=healthy / max(1, sum(each.voter for each in status.members)))
         if status.missing is None:
             return f"{status.node} does not report what is missing; it may run an older version"
-        lost = [each.detail for each in status.warnings if cosigning and each.kind == COSIGNER_KEY_LOST]
-        return "; ".join([*status.missing, *lost, *starting_members(connection, status)]) or status
+        return "; ".join([*status.missing, *starting_members(connection, status)]) or status
 
     return wait_until("waiting for the cluster", "voters", look, wait_s, "the cluster is not fully redundant")
 

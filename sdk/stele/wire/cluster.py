@@ -8,9 +8,6 @@ from msgspec import Meta
 
 from stele.wire.members import Always, Count, Hash, Omitted, Response, Time, one_of
 
-COSIGNER_KEY_LOST = "cosigner-key-lost"
-"""The kind of warning for a voter that does not cosign until an operator replaces its key."""
-
 
 class MemberInfo(Response, frozen=True):
     """A member of the cluster.

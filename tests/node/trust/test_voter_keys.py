@@ -57,23 +57,6 @@ async def test_which_voters_are_waited_for(states: str, missing: list[str], is_r
     assert (await voters.keys.why_unready() is None) is is_ready
 
 
-@pytest.mark.parametrize(
-    ("states", "awaited", "tolerated"),
-    [
-        ("another recorded recorded", [], ["n0"]),
-        ("retired unrecorded recorded", ["n1"], ["n0"]),
-        ("another another recorded", ["n0", "n1"], []),
-        ("another another recorded recorded recorded", [], ["n0", "n1"]),
-    ],
-)
-async def test_only_a_minority_of_lost_keys_is_tolerated(
-    states: str, awaited: list[str], tolerated: list[str]
-) -> None:
-    voters = Voters(*states.split())
-    found = await voters.keys.awaited_and_tolerated(voters.membership.voter_ids)
-    assert [[each.split()[0] for each in texts] for texts in found] == [awaited, tolerated]
-
-
 async def test_a_voter_of_the_first_release_is_not_waited_for() -> None:
     voters = Voters("recorded", "recorded")
     voters.answers, voters.versions = False, lambda: {"n1": 3}
