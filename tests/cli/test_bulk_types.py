@@ -49,6 +49,7 @@ def test_numbered_keys_do_not_replace_another_file(stele, ledger, tmp_path):
 
 def test_totals_and_skipped_lines_are_not_stored(stele, ledger, tmp_path):
     path = saved(tmp_path, "account,n\nRent,5\nRent,6\nRent Total,11\nFood,1\nChecked,99\n")
-    done = stele("bulk", ledger, "t", path, "--key-template", "{#}", "--skip-last-lines", "1")
+    done = stele("bulk", ledger, "t", path, "--key-template", "{#}", "--skip-last-lines", "1", "-o", "json")
+    assert done.json["left_out"] == 1
     assert (done.code, "line 4" in done.err) == (0, True)
     assert [each["n"] for each in stored(stele, ledger, "t")] == [5, 6, 1]

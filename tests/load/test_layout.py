@@ -85,9 +85,9 @@ def test_a_shifted_row_is_refused(tmp_path, end):
 @pytest.mark.parametrize(
     "footer",
     [
-        "2026-03-31;Total;2.745,50 €\n",
+        ";Total;2.745,50 €\n",
         ";Summe;2745,50\nEnd of statement;;\n",
-        "2026-03-31;Closing balance;2745,50\n",
+        ";Closing balance;2745,50\n",
         "\nTotal debits;;4,50\nTotal credits;;2750,00\n",
         "Closing balance;9,99\n",
         "End of statement\n",

@@ -14,7 +14,7 @@ from tests.node.served import ServedNode
 
 async def test_a_file_is_loaded_and_repeated(tmp_path):
     path, notices = tmp_path / "cars.csv", []
-    path.write_text("vin,price\na,3.10\n,4\nb,5\n")
+    path.write_text("vin,price\na,3.10\n,4\nb,5\nTotal,12.10\n")
     records = Records(path, LoadOptions(key="vin"), warn=notices.append)
     with ServedNode(tmp_path) as node:
         name = node.ledger("shop")
@@ -22,14 +22,14 @@ async def test_a_file_is_loaded_and_repeated(tmp_path):
             report = client.ledger(name).bulk(records, table="cars")
             assert client.ledger(name).get("cars", "a").data == {"vin": "a", "price": 3.1}
         (refusal,) = records.refusals(report)
-        assert (report.accepted, refusal.line, len(notices)) == (2, 2, 1)
-        assert "may be totals or balances: line 3" in notices[0]
+        assert (report.accepted, refusal.line, report.left_out, len(notices)) == (2, 2, 1, 2)
+        assert "may be totals or balances: line 3" in notices[1]
         assert "'vin'" in refusal.problem.detail
         async with Client(node.url) as client:
             again = await client.ledger(name).bulk(
                 records, table="cars", idempotency_key=report.idempotency_key
             )
-            assert again.duplicates == 2
+            assert (again.duplicates, again.left_out) == (2, 1)
             with pytest.raises(InputError):
                 await client.ledger(name).bulk(Records(tmp_path / "absent.csv"), table="cars")
 

@@ -344,7 +344,7 @@ def test_a_total_is_left_out(tmp_path, label):
 
 
 @pytest.mark.parametrize(
-    ("last", "is_doubted"), [(",30", True), ("Total,31", True), ("Total SE,30", True), ("c,30", False)]
+    ("last", "is_doubted"), [(",31", True), ("Total,31", True), ("Total SE,30", True), ("c,30", False)]
 )
 def test_a_row_that_may_be_no_total_is_loaded(tmp_path, last, is_doubted):
     found, notices = loaded(saved(tmp_path, f"id,n\na,10\nb,20\n{last}\n"))

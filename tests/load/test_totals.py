@@ -70,9 +70,19 @@ def load(request, tmp_path, monkeypatch):
         (DAYS + ",Total January,11.35", [4]),
         (DAYS + ",,11.35", [4]),
         (DAYS + "Kokku,,11.35", [4]),
-        (DAYS + "2026-01-31,Saldo,11.35", [4]),
+        ("text,qty,amount/a,1,3.00/b,2,4.00/Total,3,9.15", [4]),
+        ("text,fee,amount/a,5.10,300/b,6.25,20/Balance,11.35,915", [4]),
+        ("text,note,amount/a,x,1/b,y,1/Balance,,2", [4]),
+        ("note,text,amount/x,a,100/,b,200/,,300/,c,7", [4]),
+        ("item,amount,share/A,100,33.3/B,100,33.3/C,100,33.3/Total,300,100.0", [5]),
+        ("item,amount,share/A,100,33%/B,200,66%/Total,300,100%", [4]),
+        ("item,net,vat/A,10.10,1.92/B,20.30,3.86/Total,30.40,5.77", [4]),
+        ("item,unit,note,amount/a,EUR,x,10/b,EUR,y,20/Total,EUR,--,30", [4]),
+        ("item,amount/a,50/b,-50/Total,0", [4]),
+        ("item,amount/a,10/b,20/,30", [4]),
+        ("region,town,amount/N,a,10/N,b,20/N,,30/S,c,7", [4]),
+        ("item,amount/Food,1/Food Total,1/Rent,2/Rent,3/Rent Total,5/Total,6", [3, 6, 7]),
         ("amount,text/10,a/20,b/30,Total", [4]),
-        ("id,kind,amount/1,a,300/2,b,20/3,Total,320", [4]),
         ("year,text,n/2026,a,10/2026,b,20/2026,Total,30", [4]),
         ("text,qty,price/a,1,5.10/b,2,6.25/Total,3,", [4]),
         ("text,amount,rate/a,5.10,0.5/b,6.25,0.7/Total,11.35,0.6", [4]),
@@ -93,28 +103,39 @@ def test_totals_are_left_out(load, lines, totals):
 @pytest.mark.parametrize(
     ("lines", "doubted"),
     [
+        (DAYS + "2026-01-31,Saldo,11.35", [4]),
+        ("id,kind,amount/1,a,300/2,b,20/3,Total,320", [4]),
+        ("day,text,amount/2026-03-01,Deposit,500/2026-05-01,Final balance,500/2026-05-09,Mop,80", [3]),
+        ("text,amount/Shell,50/Total,50/Aral,7", [3]),
+        (DAYS + "2026-01-02,Total,11.35", [4]),
+        (RENT + "Payment of balance,11.35", [4]),
+        (DAYS + ",Bank,11.35", [4]),
+        ("day,account,amount/2026-01-01,400,5.10/2026-01-01,410,6.25/,120,11.35", [4]),
+        ("day,text,amount/2026-01-01,Rent,1250/2026-02-01,Rent,1250/,Rent,2500", [4]),
+        ("text,amount,booked/a,10,20260101/b,20,20260102/Total,30,20260103", [4]),
+        ("tag,text,amount/1.03,a,10/5.03,b,20/9.03,Total,30", [4]),
+        ("claim,loss,amount/17,Partial,2000/23,Partial,3000/31,Total,5000", [4]),
+        ("text,amount/Crest,10/Elmex,20/Colgate Total,30", [4]),
+        ("text,amount/Rent,100/Rent,200/Rent,300", [4]),
+        ("text,amount/Total Wash,9/Tea,5/Total Wash,12", []),
+        (DAYS + "Total costs,,99", [4]),
         ("id,kind,amount/1,Deposit,300.00/2,Fee,20.00/3,Balance,915.00", [4]),
         ("nr,kind,betrag/1,Deposit,300/2,Fee,20/3,Balance,915", [4]),
-        ("text,qty,amount/a,1,3.00/b,2,4.00/Total,3,9.15", [4]),
-        ("text,fee,amount/a,5.10,300/b,6.25,20/Balance,11.35,915", [4]),
         ("id,kind,amount/1,a,1/2,b,1/3,Balance,2", [4]),
         ("id,kind,amount/1,a,10/2,b,20/3,New Balance,30", [4]),
         (DAYS + "2026-01-03,Total Energies,11.35", [4]),
         (DAYS + "2026-01-03,Total Energies,40/2026-01-04,Balance transfer,7/2026-01-05,Pen,1", []),
         (RENT + "Kokku,11.35/Food,1.00", [4]),
         (RENT + "Rent Total,11.30/Food,1.00", [4]),
-        ("text,amount/TOTAL,40/a,10/b,20/TOTAL,30/c,5", [2, 5]),
         ("text,amount/Brought forward,9/a,1", [2]),
         ("text,amount/,11.35/a,5.10/b,6.25", [2]),
         ("text,amount/a,1/b,1/c,2", []),
         ("text,amount/a,1/b,1/c,2/d,7", []),
         ("text,amount/a,100/b,200/c,300/Kokku,600", [4, 5]),
         ("text,amount/Rent,100/Rent,200/Rent kokku,300/Food,7", [4]),
-        ("text,note,amount/a,x,1/b,y,1/Balance,,2", [4]),
         ("text,amount/a,3.10/,4/b,5", [3]),
-        ("note,text,amount/x,a,100/,b,200/,,300/,c,7", [4]),
         ("text,amount/a,50/b,-50/c,12.35/d,12.35", []),
-        ("id,text/1,a/2,b/3,Balance", [4]),
+        ("id,text/1,a/2,b/3,Balance", []),
         (
             "item,amount/Sales,100.50/Services,20.25/Total revenue,120.76/"
             "Rent,30.10/Wages,40.20/Total expenses,70.30/Tax,1.10",
@@ -126,13 +147,13 @@ def test_totals_are_left_out(load, lines, totals):
         ),
         ("item,amount/Rent,1000/Rent,2000/Alles,3000", [4]),
         ("item,amount/Rent,1000/Rent,2000/Alles,3000/Food,7", [4]),
-        ("item,amount/Rent,10/Rent,20/Rent kokku,30/Food,7", [4]),
-        ("item,amount/a,10/b,20/c,5/Alles,35", [5]),
+        ("item,amount/Rent,10/Rent,20/Rent kokku,30/Food,7", []),
+        ("item,amount/a,10/b,20/c,5/Alles,35", []),
         (RENT + "Kokku,11.36/Food,1.10/Food,2.15/Kokku,3.25/Tax,9", [4, 7]),
         (DAYS + "2026-01-04 as of 2026-01-03,Pad,9/2026-01-05,Pen,2.20", []),
         (DAYS + "Net,,9/2026-01-03,Pen,2.20", [4]),
         ("text,amount/Brought forward,9.15/a,9.15/b,1", [2]),
-        (RENT + "Total costs,99/Food,1.00", [4]),
+        (RENT + "Total costs,99/Food,1.00", []),
         (DAYS + "2026-01-02,Total costs,99/2026-01-03,a,1.10/2026-01-03,b,2.15/2026-01-03,c,3.25", [7]),
         (DAYS + "2026-01-02,Total Energies,40/2026-01-03,Kokku,51.35/2026-01-04,Pen,1", [5]),
         ("text,fee,amount/Shell,0.50,30/Total,0.50,45/Aral,0.50,7", [3]),
@@ -154,13 +175,34 @@ def test_a_wrong_subtotal_does_not_hide_the_next(load, first):
 
 def test_a_column_that_several_records_lack_is_no_key(load):
     _, left_out, doubted = load(DAYS + ",Pen,70/2026-01-03,Pad,3/" * 8 + "2026-01-04,Ink,1")
-    assert (left_out, doubted) == ([], [4, 6, 8, 10, 12])
+    assert (left_out, doubted) == ([], [4])
 
 
-@pytest.mark.parametrize("last", ["Balance,915", "/Colgate Total,3", "Total Energies,40"])
+@pytest.mark.parametrize(
+    "last", ["Balance,915", "/Colgate Total,3", "Total Energies,40", "Final balance,500"]
+)
 def test_a_record_after_a_subtotal_is_no_remark(load, last):
     found, left_out, _ = load(RENT + "Rent Total,11.35/" + last)
     assert (len(found), left_out) == (3, [4])
+
+
+@pytest.mark.parametrize("gap", ["", "/"])
+def test_a_dated_record_after_a_total_is_no_remark(load, gap):
+    found, left_out, _ = load(DAYS + f"Total,,11.35/{gap}2026-01-09,Final balance,500")
+    assert (len(found), left_out) == (3, [4])
+
+
+@pytest.mark.parametrize(
+    "key",
+    [
+        {"key": "claim"},
+        {"key_template": "c-{claim}"},
+        {"declaration": Declaration((Field("INT", "claim", not_null=True),), primary_key=("claim",))},
+    ],
+)
+def test_a_key_is_never_a_sum(load, key):
+    found, left_out, doubted = load("loss,claim,amount/Partial,10,2000/Partial,20,3000/Total,30,5000", **key)
+    assert (len(found), left_out, doubted) == (3, [], [4])
 
 
 def test_a_subtotal_does_not_break_the_type_of_a_column(load):

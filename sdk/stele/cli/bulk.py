@@ -118,6 +118,7 @@ def _print_report(report: BulkReport, records: Records, output: Output) -> int:
         "reconnections": report.reconnections,
         "idempotency_key": report.idempotency_key,
         "replaced": report.replaced,
+        "left_out": records.left_out,
     }
     if output.format == "json":
         item["refusals"] = refused

@@ -14,7 +14,7 @@ from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
 from stele.client.bridge import Bridged, LoopThread, blocking, blocking_iterator, blocking_iterator_of_lists
 from stele.client.bulk.lines import Chunk, ChunkBuilder, Line
-from stele.client.bulk.load import BulkReport, Load, LoadEnded, OnAcknowledged, flush
+from stele.client.bulk.load import BulkReport, Load, LoadEnded, OnAcknowledged, flush, with_left_out
 from stele.client.bulk.target import Following
 from stele.client.client import Client
 from stele.client.documents.open_transaction import Transaction
@@ -296,7 +296,7 @@ class BlockingLedger(Bridged):
                         self._loop.run(load.offer(take()))
                 self._loop.run(load.offer(take()))
             self._loop.run(load.finish())
-            return self._loop.wait(report)
+            return with_left_out(self._loop.wait(report), lines)
         except BaseException:
             report.cancel()
             raise

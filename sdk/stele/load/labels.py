@@ -69,6 +69,13 @@ def _parsed(cell: str) -> tuple[Label, list[str]]:
     return Label.LIKELY if is_balance and not _words(rest) else Label.PLAIN, []
 
 
+def names_total(cell: str, above: Collection[str], least: Label) -> bool:
+    """Whether a cell is at least such a label. A text about a balance, as in Payment of balance, is not."""
+    label, group = _parsed(cell)
+    is_text = label < Label.PLAIN and not group and cell.lower().strip(":") not in _BALANCES.split("|")
+    return label_of(cell, above) >= least and not is_text
+
+
 def maybe_labelled(rows: Sequence[Sequence[str]]) -> set[int]:
     """The indexes of the rows that may have a label. It costs much less than `label_of` for each cell."""
     texts = list(map(str.lower, map("\n".join, rows)))
@@ -76,7 +83,9 @@ def maybe_labelled(rows: Sequence[Sequence[str]]) -> set[int]:
     return {index for stem in stems for index, text in enumerate(texts) if stem in text}
 
 
-def remarks_among(rows: Sequence[Sequence[str]], width: int, totals: Collection[int]) -> list[int]:
+def remarks_among(
+    rows: Sequence[Sequence[str]], width: int, totals: Collection[int], summed: Collection[int]
+) -> list[int]:
     """The indexes of the last rows that cannot be records, and of the notes after them or after `totals`."""
     notes: list[int] = []
     count, has_record = 0, False
@@ -85,11 +94,15 @@ def remarks_among(rows: Sequence[Sequence[str]], width: int, totals: Collection[
         cells = [cell.strip() for cell in row if cell.strip() and cell != EMPTY_TEXT]
         if not cells:
             continue
+        texts = [cell for place, cell in enumerate(row) if place not in summed and not label_of(cell)]
+        has_amount = any(is_value(row[place]) for place in summed if place < len(row))
+        if has_amount and any(map(str.isalnum, "".join(texts))) and index not in totals:
+            break  # The row has a date, an id or a text of its own.
         first, best = label_of(cells[0]), max(map(label_of, cells))
         is_phrase = " " in cells[0] and not is_value(cells[0])
         is_text = is_phrase and width > 1 and len(cells) == 1
         is_label = first is Label.PLAIN or (first is Label.LIKELY and "" in row[:width])
-        is_note = is_text or best is Label.PLAIN or index in totals
+        is_note = is_text or (best is Label.PLAIN and len(cells) < width) or index in totals
         if len(row) > width and is_phrase and all(cell.startswith(" ") for cell in row[1:]):
             is_remark = True
         elif len(row) < width:  # It may also be a damaged record.

@@ -74,6 +74,8 @@ class Records:
         """Why the first records were refused before they were sent, by their numbers from 1."""
         self.inferred: tuple[str, ...] = ()
         """The option `inferred` for a repetition, because a correction may change the types of columns."""
+        self.left_out = 0
+        """How many rows the last complete reading left out as totals or closing remarks."""
         self._keys: set[int] | None = set()
 
     def __iter__(self) -> Iterator[Line]:
@@ -284,6 +286,7 @@ class Records:
                 yield self._line(number, record, record)
             else:
                 yield b"" if record == EMPTY_ROW else self._refused(number, record)
+        self.left_out = records.totals.count
 
     def _line(self, number: int, document: dict[str, Any], data: dict[str, Any] | msgspec.Raw) -> Line:
         if self._rule is None:

@@ -78,10 +78,11 @@ class TableRecords:
         is_exact: bool = False,
     ) -> None:
         declaration = target.declaration
-        known = expected_names(options, declaration, () if rule is None else rule.fields)
-        self._totals = Totals(options, may_leave_out=source.container != "parquet")
+        keys = () if rule is None else rule.fields
+        known = expected_names(options, declaration, keys)
+        self.totals = Totals(options, keys, may_leave_out=source.container != "parquet")
         self._read, self._options, self._warn = (
-            _reader_of(source, options, known, self._totals),
+            _reader_of(source, options, known, self.totals),
             options,
             warn,
         )
@@ -184,7 +185,7 @@ class TableRecords:
         self._warn_of_totals()
 
     def _warn_of_totals(self) -> None:
-        for notice in self._totals.notices(self.table.name):
+        for notice in self.totals.notices(self.table.name):
             self._warn(notice)
 
     def _check_key(self, keys: Sequence[str]) -> None:

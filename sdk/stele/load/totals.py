@@ -4,113 +4,121 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left
-from collections import Counter
-from collections.abc import Iterator, Sequence
-from itertools import chain, islice
+from collections.abc import Collection, Iterator, Sequence
+from itertools import chain, compress, islice, takewhile
 
-from stele.load.cells import EMPTY_TEXT, is_value
-from stele.load.labels import Label, label_of, maybe_labelled, remarks_among
+from stele.load.cells import EMPTY_TEXT, is_iso_time, is_value
+from stele.load.labels import Label, label_of, maybe_labelled, names_total, remarks_among
 from stele.load.options import LoadOptions
-from stele.load.sums import Agreement, summed_columns
+from stele.load.sums import Sums, is_exact, is_near, numbers_of, summed_columns
 from stele.load.tables import Row
 
-_CHANCE_ROWS = 3
-"""The last record seldom equals the sum of so many."""
-
-_COLUMNS_MAX = 8
-_KEYLESS_RECORDS_MAX = 5
 _PORTION_ROWS = 500
 _FOOTER_ROWS_MAX = 50
 _ROWS_NAMED_MAX = 20
-_NAMES_KEPT_MAX = 1_000
-_BLANK = frozenset({"", EMPTY_TEXT})
+_SMALL_MAX = 99
+"""Records often meet a small sum by chance, as in 1 + 1 = 2."""
 
-
-def _key_column(rows: Sequence[list[str]], summed: set[int]) -> tuple[int | None, bool]:
-    """The column that identifies records, and whether it has dates or ids."""
-    labelled = maybe_labelled(rows)
-    records = [row for index, row in enumerate(rows) if index not in labelled] or rows
-    first_text = None
-    for place, column in enumerate(zip(*records, strict=True)):
-        values = [is_value(cell) for cell in column if cell not in _BLANK]
-        if len(values) * 2 >= len(column) and place not in summed:
-            if sum(values) * 2 > len(values):
-                return place, True
-            first_text = place if first_text is None else first_text
-    return first_text, False
+_ID_DIGITS_MIN = 4
+_ROUND_DIGITS_MAX = 2
+_BLANK = frozenset({"", EMPTY_TEXT, "-", "--", "–", "—"})
 
 
 class _Judge:
-    """Applies the rule to consecutive portions of rows."""
+    """Applies the rule of "Titles and totals" in docs/develop/bulk.md to consecutive portions of rows."""
 
-    def __init__(self, names: Sequence[str], sample: Sequence[list[str]], has_comma: bool) -> None:
-        self._width = len(names)
-        rows = self._even([row for row in sample if row] or [[]])
-        sums = summed_columns(names, list(zip(*rows, strict=True)), has_comma)
-        self._sums = sums[:_COLUMNS_MAX]
-        self._key, self._has_id = _key_column(rows, {each.place for each in sums})
-        self._misses: Counter[str] = Counter()
-        """Rows far from any sum, by label or "". They show what records may be called, or may lack."""
-        self._above: list[str] = []
+    def __init__(self, width: int, summed: list[int], has_comma: bool) -> None:
+        self._summed, self._has_comma, self._sums = summed, has_comma, Sums(len(summed))
+        self._others = [place for place in range(width) if place not in summed]
+        self._above = [""] * width
+        self._same, self._filled = [0] * width, [0] * width
+        """For each column, how many of the last records have the same cell, and how many have any."""
+        self._has_subtotals = False
 
-    def verdicts(self, portion: Sequence[list[str]], edges: set[int]) -> dict[int, bool]:
-        """True for the index of each total, False for a row in doubt. `edges` begin or end the table."""
-        rows = self._even(portion)
+    def verdicts(self, rows: Sequence[list[str]]) -> dict[int, bool]:
+        """True for the index of each total, and False for a row in doubt."""
         columns = list(zip(*rows, strict=True))
-        marked = maybe_labelled(rows) | edges
-        if self._key is not None:
-            gaps = set(filter(self._is_gap, set(columns[self._key])))
-            marked |= {index for index, cell in enumerate(columns[self._key]) if cell in gaps}
-        for each in self._sums:
-            each.begin(columns[each.place])
-        found: dict[int, bool] = {}
-        for index in self._sums[0].stops(marked) if self._sums else sorted(edges):
-            if index and portion[index - 1] and index - 1 not in found:
-                self._above = rows[index - 1]
-            if portion[index] and (verdict := self._verdict(rows[index], index, index in edges)) is not None:
-                found[index] = verdict
-        if portion[-1] and len(rows) - 1 not in found:
-            self._above = rows[-1]
-        return found
+        values = [numbers_of(columns[place], self._has_comma) for place in self._summed]
+        has_number = list(map(any, zip(*(columns[place] for place in self._summed), strict=True)))
+        marked = maybe_labelled(rows) | {0, len(rows) - 1}
+        for column in (columns[place] for place in self._others[:2]):
+            gaps = (index for index, cell in enumerate(column) if not cell and column[index - 1])
+            marked |= {index for index in gaps if not rows[index][self._others[0]][:1].isdigit()}
+        totals: dict[int, int] = {}  # How many records each one sums.
+        doubted, start = {}, 0
+        for index in self._sums.stops(values[0], marked):
+            records = list(compress(rows[start:index], has_number[start:index]))
+            self._add(records, [sum(each[start:index]) for each in values])
+            row, numbers, start = rows[index], [each[index] for each in values], index + 1
+            if has_number[index]:
+                label = max(label_of(cell, self._above) for cell in row)
+                sizes = (
+                    size for size, sums in self._sums.groups() if self._is_total(row, numbers, size, sums)
+                )
+                if size := next(sizes, 0):
+                    totals[index] = size
+                else:
+                    if label >= Label.LIKELY or self._is_doubted(row, numbers, label):
+                        doubted[index] = False
+                    self._add([row], numbers)
+                if label or size or index in doubted:
+                    self._sums.start_group()
+        self._has_subtotals |= any(size > 1 for size in totals.values())
+        return doubted | dict.fromkeys(totals, self._has_subtotals)
 
-    def _verdict(self, row: list[str], index: int, is_edge: bool) -> bool | None:
-        """Apply the rule of "Titles and totals" in docs/develop/bulk.md."""
-        if not is_edge and not any(is_value(row[each.place]) for each in self._sums):
-            return None
-        label, text = max((label_of(cell, self._above), cell) for cell in row)
-        name = text if label else ""
-        lacks_key = self._key is not None and self._is_gap(row[self._key])
-        sums = Agreement(self._sums, index)
-        is_plain = label is Label.PLAIN or (bool(label) and lacks_key)
-        is_chance = sums.is_repetition or (sums.is_small and not self._ends_group(row, index, is_edge))
+    def _add(self, records: Sequence[list[str]], sums: list[float]) -> None:
+        count = len(records)
+        self._sums.add(count, sums)
+        for place, cells in enumerate(zip(*reversed(records), strict=True)):
+            same, filled = (len(list(takewhile(test, cells))) for test in (cells[0].__eq__, bool))
+            goes_on = same == count and cells[0] == self._above[place]
+            self._same[place] = same + (self._same[place] if goes_on else 0)
+            self._filled[place] = filled + (self._filled[place] if filled == count else 0)
+            self._above[place] = cells[0]
 
-        adds_up = (sums.is_certain or (sums.is_exact and is_plain)) and name not in self._misses
-        looks_like_total = label >= Label.LIKELY or lacks_key
-        may_add_up = sums.is_close and (bool(label) or not is_chance)
-        may_look_like_total = looks_like_total or (bool(label) and (is_edge or not self._has_id))
-        verdict = (adds_up and looks_like_total) if may_add_up or may_look_like_total else None
+    def _gaps(self, row: list[str], count: int) -> list[int]:
+        """The places of the texts, dates and ids that a row lacks and the last `count` records have."""
+        return [place for place in self._others if not row[place] and self._filled[place] >= count]
 
-        if looks_like_total and not sums.is_close and (not name or len(self._misses) < _NAMES_KEPT_MAX):
-            self._misses[name] += 1
-        if self._misses[""] == _KEYLESS_RECORDS_MAX:
-            self._key = None
-        for each in self._sums if label or verdict is not None else ():
-            each.end_group(index, is_total=verdict)
-        return verdict
+    def _is_total(self, row: list[str], numbers: list[float], size: int, sums: list[float]) -> bool:
+        """Whether a row is the total of the last `size` records."""
+        columns = zip(self._summed, numbers, sums, strict=True)
+        exact = {place: value for place, value, total in columns if row[place] and is_exact(value, total)}
+        if not size or not exact or (any(numbers) and not any(exact.values())):
+            return False
+        shared = [cell if same >= size else "" for cell, same in zip(self._above, self._same, strict=True)]
+        new = [
+            place
+            for place, cell in enumerate(row)
+            if cell not in ("", shared[place]) and not exact.get(place)
+        ]
+        figures = [place for place in new if place in self._summed and is_value(row[place].rstrip("%"))]
+        whole = [place for place in figures if row[place].isdigit() and place not in exact]
+        gaps = self._gaps(row, size)
+        is_round = sum(len(f"{abs(each):.2f}".strip("0.")) for each in exact.values()) <= _ROUND_DIGITS_MAX
+        if texts := [place for place in new if place not in figures]:
+            # A number that is no sum may be a mean, but also an id or a date.
+            if min(new) < texts[0] or any(len(row[place]) >= _ID_DIGITS_MIN for place in whole):
+                return False
+            if gaps and texts == [0] and row[0].isalpha() and is_iso_time(self._above[0]):
+                return True  # A word in place of the date is a label in any language.
+            least = Label.NAME if gaps else Label.PLAIN if is_round else Label.LIKELY
+            return all(names_total(row[place], self._above, least) for place in texts)
+        # A record without a date may well be a multiple of equal instalments.
+        is_instalment = any(row[place] for place in self._others) and all(shared[place] for place in exact)
+        return bool(gaps) and any(numbers) and not (whole or is_instalment or (figures and is_round))
 
-    def _is_gap(self, key: str) -> bool:
-        return not (key[:1].isdigit() or is_value(key)) if self._has_id else key in _BLANK
-
-    def _ends_group(self, row: list[str], index: int, is_edge: bool) -> bool:
-        """Whether a row ends the table or extends the name above it, as totals do in any language."""
-        if is_edge and index >= _CHANCE_ROWS:
+    def _is_doubted(self, row: list[str], numbers: list[float], label: Label) -> bool:
+        """Whether a row lacks what identifies the records, or is nearly the sum of several."""
+        gaps, texts = self._gaps(row, 2), [row[place] for place in self._others]
+        if texts and not any(texts) and not row[0]:
             return True
-        pairs = zip(self._above, row, strict=False)
-        return any(old and old != new and old in new and not is_value(new) for old, new in pairs)
-
-    def _even(self, rows: Sequence[list[str]]) -> list[list[str]]:
-        width = self._width
-        return [row if len(row) == width else (row + [""] * width)[:width] for row in rows]
+        if gaps and (label or is_value(self._above[self._others[0]])) and not any(map(str.isdigit, texts[0])):
+            return True
+        value, place = numbers[0], self._summed[0]
+        is_telling = label or gaps or abs(value) > _SMALL_MAX or not value.is_integer()
+        adds_up = any(size > 1 and is_near(value, sums[0]) for size, sums in self._sums.groups())
+        return bool(value and is_telling) and adds_up and row[place] != self._above[place]
 
 
 class _Found:
@@ -137,12 +145,18 @@ class _Found:
 class Totals:
     """Finds the totals of one table in its first reading, and remembers their lines for later readings."""
 
-    def __init__(self, options: LoadOptions, *, may_leave_out: bool) -> None:
+    def __init__(self, options: LoadOptions, keys: Collection[str], *, may_leave_out: bool) -> None:
         self._options, self._may_leave_out = options, may_leave_out
+        self._keys = {name.casefold() for name in keys}
+        self._blanks = dict.fromkeys(_BLANK | {each.strip() for each in options.null}, "")
         self._is_known = options.keep_total
         self._lines = array("Q")
         self._left_out, self._doubted = _Found(), _Found()
         self._unit = "row"
+
+    @property
+    def count(self) -> int:
+        return len(self._lines)
 
     def is_left_out(self, line: int) -> bool:
         place = bisect_left(self._lines, line)
@@ -166,15 +180,18 @@ class Totals:
                 "--keep-total loads them"
             )
         if self._doubted.count:
-            cure = (
-                "remove them, or give --skip-last-lines for those at the end"
-                if self._may_leave_out
-                else "remove them"
-            )
+            cure = ", or give --skip-last-lines for those at the end" if self._may_leave_out else ""
             yield (
                 f"{name}: loaded as records, but may be totals or balances: "
-                f"{self._doubted.text(self._unit)}; if they are, {cure}; if not, give --keep-total"
+                f"{self._doubted.text(self._unit)}; if they are, remove them{cure}; if not, give --keep-total"
             )
+
+    def _even(self, rows: Sequence[Row], width: int) -> list[list[str]]:
+        """Rows of `width` cells, with "" for each kind of empty cell."""
+        cells = [row if len(row) == width else (row + [""] * width)[:width] for _, row in rows]
+        stripped = list(map(str.strip, chain.from_iterable(cells)))
+        plain = list(map(self._blanks.get, stripped, stripped))
+        return [plain[start : start + width] for start in range(0, len(plain), width)]
 
     def _portions(
         self, rows: Iterator[Row], names: Sequence[str], delimiter: str | None
@@ -182,15 +199,17 @@ class Totals:
         ahead = list(islice(rows, _PORTION_ROWS + _FOOTER_ROWS_MAX))
         mark = self._options.decimal or ("," if delimiter == ";" else ".")
         has_comma = mark == "," and delimiter is not None
-        judge, edges = _Judge(names, [row for _, row in ahead], has_comma), {0}
+        summed = summed_columns(names, self._even(ahead, len(names)), self._keys)
+        judge = _Judge(len(names), summed, has_comma)
         while ahead:
             is_last = len(ahead) < _PORTION_ROWS + _FOOTER_ROWS_MAX
             portion, ahead = (ahead, []) if is_last else (ahead[:_PORTION_ROWS], ahead[_PORTION_ROWS:])
-            cells = [row for _, row in portion]
-            found = judge.verdicts(cells, edges | {len(cells) - 1} if is_last else edges)
+            found = judge.verdicts(self._even(portion, len(names))) if summed else {}
             if is_last:
                 totals = {index for index, is_total in found.items() if is_total}
-                found |= dict.fromkeys(remarks_among(cells, len(names), totals), True)
+                found |= dict.fromkeys(
+                    remarks_among([row for _, row in portion], len(names), totals, summed), True
+                )
             for index, is_total in sorted(found.items()):
                 if is_total and self._may_leave_out:
                     self._left_out.add(portion[index])
@@ -200,5 +219,4 @@ class Totals:
                     self._doubted.add(portion[index])
             yield portion
             ahead += islice(rows, _PORTION_ROWS)
-            edges = set()
         self._is_known = True

@@ -81,7 +81,8 @@ class BulkReport(msgspec.Struct, frozen=True):
 
     `duplicates` (counted in accepted) were committed by an earlier attempt. `refusals` lists the first
     BULK_REFUSALS_KEPT_MAX refused lines, `refused` counts them all. `replaced` (counted in accepted) wrote a
-    later version under a key that had been used.
+    later version under a key that had been used. `left_out` counts the totals and closing remarks of a
+    file that `stele.load.Records` did not send.
     """
 
     accepted: int
@@ -91,6 +92,12 @@ class BulkReport(msgspec.Struct, frozen=True):
     reconnections: int
     idempotency_key: str
     replaced: int = 0
+    left_out: int = 0
+
+
+def with_left_out(report: BulkReport, lines: object) -> BulkReport:
+    """Add the count of a source that leaves rows out."""
+    return msgspec.structs.replace(report, left_out=getattr(lines, "left_out", 0))
 
 
 class Load(ABC):
@@ -410,7 +417,7 @@ async def load(load: Load, lines: Iterable[Line] | AsyncIterable[Line]) -> BulkR
     """
     source = asyncio.create_task(_pump(load, lines), name="stele bulk source")
     try:
-        return await load.run()
+        return with_left_out(await load.run(), lines)
     finally:
         source.cancel()
         await asyncio.gather(source, return_exceptions=True)
