@@ -12,6 +12,8 @@ from stele.rules.declaration import PRECISION_MAX, Declaration, Field, folded
 from stele.rules.revision_types import revision_declaration
 
 _WIDER = {"int2": "int4", "varchar": "text"}
+_ONCE_OTHER = {"text", "time", "timetz", "cidr", "macaddr", "varbit", "int4range", "int8range", "daterange"}
+"""A source of 0.4.0 declares these types as `other`, and also `name`, which is now `text`."""
 
 
 class Declarations(NamedTuple):
@@ -92,4 +94,6 @@ def _widened_mirror(field: Field, other: Field) -> Field | None:
         return found and replace(found, default=field.default)
     names = [each.mirrors.partition("(")[0] for each in (field, other)]
     first, second = (_WIDER.get(each, each) for each in names)
+    if {first, second} - _ONCE_OTHER == {"other"}:
+        return found.with_note("mirrors", "other")
     return found.with_note("mirrors", first) if first == second else None

@@ -341,8 +341,7 @@ class Transaction:
 
     def is_key_taken(self, table: str, key: str) -> bool:
         """Whether the key is that of an erased document in a referenced table, and so not free for INSERT."""
-        is_replay = self.key is not None and self.key.committed_seq is not None
-        if is_replay or table not in self._view.references.keeping_keys or key in self._writes.get(table, {}):
+        if table not in self._view.references.keeping_keys or key in self._writes.get(table, {}):
             return False
         found = None if table in self._created else self._view.get(table, key)
         if found is None or found.op != "put" or found.erased_by is None:

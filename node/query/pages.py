@@ -93,6 +93,8 @@ class Page(msgspec.Struct, frozen=True):
     subtotals: list[tuple[bytes, int, str]] | None = None
     """Addends of groups: encoded values, count and sum. None if the documents must be read after all."""
     has_key: bool = False
+    is_key_taken: bool = False
+    """Whether an erased document keeps the wanted key."""
     prefers_scan: bool = False
     numbers: Sequence[int] = ()
     warnings: Sequence[str] = ()

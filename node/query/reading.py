@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 
@@ -88,6 +88,7 @@ class Tables(dict[str | Past, Documents]):
         self._warn_of_erasure = warn_of_erasure
         self._prefers_speed = prefers_speed
         self._scanned: Counter[str] = Counter()
+        self._taken_keys: dict[str, set[str]] = defaultdict(set)
         self.documents_read: Counter[tuple[str, str | None]] = Counter()
         """Documents read, by table and index."""
 
@@ -126,6 +127,8 @@ class Tables(dict[str | Past, Documents]):
         pages = self._ask(wanted)
         for each, page in zip(wanted, pages, strict=False):
             self._count(each, len(page.documents))
+            if page.is_key_taken and each.key is not None:
+                self._taken_keys[each.table].add(each.key)
         return pages
 
     def _count(self, wanted: Wanted, count: int) -> None:
@@ -174,6 +177,7 @@ class Tables(dict[str | Past, Documents]):
                 found.lookups_max = max(size // REQUEST_DOCUMENTS, QUICK_REQUESTS)
             found.has_key = lambda key: self._ask([replace(wanted, key=key, is_target=True)])[0].has_key
             found.has_field = reader.has_field
+            found.taken_keys = self._taken_keys[wanted.table]
             if isinstance(self._link.values, JsonCodec):
                 found.projected = table
             return found

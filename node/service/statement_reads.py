@@ -243,7 +243,9 @@ class StatementReads:
                 revisions, _ = await self._current(self.view, wanted)
                 return Page([(each.key, each.payload) for each in revisions])
             found = self.transaction.get(wanted.table, wanted.key)
-            return Page([] if found is None else [(found.key, found.payload)])
+            if found is None:
+                return Page([], is_key_taken=self.transaction.is_key_taken(wanted.table, wanted.key))
+            return Page([(found.key, found.payload)])
         if self.transaction is None:
             return await self._scanned(self.view, wanted)
         async with self.views.reads.turn():

@@ -405,6 +405,8 @@ def _already_committed(first: Committed) -> Problem:
 
 def _check_keys_free(transaction: Transaction, writes: Iterable[Write]) -> None:
     """Raise Problem for a key that stays taken. Only INSERT can write over an erased document."""
+    if transaction.replayed_seq is not None:  # These writes are committed.
+        return
     for each in writes:
         if each.document is not None and transaction.is_key_taken(each.table, each.key):
             raise Problem("query-invalid", erased_key_taken(each.table, each.key), rule="key")

@@ -1,6 +1,7 @@
 """Complete answers in the command line, and their receipts."""
 
 import json
+import sys
 from decimal import Decimal
 
 import pytest
@@ -9,7 +10,7 @@ from stele.client import BlockingClient, Invalid, TrustPolicy, verify_query_rece
 from stele.client.trust.policy import parse_key
 from stele.complete import claimed_rows as checking
 from stele.complete.recomputing import recompute
-from stele.verify import VerificationError, verify_receipt
+from stele.verify import NotChecked, VerificationError, verify_receipt
 from tests.client.conftest import url_of
 from tests.client.postings import load, postings
 from tests.client.test_signed_writes import EVE
@@ -131,8 +132,15 @@ def test_an_endless_statement_is_stopped(single, books):
     sources = ", ".join(f"{[*range(100)]} AS a{number}" for number in range(8))
     edit = {"statement": f"SELECT COUNT(*) FROM {sources}, p WHERE p.account = ?"}  # noqa: S608
     text = json.dumps(json.loads(books.query_receipt(PAGE, "ada")) | edit).encode()
-    with pytest.raises(VerificationError, match="seconds"):
+    with pytest.raises(NotChecked, match="seconds"):
         verify_query_receipt(text, parse_key(single.verifier_key), timeout_s=0.5)
+
+
+def test_a_lack_of_memory_is_no_verdict(stele, single, books, tmp_path, monkeypatch):
+    (file := tmp_path / "receipt.json").write_bytes(books.query_receipt(PAGE, "ada"))
+    monkeypatch.setattr(checking, "module_command", lambda _: [sys.executable, "-c", "raise MemoryError"])
+    result = stele("verify", file, "--key", single.verifier_key)
+    assert (result.code, result.out) == (1, "")
 
 
 def test_a_receipt_has_the_first_format_only_if_0_2_0_gives_its_answer(books, verify):

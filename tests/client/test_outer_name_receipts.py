@@ -64,6 +64,18 @@ def test_a_receipt_with_both_meanings_fails_with_its_likely_cause(shop, policy):
 BY_KEY = QUERY.replace("FROM orders WHERE buyer = no", "FROM orders BY k WHERE k = 'own'")
 
 
+def test_a_complete_answer_says_what_it_assumes_of_a_table_without_a_provable_index(shop):
+    shop.drop_index("orders", "by_buyer")
+    rows = shop.query(BY_KEY, complete=True)
+    assert (rows, rows.complete, len(rows.warnings)) == ([1], True, 1)
+    shop.put("orders", "other", {"buyer": 2, "city": "Bern"})
+    assert shop.query(BY_KEY) == shop.query(BY_KEY, verify=True) == []
+    with pytest.raises(NotProvable):
+        shop.query(BY_KEY, complete=True)
+    both = BY_KEY.replace("k = 'own'", "k IN ('own', 'other') AND buyer + 0 = 1")
+    assert shop.query(both, complete=True) == shop.query(both) == []
+
+
 @pytest.mark.parametrize(("stray", "expected"), [({}, [1]), ({"to": {"city": 1}}, [1]), ({"CITY": 1}, [])])
 def test_the_search_for_the_field_adds_no_proofs_and_no_conflicts(shop, monkeypatch, stray, expected):
     monkeypatch.setattr(limits, "QUERY_READS_MAX", 5)

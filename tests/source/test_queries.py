@@ -9,6 +9,7 @@ import os
 import random
 from collections import Counter
 from contextlib import closing
+from datetime import time
 from typing import NamedTuple
 
 import psycopg
@@ -120,6 +121,60 @@ def test_generated_queries_give_postgresqls_answer_or_an_error(mirror):
         found = mirror.ours.run(text)
         assert isinstance(found, Failure) if kind.type == "pair" else found == mirror.theirs.run(text)
     assert mirror.warnings("SELECT id FROM plain") == []
+
+
+EQUALITY = [
+    "SELECT id, v = {0}, v IN ({0}, {1}), v <> $1 FROM t ORDER BY id",
+    "SELECT min(id), count(DISTINCT v) FROM t GROUP BY v ORDER BY 1",
+    "SELECT a.id, b.id FROM t a JOIN t b USING (v) ORDER BY 1, 2",
+]
+ORDER = [*EQUALITY, "SELECT id, v < $1, v BETWEEN {0} AND {1} FROM t ORDER BY v, id"]
+EXTREMES = [*ORDER, "SELECT min(v), max(v) FROM t"]
+OPERATIONS = {
+    "time": (EXTREMES, ["9:00", "10:00:00.50", "24:00", "10:00:00", "09:00:00.000"]),
+    "money": ([*EXTREMES, "SELECT sum(v), min(v - {0}) FROM t"], ["-9.5", "$1,000", "20"]),
+    "oid": ([*EXTREMES, "SELECT count(*) FROM t WHERE v IN (7, 8)"], ["7", "4294967295", "100"]),
+    "macaddr": (ORDER, ["08-00-2B-01-02-03", "f8:00:2b:01:02:03"]),
+    "name": (ORDER, ["B", "a"]),
+    "varbit": (ORDER, ["01", "1", "010", ""]),
+    "inet": (
+        EQUALITY,
+        ["10.0.0.1/32", "::FFFF:102:304", "::102:304", "10.0.0.1/8", "0::1", "1:0:0:2:0:0:0:3/64"],
+    ),
+    "cidr": (EQUALITY, ["10.0.0.1", "2001:DB8::/32", "10.0.0.0/8"]),
+    "timetz": (EQUALITY, ["9:00+02", "07:00+00", "12:30+05:30"]),
+    "int4range": (EQUALITY[1:], ["[1,2]", "[1,3)", "empty"]),
+    "point": (["SELECT count(v) OVER (), coalesce(v, v), concat(v, '.') FROM t ORDER BY id"], ["(1,2)"]),
+}
+
+
+def test_types_that_only_mirrors_have_compare_as_in_postgresql(mirror):
+    for name, (_, values) in OPERATIONS.items():
+        rows = ", ".join(f"({typed_queries.quoted(each)})" for each in (*values, None))
+        mirror.database.sql(
+            f"CREATE TABLE t_{name} (id serial PRIMARY KEY, v {name}); INSERT INTO t_{name} (v) VALUES {rows}"
+        )
+    mirror.follow()
+    for name, (forms, values) in OPERATIONS.items():
+        for form in forms:
+            text = form.format(*map(typed_queries.quoted, values)).replace(" t", f" t_{name}")
+            for given in [[each] for each in values] if "$1" in text else [[]]:
+                found = mirror.ours.run(text, given)
+                assert isinstance(found, Answer), (text, found)
+                assert found.rows == mirror.theirs.run(text, given).rows, text
+    assert mirror.ours.run("SELECT v FROM t_inet ORDER BY v").sqlstate == "0A000"
+    with psycopg.connect(mirror.gateway.dsn) as connection:
+        found = connection.execute("SELECT id FROM t_time WHERE v = %b AND v = %t", [time(10)] * 2)
+        assert found.fetchall() == [(4,)]
+
+
+def test_a_reconcile_gives_a_time_its_type_and_keeps_its_history(mirror):
+    mirror.database.sql("CREATE TABLE t (id int PRIMARY KEY, v time); INSERT INTO t VALUES (1, '9:00')")
+    mirror.follow(releases.tree_of(releases.V0_4))
+    mirror.source("reconcile")
+    mirror.follow()
+    mirror.check("SELECT id FROM t WHERE v < '11:00'")
+    assert mirror.ours.run("SELECT h.data.v FROM history(t) h").rows == [["09:00:00"]]
 
 
 def test_values_that_are_set_aside_are_not_null(mirror):

@@ -273,7 +273,7 @@ def columns_of(statement: str) -> Sequence[str]:
         return ()  # The node reports the error, or has a newer parser.
     columns = tree.columns if isinstance(tree, Select) else None
     names = column_names(columns) if isinstance(columns, tuple) else []
-    return () if None in names else [name for name in names if name is not None]
+    return () if None in names else [name for name in dict.fromkeys(names) if name is not None]
 
 
 def value_of(text: str) -> object:

@@ -15,7 +15,7 @@ from stele.complete.parts import Part, entries_of
 from stele.complete.recomputing import Case, Outcome
 from stele.format.limits import INTEGER_MAX
 from stele.rules.value_types import with_types
-from stele.verify.errors import InvalidProof, Malformed, Mismatch
+from stele.verify.errors import InvalidProof, Malformed, Mismatch, NotChecked
 from stele.verify.receipt import ReceiptReport
 from stele.wire.errors import ServerFailed
 from stele.wire.numbers import decode_exactly
@@ -103,8 +103,10 @@ def _in_process(case: Case, timeout_s: float) -> Outcome:
             check=False,
         )
     except subprocess.TimeoutExpired:
-        return Outcome(refusal=f"its evaluation takes more than {timeout_s:g} seconds")
+        raise NotChecked(
+            f"its statement takes more than {timeout_s:g} seconds; try a faster or idle machine"
+        ) from None
     if done.returncode:
         last_line = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-        return Outcome(refusal=f"its evaluation has ended with status {done.returncode}: {last_line:.200}")
+        raise NotChecked(f"its evaluation has ended with status {done.returncode}: {last_line!r:.200}")
     return msgspec.json.decode(done.stdout, type=Outcome)

@@ -54,7 +54,7 @@ class Trial:
         """Totals of the `signed` tables come from their rows, and without `has_subtotals`, all groups do.
 
         A receipt must not disclose a whole table only to show that no document has a field. So `for_receipt`
-        looks for the field in the proved documents alone.
+        looks for the field in the proved documents alone, as any trial does without a provable index.
         """
         self.statement = statement
         self.parameters = parameters
@@ -108,13 +108,15 @@ class Trial:
             total, subtotals = partial(self._total, name), partial(self._subtotals, name)
             table = ProvableTable(declaration, partial(self._read, name), total, scan, get, subtotals)
         table.size = sys.maxsize  # A join must not replace its lookups with a scan.
-        if self._for_receipt:
+        if self._for_receipt or not self.statement.indexes[name]:
             table.has_field = partial(self._has_field, name)
         return table
 
     def _has_field(self, table: str, field: Name, is_in: Callable[[Value], bool]) -> bool:
         parts = [each for each in self._proved.parts if each.table == table]
-        if any(is_in(document) for each in parts for _, document in self._documents(table, each.entries)):
+        found = [self._documents(table, each.entries) for each in parts]
+        found += [self._get(table, key) for name, key in self._proved.documents if name == table]
+        if any(is_in(document) for each in found for _, document in each):
             self.has_inner_field = True
             return True
         if all(each.within([EVERYTHING], descending=False) is None for each in parts):
@@ -122,7 +124,8 @@ class Trial:
             self.assumed_absent.add((table, name))
             self.context.warn(
                 f"{name} means a field of the outer query unless a document of table {table!r} has "
-                "it, and the receipt does not show all of them: write its table before the name"
+                f"it, and the {'receipt' if self._for_receipt else 'proof'} does not show all of them: write "
+                "its table before the name"
             )
         return False
 

@@ -15,7 +15,7 @@ from stele.gateway.messages import Fields, text_of
 from stele.query.postgres import arrays, intervals
 from stele.query.postgres.types import OIDS as _ENGINE_OIDS
 
-OIDS = _ENGINE_OIDS | {"char": 18, "name": 19, "oid": 26, "json": 114}
+OIDS = _ENGINE_OIDS | {"char": 18, "name": 19, "oid": 26, "json": 114, "time": 1083}
 OIDS |= {"_char": 1002, "_name": 1003, "_oid": 1028, "_json": 199}
 TYPE_NAMES = {oid: name for name, oid in OIDS.items()}
 
@@ -124,9 +124,12 @@ def _encode_interval(text: str) -> bytes:
 
 def _decode_interval(content: bytes) -> str:
     time_us, days, months = struct.unpack("!qii", content)
-    seconds, fraction = divmod(abs(time_us), 10**6)
-    clock = f"{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}.{fraction:06}"
-    return f"{months} mons {days:+} days {'-' if time_us < 0 else '+'}{clock}"
+    return f"{months} mons {days:+} days {'-' if time_us < 0 else '+'}{_clock(abs(time_us))}"
+
+
+def _clock(time_us: int) -> str:
+    seconds, fraction = divmod(time_us, 10**6)
+    return f"{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}.{fraction:06}"
 
 
 def _decode_jsonb(content: bytes) -> str:
@@ -188,6 +191,9 @@ _CODECS |= {
     f"_{name}": Codec(partial(_encode_array, each, OIDS[name]), partial(_decode_array, name))
     for name, each in _CODECS.items()
 }
+_CODECS["time"] = Codec(
+    lambda text: _encode_interval(text)[:8], lambda content: _clock(int.from_bytes(content)), 8
+)
 _CODECS["unknown"] = _CODECS["void"] = _CODECS["pg_node_tree"] = _TEXT
 
 

@@ -11,7 +11,7 @@ from stele.format.structures import work_out_structures
 from stele.verify.answer import CosignedAnswer, verify_answer
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint, verify_growth
 from stele.verify.document import verify_absence, verify_document
-from stele.verify.errors import NewerFormat, VerificationError
+from stele.verify.errors import NewerFormat, NotChecked, VerificationError
 from stele.verify.index_range import ProvenIndex, RangeVerifier
 from stele.verify.note import VerifierKey, open_note
 from stele.verify.policy import TrustPolicy
@@ -39,6 +39,7 @@ __all__ = [
     "TrustPolicy",
     "VerificationError",
     "NewerFormat",
+    "NotChecked",
     "VerifierKey",
     "open_note",
     "parse_checkpoint",

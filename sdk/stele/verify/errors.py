@@ -41,6 +41,15 @@ class NewerFormat(VerificationError):
         )
 
 
+class NotChecked(VerificationError):
+    """A check that did not finish, as for lack of time or memory. The input may be genuine or forged."""
+
+    code = "not-checked"
+
+    def __str__(self) -> str:
+        return f"the receipt could not be checked, so do not rely on it yet: {self.what}"
+
+
 class MalformedNote(Malformed):
     """Text that is not a signed note (C2SP signed-note)."""
 

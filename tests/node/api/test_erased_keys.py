@@ -9,7 +9,6 @@ BOB, EVE = {"id": 2, "name": "Bob"}, {"id": 2, "name": "Eve"}
 INSERT = "INSERT INTO patient (id, name) VALUES (3, 'Max'), (2, 'Eve')"
 CONFLICTS = (
     "",
-    " ON CONFLICT DO NOTHING",
     " ON CONFLICT DO REPLACE EXCLUDED",
     " ON CONFLICT DO UPDATE EXCLUDED",
 )
@@ -65,13 +64,31 @@ def test_no_write_takes_an_erased_key_as_a_new_one(client, clinic, signer):
 
 
 @pytest.mark.parametrize(
-    "clause", ["", " ON CONFLICT DO NOTHING", " ON CONFLICT (id) DO UPDATE SET name = 'x'"]
+    "clause", ["", " ON CONFLICT (name) DO NOTHING", " ON CONFLICT (id) DO UPDATE SET name = 'x'"]
 )
 def test_postgres_reports_a_unique_violation(node, clinic, clause):
+    clinic.query("CREATE UNIQUE INDEX ON patient (name)")
     body = {"dialect": "postgres", "statement": INSERT + clause}
     problem = node.ask("POST", f"/v1/ledgers/{clinic.name}/query", body).json
     assert (problem["sqlstate"], "erased" in problem["detail"]) == ("23505", True)
     assert names(clinic) == []
+
+
+@pytest.mark.parametrize("signer", [None, SIGNER])
+def test_do_nothing_skips_an_erased_key_also_in_a_replay(client, clinic, signer):
+    writer, text = client.ledger(clinic.name, signer=signer), f"{INSERT} ON CONFLICT DO NOTHING RETURNING id"
+    for _ in range(2):
+        assert writer.transact(lambda each: each.query(text), idempotency_key="once") == [{"id": 3}]
+    assert writer.query(text) == []
+    assert names(clinic) == ["Max"]
+
+
+@pytest.mark.parametrize("target", ["", "(id)"])
+def test_postgres_neither_counts_nor_returns_a_skipped_erased_key(node, clinic, target):
+    body = {"dialect": "postgres", "statement": f"{INSERT} ON CONFLICT {target} DO NOTHING RETURNING id"}
+    answer = node.ask("POST", f"/v1/ledgers/{clinic.name}/query", body).json
+    assert (answer["rows"], answer["tag"]) == ([["3"]], "INSERT 0 1")
+    assert names(clinic) == ["Max"]
 
 
 def test_a_condition_finds_no_document_unless_its_transaction_puts_the_key(node, clinic):

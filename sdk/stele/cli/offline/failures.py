@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from stele.cli.exits import Exit, UsageError
 from stele.cli.output import escaped
-from stele.verify.errors import InvalidPolicy, InvalidVerifierKey, NewerFormat, VerificationError
+from stele.verify.errors import InvalidPolicy, InvalidVerifierKey, NewerFormat, NotChecked, VerificationError
 
 
 def offline_exit_of(error: Exception) -> Exit:
     match error:
         case UsageError():
             return Exit.USAGE
-        # The trust settings or the version are wrong: nothing was verified, so no verification failed.
-        case InvalidPolicy() | InvalidVerifierKey() | NewerFormat():
+        # The trust settings, the version or the machine prevented the check, so no verification failed.
+        case InvalidPolicy() | InvalidVerifierKey() | NewerFormat() | NotChecked():
             return Exit.ERROR
         case VerificationError():
             return Exit.VERIFICATION_FAILED

@@ -71,7 +71,7 @@ def _options(arguments: Sequence[str]) -> dict[str, Any]:
     parser = _Parser(
         prog="stele-verify",
         description="Verify a receipt offline.",
-        epilog="Exit code 6: verification failed; 1: a file is unusable, or needs a newer version; 2: usage.",
+        epilog="Exit code 6: verification failed; 1: the receipt could not be checked; 2: usage.",
         allow_abbrev=False,
     )
     parser.add_argument("receipt", metavar="RECEIPT")

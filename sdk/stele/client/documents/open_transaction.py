@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
+from collections import defaultdict
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing, nullcontext, suppress
 from dataclasses import dataclass, field
@@ -535,7 +536,7 @@ class Transaction:
         # Importing the evaluator takes a tenth of a second.
         from stele.client.documents.signed_statements import Read, operations_of, tables_named
 
-        taken: dict[tuple[str, str], Problem] = {}
+        taken: dict[str, dict[str, Problem]] = defaultdict(dict)
 
         async def get(table: str, key: str) -> Read | None:
             try:
@@ -547,7 +548,7 @@ class Transaction:
             except NotFound as error:
                 data = None
                 if error.problem is not None and error.problem.rule == "key":
-                    taken[table, key] = error.problem
+                    taken[table][key] = error.problem
             data = await self._proved(table, key, data)
             return None if data is None else (key, data)
 
@@ -574,10 +575,17 @@ class Transaction:
             for name in tables_named(statement, tables)
         }
         changes, now, new_keys = await operations_of(
-            statement, parameters, tables, get, page, declarations, typed=self._typed
+            statement,
+            parameters,
+            tables,
+            get,
+            page,
+            declarations,
+            typed=self._typed,
+            taken_keys=lambda table: taken[table],
         )
         for each, _ in changes:
-            if problem := taken.get((each.table, each.key)):
+            if problem := taken[each.table].get(each.key):
                 raise Invalid(problem.detail)
         self._evaluated = {"now": now, "new_keys": new_keys}
         for written, (each, _) in enumerate(changes):
@@ -617,7 +625,7 @@ class Transaction:
         if own is None:
             self._proved_keys.add((table, key))
             return (await self.look(table, key, self.read_seq)).data
-        return msgspec.json.decode(encode_json(own.data)) if isinstance(own, Put) else None
+        return msgspec.json.decode(encode_json(own.data, "data")) if isinstance(own, Put) else None
 
     async def commit(self) -> None:
         """Commit all writes in one block, unless anything that was read has changed.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import fields
 from functools import partial
 from types import MappingProxyType
@@ -114,11 +114,13 @@ async def operations_of(
     declarations: Mapping[str, Declaration | None] = MappingProxyType({}),
     *,
     typed: bool = True,
+    taken_keys: Callable[[str], Container[str]] = lambda table: (),
 ) -> Evaluated:
     """Evaluate an INSERT, UPDATE or DELETE.
 
     `tables` are those that the server names, `get` and `page` read the documents. The statement must name
     tables exactly: a server that hides `cars` could otherwise have a change of `Cars` signed.
+    `taken_keys` gives `Table.taken_keys`, which `get` fills.
 
     Raises Invalid, and the errors of reading.
     """
@@ -157,6 +159,8 @@ async def operations_of(
             )
         needed = needed_tables(statement, tables)
         readable = {name: Table(partial(all_of, name), partial(one, name)) for name in needed}
+        for name, each in readable.items():
+            each.taken_keys = taken_keys(name)
         prepared = plan(statement, readable, declarations=declarations)
         prepared.check_parameters(len(parameters))
         made, unnamed = list[tuple[Operation, Any]](), list[tuple[bytes, str]]()

@@ -267,14 +267,13 @@ class Queries:
             self._tables,
             asked,
             emit,
-            count_erased=self._count_erased,
+            ask_node=self._unproved_query,
         )
         return await current_rows(statement, answering, by_documents, complete=complete)
 
-    async def _count_erased(self, table: str, seq: int) -> int | None:
-        """The erased documents of a table as of a block, as the node counts them."""
-        statement = f'SELECT 1 FROM "{table}" LIMIT 0'  # noqa: S608
-        return (await self.query(statement, as_of_seq=seq, consistency="snapshot", min_seq=seq)).erased
+    async def _unproved_query(self, statement: str, seq: int) -> Rows:
+        """The node's own answer as of a block."""
+        return await self.query(statement, as_of_seq=seq, consistency="snapshot", min_seq=seq)
 
     async def _proved_query(
         self,

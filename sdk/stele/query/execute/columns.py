@@ -7,7 +7,7 @@ from functools import partial
 
 from stele.query.bind import checks
 from stele.query.bind.binder import Role
-from stele.query.bind.scope import Scope
+from stele.query.bind.scope import Scope, with_fields
 from stele.query.errors import EvaluationFailed
 from stele.query.execute.compiler import Compiler
 from stele.query.execute.run import Evaluate, Row
@@ -87,6 +87,7 @@ def _all_variables(compiler: Compiler, scope: Scope, star: Node) -> Evaluate:
 
 def _columns(compiler: Compiler, columns: tuple[Column, ...], scope: Scope) -> Evaluate:
     made: list[tuple[str | int, Evaluate]] = []
+    fields: dict[str, Node] = {}
     keys: set[str] = set()
     for number, (column, name) in enumerate(zip(columns, column_names(columns), strict=True), start=1):
         if column.spread and isinstance(column.expression, Name):
@@ -95,10 +96,14 @@ def _columns(compiler: Compiler, columns: tuple[Column, ...], scope: Scope) -> E
         if name is None:
             made.append((number, value))
             continue
-        if name in [each for each, _ in made]:
+        field = _without_prefix(column.expression, scope)
+        if name in fields:
+            if field == fields[name]:
+                continue
             raise compiler.binder.wrong(
                 f"two columns are named {name!r}: give one another name with AS", column
             )
+        fields[name] = field
         made.append((name, value))
         if scope.is_key(column.expression):
             keys.add(name)
@@ -109,6 +114,15 @@ def _columns(compiler: Compiler, columns: tuple[Column, ...], scope: Scope) -> E
             for name, value in made
         )
     return lambda row: {name: found for name, value in made if (found := value(row)) is not MISSING}
+
+
+def _without_prefix(node: Node, scope: Scope) -> Node:
+    """`z` for `x.z`, if `x` is the only variable whose field `z` can be."""
+    match node:
+        case Path(root, (Field(name), *steps)) if scope.variable(name) is None:
+            if with_fields(scope.levels[0]) == (scope.variable(root),):
+                return Path(name, tuple(steps)) if steps else name
+    return node
 
 
 def _spread(value: Value, number: int) -> dict[str, Value]:

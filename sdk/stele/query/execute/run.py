@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from math import inf
 from time import time_ns
@@ -80,6 +80,8 @@ class Table:
         self.subtotals = subtotals
         self.has_key: Callable[[str], bool] = lambda key: any(get(key))
         """Whether a reference may name a key. In a node, it may also name an erased document."""
+        self.taken_keys: Container[str] = ()
+        """Among the keys that were looked up, those of erased documents that no new document may get."""
         self.has_field: Callable[[Name, Callable[[Value], bool]], bool] = self._has_field
         """Whether any document has a field, given its name and the test of one document."""
         self.projected: Callable[[Projection], Table] | None = None

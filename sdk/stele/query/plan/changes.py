@@ -236,6 +236,8 @@ class ChangeCompiler:
             raise self._failed(f"a document's key is a text, and AT gives {kind_of(key)}", node.key or node)
         found = row[0].tables[table]
         existing = [each for _, each in found.document(key)] if isinstance(found, Table) else []
+        if node.on_conflict == "NOTHING" and isinstance(found, Table) and key in found.taken_keys:
+            return
         if existing and not node.on_conflict:
             message = (
                 f"table {table!r} has a document {key!r} already; change it with UPDATE, or add "

@@ -533,6 +533,8 @@ class QueryPlanner:
             )
         if names == others:
             return right
+        if any(len({*each}) < len(each) for each in (names, others)):
+            raise self.binder.wrong("two columns have one name: give one another name with AS", node)
         pairs = list(zip(names, others, strict=True))
         return lambda row: [
             {name: each[other] for name, other in pairs if other in each} for each in right(row)

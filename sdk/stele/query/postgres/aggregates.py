@@ -50,8 +50,9 @@ AGGREGATES = frozenset(("count", "sum", "avg", "min", "max", *_TRUTHS, *_SPREADS
 WINDOW_FUNCTIONS = frozenset((*_RANKS, "ntile", "lag", "lead", "first_value", "last_value", "nth_value"))
 
 _TAKEN = {
-    **dict.fromkeys(("sum", "avg"), (*NUMBERS, "interval")),
-    **dict.fromkeys(("min", "max"), (*NUMBERS, *TIMES, "interval", "text", "bpchar")),
+    "sum": (*NUMBERS, "interval", "money"),
+    "avg": (*NUMBERS, "interval"),
+    **dict.fromkeys(("min", "max"), (*NUMBERS, *TIMES, "interval", "text", "bpchar", "time", "money", "oid")),
     **dict.fromkeys(_TRUTHS, ("bool",)),
     **dict.fromkeys(_SPREADS, NUMBERS),
 }
@@ -187,7 +188,7 @@ def _sum(value: Typed, call: _Call) -> Typed:
         return call.of_sum(partial(reduce, _ADDITIONS[value.type]), value)
     if value.type == INT8:
         return coerce(call.native("SUM", value, INT8), NUMERIC)
-    return call.native("SUM", value, NUMERIC if value.type == NUMERIC else INT8)
+    return call.native("SUM", value, value.type if value.type.name in ("numeric", "money") else INT8)
 
 
 def _joined(rows: list[list[Value]]) -> str | None:

@@ -19,12 +19,12 @@ from stele.query.postgres.sqlstates import (
     unsupported_value,
 )
 from stele.query.postgres.types import (
-    ENUM,
     FLOATS,
     INT4,
     INT8,
     INTEGERS,
     JSON,
+    MIRRORED_UNORDERED,
     NUMERIC,
     SECOND_DIGITS,
     TEXT,
@@ -151,6 +151,7 @@ _CASTS: dict[tuple[str, str], tuple[Context, Convert]] = {
     ("jsonb", "json"): ("assignment", jsonb.write),
     ("money", "numeric"): ("assignment", same),
     ("oid", "int8"): ("assignment", same),
+    **{(name, "oid"): ("implicit", then(str, text_forms.reader(Type("oid")))) for name in INTEGERS},
     **{("inet", name): ("assignment", _with_netmask) for name in ("text", "varchar", "bpchar")},
 }
 
@@ -224,7 +225,7 @@ def settled(value: Typed) -> Typed:
 def check_transparent(type_: Type, at: int) -> None:
     """Raise Invalid unless the dialect knows which values of a type are equal."""
     if type_.is_opaque:
-        message = "a mirrored column of this type can only be selected, tested for null, and cast to text"
+        message = "a mirrored column of this type cannot be compared or computed with: cast it to text"
         raise Invalid(NOT_SUPPORTED, message, at)
 
 
@@ -245,7 +246,6 @@ def groupable(value: Typed) -> Typed:
 def common_type(types: Sequence[Type], construct: str, at: int = 0) -> Type:
     """The type for CASE, UNION and the like, which `construct` names. Raises Invalid."""
     found, *others = [each for each in types if each != UNKNOWN] or [TEXT]
-    check_transparent(found, at)
     for each in others:
         if each.category != found.category:
             raise Invalid(WRONG_TYPE, f"{construct} types {found.bare} and {each.bare} cannot be matched", at)
@@ -309,6 +309,6 @@ def stored(value: Typed) -> Node:
 def sortable(value: Typed) -> Node:
     """A key for ORDER BY. Raises Invalid for a type that the engine would sort differently."""
     check_equality(value.type, value.node.at)
-    if value.type.element.name in ("jsonb", ENUM.name):
+    if value.type.element.name in ("jsonb", *MIRRORED_UNORDERED):
         raise unsupported(f"the order of {value.type.element} values", value.node.at)
     return settled(value).node

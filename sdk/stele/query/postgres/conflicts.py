@@ -70,10 +70,13 @@ class Insertion:
         constraints, table = self.constraints, self.constraints.table.name
         primary_key = (constraints.table.declaration or Declaration()).primary_key
         keyed = [each for each in constraints.uniques if each.is_key]
+        skips_taken = not self.updates and any(each.is_key for each in self.arbiters)
         written: set[object] = set()
         vacated: set[str | None] = set()
         for change, valid, stored in self._looked_up(iter(rows), row):
             key = change.key
+            if skips_taken and key in row[0].tables[table].taken_keys:
+                continue
             if key in vacated:
                 raise unsupported_value("a key that another row of the statement has given up")
             marks = {each: key if each.is_key else mark_of(each, valid.typed) for each in constraints.uniques}

@@ -28,13 +28,18 @@ def _not(node: tree.Node) -> tree.Node:
     return tree.Operation("NOT", (node,), at=node.at)
 
 
+_OF_ANY_VALUE = ("count", "coalesce", "concat", "concat_ws", "format", *aggregates.WINDOW_FUNCTIONS)
+"""These functions only pass on or print their arguments, which may therefore have an opaque type."""
+
+
 class ExpressionAnalyzer:
     """Analyzes one statement. Its methods raise QueryInvalid."""
 
     def __init__(self, text: str, parameter_types: Sequence[str | None] = ()) -> None:
         self.text = text
         self.parameters = {
-            index: type_named(each) if each else UNKNOWN for index, each in enumerate(parameter_types)
+            index: Type(each) if each == "time" else type_named(each or UNKNOWN.name)
+            for index, each in enumerate(parameter_types)
         }
         """The type of each parameter, as far as it is known."""
 
@@ -267,6 +272,11 @@ class ExpressionAnalyzer:
 
     # Calls.
 
+    def arguments(self, node: syntax.Call, scope: Scope) -> list[Typed]:
+        if node.name in _OF_ANY_VALUE:
+            return [self.expression(each, scope) for each in node.arguments]
+        return self.each(node.arguments, scope)
+
     def _call(self, node: syntax.Call, scope: Scope) -> Typed:
         if node.over is not None:
             return self._window(node, node.over, scope)
@@ -276,7 +286,7 @@ class ExpressionAnalyzer:
             raise Invalid("42809", f"window function {node.name} requires an OVER clause", node.at)
         if node.has_star or node.distinct or node.order or node.filter:
             raise Invalid("42809", f"{node.name} is not an aggregate function", node.at)
-        return functions.call(node.name, self.each(node.arguments, scope), node.at)
+        return functions.call(node.name, self.arguments(node, scope), node.at)
 
     def _aggregate(self, node: syntax.Call, scope: Scope) -> Typed:
         if not scope.allows_aggregates:
@@ -290,7 +300,7 @@ class ExpressionAnalyzer:
     def _aggregated(self, node: syntax.Call, scope: Scope, over: tree.Window | None) -> Typed:
         if node.name in aggregates.AGGREGATES and not (node.arguments or node.has_star):
             raise Invalid("42809", f"{node.name} needs an argument or *", node.at)
-        arguments = _counted_row(node, scope) or self.each(node.arguments, scope)
+        arguments = _counted_row(node, scope) or self.arguments(node, scope)
         order = [
             (casts.settled(self.expression(each.expression, scope)), each.descending, each.has_nulls_first)
             for each in node.order

@@ -44,6 +44,8 @@ from stele.query.postgres.types import (
     INT4,
     INTEGERS,
     JSONB,
+    MIRRORED_ORDERED,
+    MIRRORED_UNORDERED,
     TEXT,
     TIMESTAMP,
     TIMESTAMPTZ,
@@ -73,13 +75,16 @@ ARRAY_LENGTH_MAX = 1_000_000
 _COMPARISONS: dict[str, Binary] = {"=": eq, "<>": ne, "<": lt, "<=": le, ">": gt, ">=": ge}
 _DISTINCT = "IS DISTINCT FROM"
 _LIKES = {"~~": False, "~~*": True}
+_SELF_JOINING = {JSONB, BYTEA, Type("varbit")}
+"""Their `||` takes a constant as their own type, and not as text."""
 _COMPARED = [
     signature(f"{left} {right} -> bool", None)
     for names in (
         INTEGERS,
         FLOATS,
         TIMES,
-        *zip(("numeric", "text", "bpchar", "bool", "interval", "jsonb", "uuid", "bytea", "anyenum")),
+        *zip(("numeric", "text", "bpchar", "bool", "interval", "jsonb", "uuid", "bytea")),
+        *zip((*MIRRORED_ORDERED, *MIRRORED_UNORDERED)),
     )
     for left, right in product(names, names)
 ]
@@ -112,8 +117,9 @@ def _of_numbers() -> Iterator[tuple[str, str, Callable[..., Value] | None]]:
     for each in NUMBERS:
         yield "+", f"{each} -> {each}", same
     both = "numeric numeric -> numeric"
-    yield "+", both, then(numeric.EXACT.add, numeric.numeric)
-    yield "-", both, then(numeric.EXACT.subtract, numeric.numeric)
+    for each in (both, "money money -> money"):
+        yield "+", each, then(numeric.EXACT.add, numeric.numeric)
+        yield "-", each, then(numeric.EXACT.subtract, numeric.numeric)
     yield "*", both, numeric.product
     yield "/", both, numeric.quotient
     yield (
@@ -204,7 +210,7 @@ def operator(name: str, operands: Sequence[Typed], at: int = 0) -> Typed:
             return _of_arrays(name, left, right, at)
         categories = {left.type.category, right.type.category}
         if name == "||" and (
-            "S" in categories or ("X" in categories and {JSONB, BYTEA}.isdisjoint((left.type, right.type)))
+            "S" in categories or ("X" in categories and _SELF_JOINING.isdisjoint((left.type, right.type)))
         ):
             operands = [coerce(each, TEXT, "explicit") for each in operands]
         elif name in ("~", "~*"):
@@ -320,7 +326,7 @@ def among(left: Typed, items: Sequence[Typed], at: int = 0) -> Typed:
 def _have_common_type(values: Sequence[Typed]) -> bool:
     types = {each.type.bare for each in values} - {UNKNOWN}
     return all(map(_is_scalar, types)) and all(
-        can_coerce(a, b) or can_coerce(b, a) for a, b in product(types, types)
+        a.category == b.category and (can_coerce(a, b) or can_coerce(b, a)) for a, b in product(types, types)
     )
 
 

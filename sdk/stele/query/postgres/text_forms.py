@@ -14,21 +14,22 @@ from stele.query.postgres import (
     intervals,
     json_texts,
     jsonb,
+    mirrored_constants,
     numeric,
     texts,
     times,
     zones,
 )
 from stele.query.postgres.numeric import SPACES
-from stele.query.postgres.sqlstates import WRONG_TYPE, Failed, invalid_text, unsupported, unsupported_value
-from stele.query.postgres.types import FLOATS, INTEGERS, Type
+from stele.query.postgres.sqlstates import WRONG_TYPE, Failed, invalid_text, unsupported
+from stele.query.postgres.types import FLOATS, INTEGERS, MIRRORED_UNORDERED, Type
 from stele.query.values.decimals import DeclaredDecimal, decimal_text
 from stele.query.values.model import MISSING, Value, kind_of
 from stele.query.values.timestamps import Timestamp
 
 _TIMES = ("date", "timestamp", "timestamptz")
 _TEXTS = ("text", "varchar", "bpchar", "uuid", "bytea", "unknown", "anyenum", "json")
-_OPAQUE_TEXTS = ("xml", "inet", "record", "other")
+_MIRRORED_TEXTS = (*MIRRORED_UNORDERED, "time", "macaddr", "varbit", "xml", "record", "other")
 _TRUTHS = {
     word[:length]: truth
     for words, truth in ((("true", "yes", "on", "1"), True), (("false", "no", "off", "0"), False))
@@ -50,10 +51,6 @@ def _read_uuid(text: str) -> str:
         raise invalid_text("uuid", text)
     digits = text.strip("{}").replace("-", "").lower()
     return "-".join((digits[:8], digits[8:12], digits[12:16], digits[16:20], digits[20:]))
-
-
-def _read_opaque(text: str) -> Value:
-    raise unsupported_value("a constant of a type that the dialect lacks")
 
 
 def _read_text(text: str) -> str:
@@ -84,7 +81,7 @@ _READERS: dict[str, Callable[[str], Value]] = {
     "bytea": bytea.read,
 }
 _WRITERS: dict[str, Callable[[Value], str]] = {
-    **dict.fromkeys((*_TEXTS, *_OPAQUE_TEXTS, *INTEGERS, "oid"), str),
+    **dict.fromkeys((*_TEXTS, *_MIRRORED_TEXTS, *INTEGERS, "oid"), str),
     **{name: partial(floats.write, name) for name in FLOATS},
     "bool": lambda value: "t" if value else "f",
     "numeric": decimal_text,
@@ -93,7 +90,7 @@ _WRITERS: dict[str, Callable[[Value], str]] = {
     "money": lambda value: f"{'-' * (value < 0)}${value.copy_abs():,.2f}",
 }
 _HELD_AS: dict[str, tuple[type, ...]] = {
-    **dict.fromkeys((*_TEXTS, *_OPAQUE_TEXTS), (str,)),
+    **dict.fromkeys((*_TEXTS, *_MIRRORED_TEXTS), (str,)),
     **dict.fromkeys((*INTEGERS, "oid"), (int,)),
     **dict.fromkeys(FLOATS, (float, int)),
     **dict.fromkeys(_TIMES, (Timestamp,)),
@@ -117,7 +114,7 @@ def reader(type_: Type) -> Callable[[str], Value]:
     if name in _TIMES:
         read = partial(times.read, name, zones.session())
     else:
-        read = _read_opaque if type_.is_opaque else _READERS[name]
+        read = _READERS.get(name) or partial(mirrored_constants.read, name)
     return partial(_read_array, read) if type_.is_array else read
 
 

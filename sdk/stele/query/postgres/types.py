@@ -45,11 +45,21 @@ OIDS: Final = {name: each[0] for name, each in LISTED.items()} | {
 }
 """By the name in pg_type."""
 
-_ONLY_MIRRORED = {
+_ONLY_SCALAR = {
+    "cidr": 650, "macaddr": 829, "time": 1083, "timetz": 1266, "varbit": 1562, "int4range": 3904,
+    "daterange": 3912, "int8range": 3926,
+}  # fmt: skip
+"""Nodes of 0.4.0 take these for `other`, and can read their arrays only under the name `_other`."""
+_ONLY_MIRRORED = _ONLY_SCALAR | {
     "oid": 26, "xml": 142, "money": 790, "inet": 869, "record": 2249, "anyenum": 3500, "other": 0
 }  # fmt: skip
 """Types that statements cannot name. `other` stands for all that the map lacks."""
 _NAMES = {oid: name for name, oid in (OIDS | _ONLY_MIRRORED).items() if name[0] != "_"}
+_NAMES |= {19: "text", 1560: "varbit"}  # name and bit
+
+MIRRORED_ORDERED: Final = ("time", "money", "oid", "macaddr", "varbit")
+MIRRORED_UNORDERED: Final = ("anyenum", "inet", "cidr", "timetz", "int4range", "int8range", "daterange")
+"""Equal values of these have the same stored form, but the forms sort differently than the values."""
 
 _ALIASES = {each[2]: name for name, each in LISTED.items()} | {
     "int": "int4",
@@ -104,7 +114,7 @@ class Type(NamedTuple):
     @property
     def is_opaque(self) -> bool:
         """Whether the dialect knows only the texts of its values, and not which of them are equal."""
-        return self.element.name in _ONLY_MIRRORED and self.element != ENUM
+        return self.element.name in ("xml", "record", "other")
 
     @property
     def described(self) -> Type:
@@ -152,7 +162,6 @@ JSONB: Final = Type("jsonb")
 UUID: Final = Type("uuid")
 BYTEA: Final = Type("bytea")
 UNKNOWN: Final = Type("unknown")
-ENUM: Final = Type("anyenum")
 OTHER: Final = Type("other")
 
 INTEGERS: Final = ("int2", "int4", "int8")
@@ -272,6 +281,8 @@ def mirroring_field(type_: Type) -> Field:
 
 def mirrors_text(type_: Type) -> str:
     """A type as in `Field.mirrors`."""
+    if type_.is_array and type_.element.name in _ONLY_SCALAR:
+        return OTHER.array.name
     return f"{type_.name}({','.join(map(str, type_.arguments))})" if type_.arguments else type_.name
 
 

@@ -84,8 +84,8 @@ class _BrokenOff(Exception):
 class Answering:
     """One answer. `emit` gets its rows in parts, except for the last ones.
 
-    For a receipt, `proofs` keep their nodes. `count_erased` asks the node for the erased documents of a
-    table that is read only by key, as of a block.
+    For a receipt, `proofs` keep their nodes. `ask_node` runs an unproved query as of a block, for facts
+    about a table that is read only by key.
     """
 
     def __init__(
@@ -98,7 +98,7 @@ class Answering:
         emit: Emit | None = None,
         *,
         for_receipt: bool = False,
-        count_erased: Callable[[str, int], Awaitable[int | None]] | None = None,
+        ask_node: Callable[[str, int], Awaitable[Rows]] | None = None,
     ) -> None:
         self.has_emitted = False
         self.parts: list[Part] = []
@@ -106,7 +106,7 @@ class Answering:
         self._session, self._ranges, self._documents, self._tables = session, ranges, documents, tables
         self._asked = asked
         self._emit = emit
-        self._count_erased = count_erased
+        self._ask_node = ask_node
         self._unproved_erased: list[int] = []
         self._for_receipt = for_receipt
         self._unusable: set[IndexName] = set()
@@ -198,13 +198,19 @@ class Answering:
         raise Unsettled("the proofs of the query's indexes keep having different checkpoints; try again")
 
     async def _check_absent(self, fields: set[tuple[str, str]]) -> None:
-        """Raise NotProvable if a table has a field after all, which a receipt's rows assume that it lacks."""
+        """Raise NotProvable if a table has a field after all, which the rows assume that it lacks."""
         for table, name in sorted(fields):
             text = f"SELECT VALUE 1 FROM {quoted(table)} AS d WHERE d.{name} IS NOT MISSING LIMIT 1"  # noqa: S608
-            search = Answering(self._session, self._ranges, self._documents, self._tables, Asked(text, ()))
-            if await search.rows():
+            if self._ask_node is None:
+                search = Answering(
+                    self._session, self._ranges, self._documents, self._tables, Asked(text, ())
+                )
+                found = await search.rows()
+            else:  # The table has no provable index, and a warning says that this is not proved.
+                found = await self._ask_node(text, self.proofs[0].index.checkpoint.size - 1)
+            if found:
                 raise NotProvable(
-                    f"{name} means a field of table {table!r}, and the receipt would not show that: "
+                    f"{name} means a field of table {table!r}, and the proof would not show that: "
                     "write its table before the name"
                 )
 
@@ -212,11 +218,11 @@ class Answering:
         return [result_row(each, typed=self._session.typed) for each in trial.run()]
 
     async def _count_unproved(self, statement: Statement) -> None:
-        if self._count_erased is not None:
+        if self._ask_node is not None:
             seq = self.proofs[0].index.checkpoint.size - 1
             tables = statement.entries.keys() - {each.index.entry.name for each in self.proofs}
-            counts = [await self._count_erased(table, seq) for table in tables]
-            self._unproved_erased = [each or 0 for each in counts]
+            texts = [f"SELECT 1 FROM {quoted(table)} LIMIT 0" for table in tables]  # noqa: S608
+            self._unproved_erased = [(await self._ask_node(each, seq)).erased or 0 for each in texts]
 
     def _marked(self, rows: Rows) -> Rows:
         rows.complete = True
