@@ -156,9 +156,6 @@ NEW_YORK = timezone(timedelta(hours=-5))
         (UUID(int=1), "00000000-0000-0000-0000-000000000001"),
         (Fraction(1, 2), 0.5),
         ({1: "a"}, {"1": "a"}),
-        ({date(2026, 1, 2): 1, Decimal("7.70"): 2, 0.5: 3}, {"2026-01-02": 1, "7.70": 2, "0.5": 3}),
-        ({UUID(int=1): 1}, {"00000000-0000-0000-0000-000000000001": 1}),
-        (attrs.make_class("Car", ["price", "_cache"])(Decimal("9.50"), 1), {"price": "9.50"}),
         ({"a": None, "b": [None, 1.5]}, {"a": None, "b": [None, 1.5]}),
     ],
 )
@@ -178,6 +175,11 @@ def test_values_are_taken_for_what_they_are(value: Any, written: Any) -> None:
         (Float64("inf"), "None"),
         (Scalar(math.nan, "f"), "None"),
         (Decimal("NaN"), "None"),
+        (b"a", "base64"),
+        (bytearray(b"a"), "base64"),
+        (memoryview(b"a"), "base64"),
+        ({1, 2}, "sorted"),
+        (datetime(2026, 1, 2), "time zone"),
         (Scalar(5, "M"), "time zone"),
         (Fraction(1, 3), "str"),
         (Series(), "to_dict"),
@@ -187,7 +189,7 @@ def test_values_are_taken_for_what_they_are(value: Any, written: Any) -> None:
         (1j, "text"),
         ("\ud800", "Unicode"),
         ({None: 1}, "str"),
-        ({Decimal(1): 1, "1": 2}, "twice"),
+        ({Decimal(1): 1}, "str"),
         (Decimal("-Infinity"), "None"),
     ],
 )
@@ -200,30 +202,6 @@ def test_what_json_cannot_hold_is_refused_with_its_place(value: Any, way_out: st
         encode_json(BulkLine(data=document))
     with pytest.raises(Invalid, match=r"operations\[1\]\.data\.items\[3\]\.price"):
         encode_json({"operations": [Put("t", "k", {}), Put("t", "k", document)]})
-
-
-@pytest.mark.parametrize(
-    ("value", "written", "way_out"),
-    [
-        (b"a", "YQ==", "base64"),
-        (bytearray(b"a"), "YQ==", "base64"),
-        (memoryview(b"a"), "YQ==", "base64"),
-        ({10, 2, "b", "a", None}, [2, 10, "a", "b", None], "sorted"),
-        (datetime(2026, 1, 2), "2026-01-02T00:00:00", "time zone"),
-    ],
-)
-def test_a_doubtful_value_gets_a_warning_in_a_document_and_is_refused_as_a_parameter(
-    value: Any, written: Any, way_out: str
-) -> None:
-    for encode in (
-        lambda data: encode_json(data, "data"),
-        lambda data: encode_json(BulkLine(data=data)),
-        lambda data: encode_json({"operations": [Put("t", "k", data)]}),
-    ):
-        with pytest.warns(UserWarning, match=way_out):
-            assert encode({"v": [value]}) == encode({"v": [written]})
-    with pytest.raises(Invalid, match=way_out):
-        encode_json(parameter_members([{"data": {"v": value}}]))
 
 
 def test_a_value_within_itself_is_refused() -> None:
@@ -240,3 +218,9 @@ def test_only_decimal_parameters_need_a_new_node() -> None:
         "1": "decimal",
         "2": {"1": "decimal"},
     }
+
+
+def test_attrs_objects_and_names_that_have_one_text_are_written():
+    car = attrs.make_class("Car", ["price", "_cache"])(Decimal("9.50"), 1)
+    written = {"2026-01-02": {"price": "9.50"}, "00000000-0000-0000-0000-000000000001": 1}
+    assert encode_json({date(2026, 1, 2): car, UUID(int=1): 1}) == encode_json(written)

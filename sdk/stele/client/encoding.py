@@ -4,8 +4,6 @@ A value that JSON cannot represent exactly raises Invalid. Dicts, lists, strings
 are encoded directly. Other values are recognized by base type or protocol, so that numpy's numbers, Django's
 strings and Amazon Ion's values work without importing those libraries: mappings become objects, sequences
 arrays; datetime, date, time, UUID and Decimal become strings. The server makes the canonical form.
-
-In a document, bytes, sets and times without a zone are written with a warning.
 """
 
 from __future__ import annotations
@@ -14,8 +12,6 @@ import dataclasses
 import enum
 import math
 import operator
-import re
-import warnings
 from collections import UserString
 from collections.abc import Iterable, Mapping, Sequence
 from copy import copy
@@ -35,9 +31,7 @@ _encoder = msgspec.json.Encoder()
 _PLAIN = frozenset({str, int, float, bool, type(None), msgspec.Raw, msgspec.UnsetType})
 _SCALARS = frozenset({str, int, float, bool, type(None)})
 _WRITTEN = _PLAIN | {dict, list, tuple}
-_KEYS_AS_TEXT = frozenset({float, Decimal, UUID, datetime, date, time, timedelta, bytes})
-
-_is_in_document = re.compile(r"(?:(?:writes|operations)\[\d+\]\.)*data\.").match
+_KEYS_AS_TEXT = frozenset({date, UUID})
 
 
 def encode_json(value: Any, name: str = "") -> bytes:
@@ -148,7 +142,7 @@ def _is_plain(value: Any) -> bool:
 
 
 def _has_decimal_key(members: Sequence[Any]) -> bool:
-    """get_referents does not tell keys from values, and a Decimal key may repeat a text key."""
+    """get_referents does not tell keys from values, and only a value may be a Decimal."""
     return Decimal in {type(key) for member in members if type(member) is dict for key in member}
 
 
@@ -192,19 +186,6 @@ def _refused(path: str, value: Any, way_out: str) -> Invalid:
     return Invalid(f"{path or 'the value'} is {_article(type(value).__name__)}: {way_out}")
 
 
-def _warn_or_refuse(path: str, value: Any, way_out: str) -> None:
-    """Warn of a likely mistake in a document. Elsewhere, as in a parameter, raise Invalid."""
-    if not _is_in_document(path):
-        raise _refused(path, value, way_out)
-    # Without the path, Python shows the warning once, and not for each element of a large load.
-    warnings.warn(f"a document has a value of type {type(value).__name__}: {way_out}", stacklevel=1)
-
-
-def _set_order(member: Any) -> tuple[float, bytes]:
-    """An order that is the same in each process, so that a repeated write fits its idempotency key."""
-    return member if isinstance(member, int | float) else math.inf, _encoder.encode(member)
-
-
 def _article(name: str) -> str:
     return f"{'an' if name[:1].lower() in 'aeiou' else 'a'} {name}"
 
@@ -224,11 +205,9 @@ def _plain(value: Any, path: str) -> Any:
     if isinstance(value, int):
         return int.__int__(value)
     if isinstance(value, bytes | bytearray | memoryview):
-        _warn_or_refuse(path, value, "JSON has no bytes; send text, such as base64.b64encode(value).decode()")
-        return msgspec.to_builtins(bytes(value))
+        raise _refused(path, value, "JSON has no bytes; send text, such as base64.b64encode(value).decode()")
     if isinstance(value, set | frozenset):
-        _warn_or_refuse(path, value, "a set has no order; send sorted(value)")
-        return sorted(_plain(list(value), path), key=_set_order)
+        raise _refused(path, value, "a set has no order; send sorted(value)")
     if isinstance(value, datetime | date | time | timedelta):
         return _moment(value, path)
     if isinstance(value, Decimal):
@@ -282,7 +261,7 @@ def _object(members: Iterable[tuple[Any, Any]], path: str) -> dict[str, Any]:
         if isinstance(name, int) and not isinstance(name, bool):
             name = str(int.__int__(name))  # As json.dumps does.
         elif type(name) in _KEYS_AS_TEXT:
-            (name,) = msgspec.json.decode(_encoder.encode({name: None}))
+            name = str(name)
         if not isinstance(name, str):
             raise Invalid(
                 f"{path or 'the value'} has the key {key!r}: names of members are text; use str(key)"
@@ -307,8 +286,7 @@ def _moment(value: datetime | date | time | timedelta, path: str) -> str:
             way_out = (
                 "it has no time zone; use datetime.now(UTC), or value.replace(tzinfo=UTC) if it is in UTC"
             )
-            _warn_or_refuse(path, value, way_out)
-            return value.isoformat()
+            raise _refused(path, value, way_out)
         if offset.total_seconds() % 60:
             value = value.astimezone(UTC)  # RFC 3339 has offsets of whole minutes
     text = value.isoformat()

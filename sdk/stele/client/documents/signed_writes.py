@@ -177,7 +177,7 @@ class SignedWrites:
         if declaration is None or not declaration.primary_key:
             return None
         with suppress(CanonicalError):  # The write reports it.
-            return payload_key(declaration, stored_document(declaration, encode_json(data, "data")))
+            return payload_key(declaration, stored_document(declaration, encode_json(data)))
         return None
 
     async def next_version(self, table: str, key: str, read_seq: int | None = None) -> NextVersion:
