@@ -31,6 +31,7 @@ from stele.query.plan.observed import Observed
 from stele.query.plan.past import History, JournalRange, Moment, Past, Snapshot
 from stele.query.plan.statement import Plan, past_sources, plan
 from stele.query.postgres.schema_steps import SchemaSteps
+from stele.query.syntax.declarations import creation_warnings
 from stele.query.syntax.other_databases import instead_of_renaming
 from stele.query.syntax.schema import SchemaChange, Table
 from stele.query.syntax.tokens import may_read_past, without_literals
@@ -215,6 +216,10 @@ def execute(
     context = _context(ask)
     if postgres is not None and not ask.is_cosigned:  # Replicas of 0.3.0 must sign the same warnings.
         for warning in postgres.warnings:
+            context.warn(warning)
+    if planned.ignored is not None:
+        existing = next(each for each in tables if each.name == planned.ignored.table)
+        for warning in creation_warnings(planned.ignored, existing.declaration, existing.write_once):
             context.warn(warning)
     is_limited = ask.refuses_scans or planned.changes is not None or ask.codec == "ion"
     prefers_speed = ask.prefers_speed and not ask.strict  # A join that scans can meet documents that fail.

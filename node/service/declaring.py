@@ -147,6 +147,21 @@ class Declaring:
             del self._unfinished[next(iter(self._unfinished))]
 
 
+def with_fitting_defaults(before: Declaration | None, after: Declaration | None) -> Declaration | None:
+    """`after` without the defaults that its new types cannot take, which would fail every INSERT."""
+    if (
+        before is None
+        or after is None
+        or not any(each.plain_default for each in {*after.fields} - {*before.fields})
+    ):
+        return after
+    # Imported on demand: not all nodes need it, and it loads slowly.
+    from stele.query.postgres.columns import without_unfit_default
+
+    fields = [each if each in before.fields else without_unfit_default(each) for each in after.fields]
+    return replace(after, fields=tuple(fields))
+
+
 def _without_defaults(declaration: Declaration | None) -> Declaration | None:
     """The part of a declaration that documents must obey."""
     if declaration is None:

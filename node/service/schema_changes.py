@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import dataclass
-from functools import partial
+from dataclasses import dataclass, field
 from typing import NamedTuple, assert_never
 
 from msgspec.json import encode
@@ -14,7 +13,7 @@ from node import limits
 from node.access.roles import require
 from node.problems import Problem
 from node.service.counters import Counters
-from node.service.declaring import Declaring
+from node.service.declaring import Declaring, with_fitting_defaults
 from node.service.sender import Sender
 from node.service.stored_refusals import is_of_one_document
 from node.service.views import Views
@@ -30,7 +29,7 @@ from node.service.writer import (
 from stele.format.errors import InvalidName
 from stele.format.names import check_table_name, is_table_id, table_name
 from stele.query.postgres.schema_steps import Redeclare, Restart, SchemaSteps
-from stele.query.syntax.declarations import altered
+from stele.query.syntax.declarations import alteration_warnings, altered, creation_warnings
 from stele.query.syntax.schema import (
     AlterTable,
     CreateIndex,
@@ -40,6 +39,7 @@ from stele.query.syntax.schema import (
     SchemaChange,
     UndropTable,
 )
+from stele.rules.declaration import Declaration
 from stele.rules.index_layout import IndexInvalid
 from storage import commands
 from storage.index.definition import check as check_index
@@ -59,14 +59,25 @@ class Defined(NamedTuple):
 
 @dataclass
 class SchemaChanges:
+    """Executes one statement, and collects its warnings."""
+
     views: Views
     writer: Writer
     declaring: Declaring
     counters: Counters
+    warnings: list[str] = field(default_factory=list)
+
+    def _compare(self, view: View, change: CreateTable, is_postgres: bool) -> None:
+        if (info := view.table(change.table)) is not None:
+            write_once = info.write_once_seq is not None
+            self.warnings += creation_warnings(change, info.declaration, write_once, is_postgres=is_postgres)
 
     async def _define_all(self, sender: Sender, read: View, ledger_id: bytes, change: SchemaSteps) -> Defined:
         """Execute the steps of a statement in PostgreSQL's dialect. Raises Problem."""
         seq = read.seq
+        self.warnings += change.warnings
+        if change.ignored is not None:
+            self._compare(read, change.ignored, is_postgres=True)
         for step in change.steps:
             require(sender.principal, "define", read.ledger, step.table)
             if isinstance(step, CreateIndex):
@@ -83,7 +94,7 @@ class SchemaChanges:
                 origin = self.writer.origin(*self.writer.new_stamp(), sender.principal.name, ledger_id)
                 seq = (await self._create_index(sender, read, step, origin, waits=True)).seq
             else:
-                seq = (await self.define(sender, read, ledger_id, step)).seq
+                seq = (await self.define(sender, read, ledger_id, step, is_postgres=True)).seq
         return Defined(b"", seq)
 
     async def _redeclare(self, sender: Sender, ledger: str, ledger_id: bytes, step: Redeclare) -> int:
@@ -104,7 +115,13 @@ class SchemaChanges:
             raise Problem("query-invalid", detail, sqlstate=sqlstate) from problem
 
     async def define(
-        self, sender: Sender, read: View, ledger_id: bytes, change: SchemaChange | SchemaSteps
+        self,
+        sender: Sender,
+        read: View,
+        ledger_id: bytes,
+        change: SchemaChange | SchemaSteps,
+        *,
+        is_postgres: bool = False,
     ) -> Defined:
         """Execute a CREATE or DROP. Raises Problem."""
         if isinstance(change, SchemaSteps):
@@ -132,6 +149,8 @@ class SchemaChanges:
         outcome = await self.writer.define(command, sender.principal, sender.import_id())
         is_optional = isinstance(change, (CreateTable, DropTable)) and change.is_optional
         if is_optional and isinstance(outcome, Refused) and outcome.reason in _DONE_MEANWHILE:
+            if isinstance(change, CreateTable):
+                self._compare(self.views.store.view(ledger), change, is_postgres)
             return Defined(b"", self.views.store.view(ledger).seq)
         return self._defined(sender, read, table, committed(self.writer.accepted(command, outcome)))
 
@@ -142,7 +161,12 @@ class SchemaChanges:
 
     async def alter(self, sender: Sender, ledger: str, ledger_id: bytes, change: AlterTable) -> Defined:
         """Execute an ALTER TABLE, which checks the table's documents first. Raises Problem."""
-        alter = partial(altered, change=change)
+
+        def alter(before: Declaration | None) -> Declaration | None:
+            after = with_fitting_defaults(before, altered(before, change))
+            self.warnings = alteration_warnings(change, before, after)
+            return after
+
         seq = await self.declaring.declare(sender, ledger, ledger_id, change.table, alter, change.write_once)
         info = self.views.store.view(ledger, seq).table(change.table)
         return Defined(b"" if info is None else row_of("tableId", info.id), seq)

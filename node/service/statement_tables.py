@@ -80,7 +80,11 @@ def _forms(view: View, info: TableInfo) -> _Forms:
     ready = view.hold_indexes(info.name) if info.state == "active" else []
     indexes = tuple([_with_contents(view, info.name, each) for each in ready])
     table = Table(info.name, indexes, is_dropped=info.state == "dropped", declaration=info.declaration)
-    table = replace(table, is_beside_source=view.table(SOURCE_TABLE) is not None)
+    table = replace(
+        table,
+        is_beside_source=view.table(SOURCE_TABLE) is not None,
+        write_once=info.write_once_seq is not None,
+    )
     return _Forms(
         info.created_seq,
         table,

@@ -126,7 +126,13 @@ async def test_protected_rows_keep_their_columns(client, sql):
     for name in ("pay", "approved"):
         for change in ("DROP COLUMN amt", "ADD note text, DROP amt"):
             assert sqlstate_of(await failure(run(sql, f"ALTER TABLE {name} {change}"))) == "42501"
-        await run(sql, f"ALTER TABLE {name} ADD note text")
+        await run(sql, f"ALTER TABLE {name} ADD note text, ADD slip int")
+        assert sqlstate_of(await failure(run(sql, f"ALTER TABLE {name} DROP slip, DROP amt"))) == "42501"
+        assert (
+            sqlstate_of(await failure(run(sql, f"ALTER TABLE {name} DROP slip, ADD CHECK (amt < 0)")))
+            == "23514"
+        )
+        await run(sql, f"ALTER TABLE {name} DROP slip")
         assert (await run(sql, f"SELECT * FROM {name}"))[0] == [["1", "5", None]]
 
 

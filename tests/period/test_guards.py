@@ -9,12 +9,12 @@ import msgspec
 import pytest
 
 from stele.cli import periods as commands
-from stele.client import Client, Conflict, Forbidden, Invalid, Put
+from stele.client import Client, Forbidden, Invalid, Put
 from stele.client.queries.postgres import Statement
 from stele.journal.exporting import export_journal
 from stele.period.deletion import Archive, obstacle_of
 from stele.period.listing import SeriesList
-from stele.period.names import RECORDS_TABLE, period_name
+from stele.period.names import RECORDS_TABLE
 from stele.period.records import Deletion, Settings
 from stele.period.verifying import proved_series, verify_periods
 from tests.node.guarded import Guarded
@@ -106,9 +106,14 @@ def test_paused_expiry_keeps_a_period(log):
 
 
 @pytest.mark.parametrize(
-    "columns", ["id text PRIMARY KEY, n integer", "id bigserial PRIMARY KEY, at timestamptz DEFAULT now()"]
+    "columns",
+    [
+        "id text PRIMARY KEY, n integer",
+        "id bigserial PRIMARY KEY, at timestamptz DEFAULT now()",
+        "id uuid PRIMARY KEY, m text UNIQUE, up uuid REFERENCES acts DEFERRABLE INITIALLY DEFERRED",
+    ],
 )
-def test_a_table_of_postgresqls_dialect_is_created_by_hand(log, columns):
+def test_a_table_of_postgresqls_dialect_is_copied_whole(log, columns):
     def run(name, *texts):
         async def send():
             async with Client(log.node.url) as client:
@@ -120,9 +125,9 @@ def test_a_table_of_postgresqls_dialect_is_created_by_hand(log, columns):
     create = f"CREATE TABLE acts ({columns})"
     old = log.client.ledger(log.rotate())
     run(old.name, create)
-    with pytest.raises(Conflict):
-        log.rotate(1)
-    old.put("events", "e", {})
-    name = period_name(log.name, "day", log.calendar.now())
-    run(name, "DROP TABLE acts", create)
-    assert log.rotate() == name
+    new = log.client.ledger(log.rotate(1))
+    assert new.name != old.name
+    assert new.table("acts").declaration == old.table("acts").declaration
+    if "serial" in columns:
+        run(new.name, "INSERT INTO acts DEFAULT VALUES")
+        assert new.get("acts", "1").data["at"]

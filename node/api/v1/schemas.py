@@ -164,6 +164,16 @@ class DeclarationSettings(Strict, kw_only=True, frozen=True):
         Annotated[bool, Meta(description="Never update or delete a document. This cannot be undone.")]
         | UnsetType
     ) = UNSET
+    like: (
+        Annotated[
+            Name,
+            Meta(
+                description="A ledger with a table of this name, from which `fields` get their types and "
+                "defaults of PostgreSQL's dialect."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
 
 
 class TableSettings(DeclarationSettings, kw_only=True, frozen=True):

@@ -10,6 +10,7 @@ from msgspec import UNSET, Meta, UnsetType
 from msgspec.structs import replace
 
 from node import limits
+from node.access.roles import require
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.gate import Gate
@@ -20,7 +21,7 @@ from node.api.edge.sender import HttpSender, origin_of
 from node.api.v1 import schemas
 from node.api.v1.indexes import check_settings, create_index, described_indexes
 from node.problems import Problem
-from node.service.declaring import CHECK_TIMEOUT_S, Alter, Declaring
+from node.service.declaring import CHECK_TIMEOUT_S, Alter, Declaring, with_fitting_defaults
 from node.service.referencing import resolved
 from node.service.statement_reads import tables_of
 from node.service.views import Views
@@ -28,6 +29,10 @@ from node.service.writer import Writer, creation
 from stele.query.errors import QueryError
 from stele.query.syntax.declarations import definitions_of, parse_declaration
 from stele.rules.declaration import Declaration
+from stele.rules.differences import removal_warnings
+from stele.rules.documents import rules_of
+from stele.rules.errors import DeclarationInvalid
+from stele.rules.redeclaration import merged
 from stele.wire import ledgers as wire
 from storage.commands import DropTable
 from storage.errors import TableUnknown
@@ -94,7 +99,7 @@ async def put_table(
     for wanted in settings.indexes:
         check_settings(wanted)
     _, at, by, _, ledger_id = origin = origin_of(call, query, writer)
-    declaration, write_once = (await _alteration(settings))(None), settings.write_once is True
+    declaration, write_once = (await _alteration(call, writer, settings))(None), settings.write_once is True
     command = creation(ledger, name, origin, declaration, write_once=write_once)
     outcome = await writer.define(command, call.principal, import_named(call))
     existed = isinstance(outcome, Refused) and outcome.reason == "table-exists"
@@ -103,6 +108,8 @@ async def put_table(
     elif declaration is not None or write_once:
         found = _table(writer.store.view(ledger), name)
         declaration = resolved(writer.store.view(ledger), name, declaration)
+        if declaration is not None and settings.like is UNSET:
+            declaration = merged(declaration, found.declaration)
         if found.declaration != declaration or (write_once and found.write_once_seq is None):
             detail = f"table {name!r} exists with another declaration: change it with ALTER TABLE or PATCH"
             raise Problem("condition-failed", detail)
@@ -132,14 +139,27 @@ async def patch_table(
     settings, _ = await bodies.parse(call, schemas.DeclarationSettings)
     write_once = None if settings.write_once is UNSET else settings.write_once
     sender = HttpSender(call, declaring.writer, gate.check)
-    await declaring.declare(
-        sender, ledger, query.wanted_ledger, name, await _alteration(settings), write_once
-    )
-    return answer_struct(_changed(call, declaring.writer.store))
+    alteration = await _alteration(call, declaring.writer, settings)
+    warnings: list[str] = []
+
+    def alter(before: Declaration | None) -> Declaration | None:
+        after = alteration(before)
+        warnings[:] = removal_warnings(name, before, after)
+        return after
+
+    await declaring.declare(sender, ledger, query.wanted_ledger, name, alter, write_once)
+    return answer_struct(replace(_changed(call, declaring.writer.store), warnings=warnings or None))
 
 
-async def _alteration(settings: schemas.DeclarationSettings) -> Alter:
+async def _alteration(call: Call, writer: Writer, settings: schemas.DeclarationSettings) -> Alter:
     """How the settings change a declaration. Raises Problem."""
+    model = None
+    if settings.like is not UNSET:
+        if settings.fields is UNSET:
+            raise Problem("invalid-field", "like needs fields: give that table's definitions", field="like")
+        require(call.principal, "verify", settings.like, call.names[1])
+        await writer.reads.strong()
+        model = _table(writer.store.view(settings.like), call.names[1]).declaration
     given = None
     if settings.fields is not UNSET:
         try:
@@ -151,11 +171,15 @@ async def _alteration(settings: schemas.DeclarationSettings) -> Alter:
     def alter(current: Declaration | None) -> Declaration | None:
         current = current or Declaration()
         closed = current.closed if settings.closed is UNSET else settings.closed
-        wanted = replace(given or current, closed=closed)
+        wanted = merged(replace(given or current, closed=closed), model or current)
         if omitted := _names(current) - _names(wanted):
             detail = f"fields lacks the table's {min(omitted)}: list it, or remove it with ALTER TABLE"
             raise Problem("invalid-field", detail, field="fields")
-        return None if wanted == Declaration() else wanted
+        try:
+            rules_of(wanted)
+        except DeclarationInvalid as error:
+            raise Problem("invalid-field", f"fields: {error}", field="fields") from error
+        return None if wanted == Declaration() else with_fitting_defaults(model or current, wanted)
 
     return alter
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from typing import Annotated, Any
 
 from cyclopts import App, Parameter
@@ -9,7 +10,7 @@ from cyclopts import App, Parameter
 from stele.cli.connection import CONNECTION, SESSION, Connection, Session, Unverified
 from stele.cli.exits import complain
 from stele.cli.output import item_of
-from stele.client import LedgerInfo, TableInfo
+from stele.client import LedgerInfo, QueryWarning, TableInfo
 
 LEDGER_COLUMNS = ("name", "size", "created_at", "deletion_protection", "id", "importing")
 TABLE_COLUMNS = ("name", "state", "created_seq", "id")
@@ -26,6 +27,7 @@ Fields = Annotated[list[str] | None, Parameter(negative=(), json_list=False)]
 def table_item(info: TableInfo) -> dict[str, Any]:
     """A table for printing, with its declaration as text only, and only if it has one."""
     item = item_of(info) | {"declaration": None, "closed": info.declaration and info.declaration.closed}
+    item.pop("warnings", None)
     optional = ("declaration", "definitions", "closed", "write_once_seq")
     return {name: value for name, value in item.items() if value is not None or name not in optional}
 
@@ -164,9 +166,11 @@ def declare_table(
     write_once
         Never update or delete a document after this. This cannot be undone.
     """
-    with session.open() as client:
+    with session.open() as client, warnings.catch_warnings(action="ignore", category=QueryWarning):
         declared = client.ledger(ledger).declare_table(table, field, closed=closed, write_once=write_once)
     session.printer().item(table_item(declared))
+    for warning in declared.warnings or ():
+        complain(f"warning: {warning}")
 
 
 @table_app.command(name="list")

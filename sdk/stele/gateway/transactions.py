@@ -120,7 +120,8 @@ class Transactions:
         elif ended is not None:
             await ended.abort()
         elif definition is not None and commit:
-            await self.run_alone(definition)
+            for warning in (await self.run_alone(definition)).warnings:
+                self._notify("WARNING", "01000", warning)
         self.committed = Tally()  # After a failed commit, `fail` does this, when the error has its text.
         if commit:
             settings.end_transaction(values)

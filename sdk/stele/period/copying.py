@@ -30,8 +30,9 @@ def copy_definitions(
     tables = _active_tables(source)
     if not tables:
         define_first(target, keep_days)
+    present = {table.name for table in _active_tables(target)}
     # References may form a cycle, so they are added once all tables exist.
-    for table in tables:
+    for table in [each for each in tables if each.name not in present]:
         declaration = table.declaration or Declaration()
         with suppress(ConditionFailed):  # It exists with another declaration, which is compared below.
             target.create_table(
@@ -39,11 +40,17 @@ def copy_definitions(
                 definitions_of(replace(declaration, references=())),
                 closed=declaration.closed,
                 write_once=table.write_once_seq is not None,
+                like=_like(source, declaration),
             )
     for table in tables:
         copy = target.table(table.name)
-        if table.declaration and table.declaration.references and table.declaration != copy.declaration:
-            copy = target.declare_table(table.name, definitions_of(table.declaration))
+        wanted = table.declaration
+        if (
+            wanted
+            and wanted != copy.declaration
+            and (wanted.references or table.definitions == copy.definitions)
+        ):
+            copy = target.declare_table(table.name, definitions_of(wanted), like=_like(source, wanted))
         _compare(table, copy, source.name, target.name)
         for index in table.indexes:
             if index.state != "failed":
@@ -78,13 +85,18 @@ def _active_tables(ledger: BlockingLedger) -> list[TableInfo]:
     return [table for table in ledger.tables() if table.state == "active"]
 
 
+def _like(source: BlockingLedger, declaration: Declaration) -> str | None:
+    """Older nodes refuse `like`, so it is sent only for fields that their definitions do not state whole."""
+    is_stated = all(each.with_note("mirrors") == each.released_form for each in declaration.fields)
+    return None if is_stated else source.name
+
+
 def _compare(table: TableInfo, copy: TableInfo, source: str, target: str) -> None:
     is_writable = table.write_once_seq is None
     if table.declaration != copy.declaration or is_writable != (copy.write_once_seq is None):
         raise Conflict(
             f"table {table.name!r} of {target} differs from that of {source}, which stays open. It has "
-            "changed since an earlier attempt, or has types or defaults of PostgreSQL's dialect: drop it in "
-            f"{target}, create it there with the original statement, and repeat the command"
+            f"changed since an earlier attempt: drop it in {target}, and repeat the command"
         )
 
 

@@ -238,6 +238,12 @@ def _check_fields(fields: Sequence[Field]) -> None:
             or not is_well_formed(field)
         ):
             raise DeclarationInvalid(f"field {quoted(field.name)} has members that {field.type} lacks")
+        if len(field.default) > bounds.DEFAULT_LENGTH_MAX >= len(field.plain_default):
+            raise DeclarationInvalid(
+                f"the constraints that begin with column {quoted(field.name)} and its default take over "
+                f"{bounds.DEFAULT_LENGTH_MAX} characters: give them shorter names, or omit ON DELETE and "
+                "ON UPDATE"
+            )
         if len(field.default) > bounds.DEFAULT_LENGTH_MAX:
             raise DeclarationInvalid(f"a default has at most {bounds.DEFAULT_LENGTH_MAX} characters")
 

@@ -128,7 +128,8 @@ class TableInfo(Response, frozen=True):
     """One table. `id` is its name with the seq of the block that created it.
 
     `definitions` are the fields and checks of its `declaration` as in CREATE TABLE. After block
-    `write_once_seq`, no key has got a second revision.
+    `write_once_seq`, no key has got a second revision. `warnings` name the rules that this request
+    has removed.
     """
 
     name: str
@@ -140,6 +141,7 @@ class TableInfo(Response, frozen=True):
     declaration: Omitted[Declaration | None] = None
     definitions: Omitted[list[str] | None] = None
     write_once_seq: Omitted[Count | None] = None
+    warnings: Omitted[list[str] | None] = None
 
 
 class TableList(Response, frozen=True):

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from stele.client.encoding import encode_json, texts_of
 from stele.client.errors import Gone, Invalid, NotFound, SteleError
 from stele.client.limits import QUERY_TIMEOUT_S
+from stele.client.results.rows import warn
 from stele.client.session import LedgerSession
 from stele.client.transport.http import Request
 from stele.wire.ledgers import IndexInfo, IndexList, QueryStatistics, TableInfo, TableList, Usage
@@ -23,15 +24,22 @@ class Tables:
         self._session = session
 
     async def create_table(
-        self, table: str, fields: Iterable[str] = (), *, closed: bool = False, write_once: bool = False
+        self,
+        table: str,
+        fields: Iterable[str] = (),
+        *,
+        closed: bool = False,
+        write_once: bool = False,
+        like: str | None = None,
     ) -> TableInfo:
         """Create a table. Idempotent.
 
         `fields` declares fields and checks as in CREATE TABLE: "balance DECIMAL(38, 2) CHECK (balance >= 0)".
         A `closed` table refuses other fields. In a `write_once` table, no key is ever updated or deleted.
+        `like` names a ledger whose table of this name gives `fields` its PostgreSQL types and defaults.
         Raises Invalid, and Conflict if the table exists with another declaration than one given here.
         """
-        given = {"fields": texts_of(fields), "closed": closed, "write_once": write_once}
+        given = {"fields": texts_of(fields), "closed": closed, "write_once": write_once, "like": like}
         body = encode_json({name: value for name, value in given.items() if value})
         return await self._session.fetch(
             Request("PUT", self._session.table_path(table), body=body), TableInfo
@@ -44,17 +52,20 @@ class Tables:
         *,
         closed: bool | None = None,
         write_once: bool | None = None,
+        like: str | None = None,
     ) -> TableInfo:
         """Change the declaration of a table, after all its documents are checked. Idempotent.
 
         The arguments are those of `create_table`; None changes nothing. `fields` must include the present
-        fields and checks: ALTER TABLE removes them. Raises ConstraintViolation, which names a document that
-        does not fit, Invalid and NotFound.
+        fields and checks: ALTER TABLE removes them. Fields keep their PostgreSQL types and defaults. A
+        QueryWarning names the rules that are removed, such as NOT NULL. Raises ConstraintViolation, which
+        names a document that does not fit, Invalid and NotFound.
         """
         given = {
             "fields": fields if fields is None else texts_of(fields),
             "closed": closed,
             "write_once": write_once,
+            "like": like,
         }
         request = Request(
             "PATCH",
@@ -63,7 +74,9 @@ class Tables:
             attempt_timeout_s=QUERY_TIMEOUT_S,
             checks_table=True,
         )
-        return await self._session.fetch(request, TableInfo)
+        declared = await self._session.fetch(request, TableInfo)
+        warn(declared.warnings or ())
+        return declared
 
     async def table(self, table: str) -> TableInfo:
         """One table. Raises NotFound."""
@@ -125,13 +138,17 @@ class Tables:
         fields have the same values as another document's, unless one of them is null or missing. A
         `provable` index of declared fields proves that a range is complete, its count, and the total of the
         field `sum`. The index is built in the background: `index` reports its progress. Raises Invalid,
-        NotFound (no such table) and Conflict.
+        NotFound (no such table) and Conflict. Issues a QueryWarning if the build has already failed.
         """
         settings: dict[str, object] = {"name": name, "fields": texts_of(fields), "unique": unique}
         if provable or sum is not None:  # Older nodes refuse these members.
             settings |= {"provable": provable, "sum": sum}
         body = encode_json(settings)
-        return await self._session.fetch(Request("POST", self._index_path(table), body=body), IndexInfo)
+        index = await self._session.fetch(Request("POST", self._index_path(table), body=body), IndexInfo)
+        if index.state == "failed":
+            what = f"index {name!r} of table {table!r} cannot be built, and enforces nothing"
+            warn([f"{what}: {index.detail}; correct the documents, drop it, and create it again"])
+        return index
 
     async def index(self, table: str, name: str) -> IndexInfo:
         """One index and the progress of building it. Raises NotFound."""

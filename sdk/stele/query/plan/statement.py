@@ -86,6 +86,8 @@ class Plan:
     row_type: Type = field(default_factory=lambda: ANY)
     parameter_types: tuple[Type, ...] = ()
     mistakes: Mistakes | None = None
+    ignored: CreateTable | None = None
+    """A CREATE TABLE IF NOT EXISTS whose table exists."""
 
     def sources(self, parameters: Sequence[Value], context: RunContext) -> tuple[Past, ...]:
         """The tables on which a finished run depends, even if its access path has read no document."""
@@ -259,7 +261,8 @@ def _plan(
             else:
                 is_done = tree.table is None or scope.table(tree.table) is None
             if is_done:
-                return Plan(parameters, lambda row: [], Query(lambda row: [], False))
+                ignored = change if isinstance(change, CreateTable) else None
+                return Plan(parameters, lambda row: [], Query(lambda row: [], False), ignored=ignored)
         if tree.table is not None:
             change = structs.replace(change, table=changes.target(tree.table, scope))
         return Plan(parameters, _changing, schema_change=change)

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from stele.query.errors import QueryError
 from stele.query.postgres import casts, functions, syntax
 from stele.query.postgres.default_times import as_applied
 from stele.query.postgres.expression_parser import ExpressionParser
+from stele.query.postgres.identity import identity_of, with_identity
 from stele.query.postgres.identity_parser import SERIALS
 from stele.query.postgres.sqlstates import unsupported
 from stele.query.postgres.types import BOOL, UNKNOWN, Type, Typed, of_field, type_named
@@ -47,3 +49,14 @@ def default_of(field: Field) -> Typed:
 def assigned(value: Typed, field: Field) -> Typed:
     """A value after the cast to its column. Raises Invalid."""
     return casts.coerce(value, of_field(field), "assignment")
+
+
+def without_unfit_default(field: Field) -> Field:
+    """The field without a default or counter that its type cannot take."""
+    if identity_of(field) is not None:
+        return field if field.type in ("INT", "DECIMAL") else with_identity(field, None)
+    try:
+        assigned(default_of(field), field)
+    except QueryError:
+        return field.with_default("")
+    return field

@@ -9,16 +9,25 @@ from msgspec.structs import replace
 
 from stele.query.postgres.columns import type_of
 from stele.query.postgres.default_times import as_defined
-from stele.query.postgres.identity import MAXIMA, Identity, identity_of, sequence_name, with_identity
+from stele.query.postgres.identity import (
+    MAXIMA,
+    WIDENING,
+    Identity,
+    identity_of,
+    sequence_name,
+    with_identity,
+)
 from stele.query.postgres.identity_parser import SERIALS, IdentityParser
-from stele.query.postgres.key_names import ACTIONS, NO_ACTIONS
+from stele.query.postgres.key_names import ACTIONS, NO_ACTIONS, key_name
 from stele.query.postgres.schema_steps import SchemaSteps, Step
-from stele.query.postgres.sqlstates import NOT_SUPPORTED, WRONG_TYPE
+from stele.query.postgres.sqlstates import NOT_SUPPORTED, WRONG_TYPE, Invalid
 from stele.query.postgres.syntax import Identifier
 from stele.query.postgres.table_draft import TableDraft, constraint_indexes, exists, relations_of, table_named
 from stele.query.postgres.types import Type, field_of
 from stele.query.syntax.definitions import ACTIONS_MAX
-from stele.query.syntax.schema import DropIndex, DropTable, Table
+from stele.query.syntax.schema import CreateTable, DropIndex, DropTable, Table, path_of
+from stele.rules.declaration import Field, quoted
+from stele.rules.differences import column_warnings, ignored
 from stele.rules.references import references_of
 
 _TABLE_CONSTRAINTS = ("CONSTRAINT", "CHECK", "PRIMARY", "UNIQUE", "FOREIGN")
@@ -30,7 +39,7 @@ def definition(text: str, tables: Iterable[Table]) -> tuple[SchemaSteps, str]:
     parser = _Parser(text, tables)
     steps, tag = parser.statement()
     parser.finish()
-    return SchemaSteps(tuple(steps)), tag
+    return SchemaSteps(tuple(steps), tuple(parser.warnings), parser.ignored), tag
 
 
 class _Parser(IdentityParser):
@@ -40,6 +49,8 @@ class _Parser(IdentityParser):
         self._constraints: list[Callable[[], None]] = []
         """They are added last, because they may name later columns. A primary key comes first."""
         self._parts = 0
+        self.warnings: list[str] = []
+        self.ignored: CreateTable | None = None
 
     def statement(self) -> tuple[list[Step], str]:
         verb = self.need("CREATE", "ALTER", "DROP").word
@@ -82,12 +93,29 @@ class _Parser(IdentityParser):
             self._options(draft)
         self._refuse("AS", "INHERITS", "PARTITION", "USING", "TABLESPACE", "ON")
         if name.text in relations_of(self._tables):
-            if is_optional:
-                return []
-            raise exists(name)
+            if not is_optional:
+                raise exists(name)
+            if name.text not in self._tables:
+                self.warnings.append(ignored(f"relation {name.text!r}", "it is not a table"))
+            elif self._complete_ignored(draft, f"table {name.text!r}"):
+                self.ignored = CreateTable(name.text, {}, True, draft.declared, bool(draft.write_once))
+            return []
         for add in self._constraints:
             add()
         return draft.creation(is_optional)
+
+    def _complete_ignored(self, draft: TableDraft, what: str) -> bool:
+        """Add the constraints of a definition that IF NOT EXISTS ignores. Returns whether they are valid."""
+        draft.ignore_taken_names()
+        try:
+            for add in self._constraints:
+                add()
+        except Invalid as error:
+            self.warnings.append(ignored(what, f"in the statement, {error}"))
+            return False
+        if lacking := draft.lacking_indexes(self._tables[draft.table.name]):
+            self.warnings.append(ignored(what, f"only the statement has {', '.join(lacking)}"))
+        return True
 
     def _options(self, draft: TableDraft) -> None:
         def option() -> None:
@@ -137,8 +165,11 @@ class _Parser(IdentityParser):
                 self._element(draft)
                 return
             self.take("COLUMN")
-            is_optional = self.take_all("IF", "NOT", "EXISTS")
-            self._column(draft, is_optional=is_optional)
+            is_optional, name = self.take_all("IF", "NOT", "EXISTS"), self.name()
+            if is_optional and draft.has(name):
+                self._ignore_column(draft, name)
+            else:
+                draft.add_column(name, self._column(draft, name))
         elif self.take("DROP"):
             is_constraint = (kind := self.take("CONSTRAINT", "COLUMN")) and kind.word == "CONSTRAINT"
             is_optional, name = self.take_all("IF", "EXISTS"), self.name()
@@ -183,6 +214,8 @@ class _Parser(IdentityParser):
 
     def _alter_sequence(self) -> list[Step]:
         name = self.table_name()
+        if self.next_is("AS", "MAXVALUE"):
+            raise self.error(NOT_SUPPORTED, f"ALTER SEQUENCE supports only RESTART; {WIDENING}")
         if not self.take("RESTART"):
             raise self.unsupported("ALTER SEQUENCE without RESTART")
         for table in self._tables.values():
@@ -224,19 +257,31 @@ class _Parser(IdentityParser):
     def _element(self, draft: TableDraft) -> None:
         self._refuse("LIKE")
         if not self.next_is(*_TABLE_CONSTRAINTS):
-            self._column(draft)
+            name = self.name()
+            draft.add_column(name, self._column(draft, name))
         elif not self._constraint(draft, self.name() if self.take("CONSTRAINT") else None, None):
             self._refuse("EXCLUDE")
             raise self.wrong()
 
-    def _column(self, draft: TableDraft, *, is_optional: bool = False) -> None:
+    def _ignore_column(self, draft: TableDraft, name: Identifier) -> None:
+        """Parse the definition of a column that exists, and warn if it differs."""
+        others, self._constraints = self._constraints, []
+        trial, found = TableDraft(Table(draft.table.name), self._tables), draft.declared
+        field = replace(self._column(trial, name), name=name.text)
+        trial.change(fields=tuple([field if each.name == name.text else each for each in found.fields]))
+        if name.text not in found.primary_key:  # The column may reference its own table.
+            trial.change(primary_key=found.primary_key)
+        if self._complete_ignored(trial, f"field {quoted(name.text)}"):
+            self.warnings += column_warnings(quoted(name.text), trial.declared, found)
+        self._constraints = others
+
+    def _column(self, draft: TableDraft, name: Identifier) -> Field:
         self._count()
-        name, type_name = self.name(), self.type_name()
+        type_name = self.type_name()
         serial = None if type_name.is_array or type_name.modifiers else SERIALS.get(type_name.name)
         field = field_of(Type(serial) if serial else type_of(type_name), type_name.at)
         identity = Identity("serial", 1, 1, 1, MAXIMA[serial]) if serial else None
         given: set[str] = set()
-        before = [*self._constraints]
         while True:
             label = self.name() if self.take("CONSTRAINT") else None
             if token := self.take("GENERATED"):
@@ -262,10 +307,7 @@ class _Parser(IdentityParser):
                 message = f'the serial or identity column "{name.text}" takes neither DEFAULT nor NULL'
                 raise self.error("42601", message, name.at)
             field = with_identity(replace(field, not_null=True), identity)
-        if is_optional and draft.has(name):
-            self._constraints = before
-        else:
-            draft.add_column(name, field)
+        return field
 
     def _default(self) -> str:
         first = self.token.at
@@ -332,9 +374,20 @@ class _Parser(IdentityParser):
         columns = self.enclosed(lambda: self._indexed(draft))
         self._refuse("INCLUDE", "NULLS", "WITH", "TABLESPACE", "WHERE")
         if name is not None and is_optional and name.text in relations_of(self._tables):
+            self._ignore_index(draft, name.text, [each.text for each in columns], is_unique)
             return []
         draft.add_index(name, columns, is_unique)
         return draft.alteration()
+
+    def _ignore_index(self, draft: TableDraft, name: str, columns: list[str], is_unique: bool) -> None:
+        table = draft.table
+        found = {
+            key_name(table.name, draft.declared): ([(each,) for each in draft.declared.primary_key], True)
+        }
+        found |= {each.name: ([*map(path_of, each.fields)], each.unique) for each in table.indexes}
+        if found.get(name) != ([(each,) for each in columns], is_unique):
+            wanted = f"{'unique' if is_unique else 'plain'} index on {table.name} ({', '.join(columns)})"
+            self.warnings.append(ignored(f"relation {name!r}", f"it is not a {wanted}"))
 
     def _indexed(self, draft: TableDraft) -> Identifier:
         if self.next_is("(") or self.next_is("(", ahead=1):
@@ -365,7 +418,7 @@ class _Parser(IdentityParser):
                 if name.text in constraint_indexes(table) and found in ([], [table.name]):
                     message = (
                         f"cannot drop index {name.text} because constraint {name.text} on table {table.name} "
-                        "requires it: use ALTER TABLE … DROP CONSTRAINT"
+                        f'requires it: use ALTER TABLE "{table.name}" DROP CONSTRAINT "{name.text}"'
                     )
                     raise self.error("2BP01", message, name.at)
             if not found and name.text in relations_of(self._tables):

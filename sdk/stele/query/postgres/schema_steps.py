@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import msgspec
 from msgspec.structs import replace
 
@@ -9,7 +11,7 @@ from stele.query.errors import QueryInvalid
 from stele.query.postgres.identity import has_identity
 from stele.query.postgres.sqlstates import NOT_SUPPORTED
 from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, DropTable
-from stele.rules.declaration import Check, Condition, Declaration, Field, quoted
+from stele.rules.declaration import Check, Condition, Declaration, Field, field_named, quoted
 from stele.rules.keys import RULE as KEY_RULE
 
 ABSENT = "$absent"
@@ -17,7 +19,7 @@ ABSENT = "$absent"
 EMPTY = "$empty"
 """The check of `Redeclare.tested` that no document needs the default of a new column."""
 _KEPT = "$kept"
-"""The check of `Redeclare.tested` that no protected document loses a column."""
+"""The check of `Redeclare.tested` that no protected document has a value in a dropped column."""
 
 _REFUSALS = {
     ABSENT: (
@@ -51,6 +53,12 @@ def without_documents(rule: str, field: Field) -> Declaration:
     return Declaration((replace(field, not_null=False),), (never,))
 
 
+def without_values(rule: str, fields: Sequence[Field]) -> Check:
+    """A check that fails for every document with a value in one of the fields."""
+    nulls = [Condition("is-null", (Condition("field", path=(each.name,)),)) for each in fields]
+    return Check(rule, Condition("and", (*nulls, Condition("true"))))
+
+
 class Redeclare(msgspec.Struct, frozen=True, tag=True):
     """Replace the declaration `before`. The existing documents must obey `tested`, which may be stricter."""
 
@@ -67,10 +75,13 @@ class Redeclare(msgspec.Struct, frozen=True, tag=True):
         return self.after
 
     def protecting(self) -> Redeclare:
-        """The step for a table that is write-once or needs approvals: only an empty one can lose columns."""
-        kept = {each.name for each in (self.after or Declaration()).fields}
-        dropped = [each for each in (self.before or Declaration()).fields if each.name not in kept]
-        return replace(self, tested=without_documents(_KEPT, dropped[0])) if dropped else self
+        """The step for a table that is write-once or needs approvals: it can lose only empty columns."""
+        kept, tested = (self.after or Declaration()).fields, self.tested or Declaration()
+        dropped = [each for each in (self.before or Declaration()).fields if not field_named(kept, each.name)]
+        if not dropped or tested.closed:  # A closed table refuses the values of undeclared fields anyway.
+            return self
+        checks = (without_values(_KEPT, dropped), *tested.checks)
+        return replace(self, tested=replace(tested, fields=(*tested.fields, *dropped), checks=checks))
 
     def refusal(self, rule: str, field: str) -> tuple[str, str] | None:
         """The SQLSTATE and message for a broken rule; None if PostgreSQL has that rule too."""
@@ -102,6 +113,9 @@ class SchemaSteps(msgspec.Struct, frozen=True, tag=True):
     """Changes that make one block each, in order. A new index is ready before the next step."""
 
     steps: tuple[Step, ...] = ()
+    warnings: tuple[str, ...] = ()
+    ignored: CreateTable | None = None
+    """A CREATE TABLE IF NOT EXISTS whose table exists."""
 
     @property
     def needs_counters(self) -> bool:

@@ -15,8 +15,16 @@ from stele.query.postgres.checks import condition_of
 from stele.query.postgres.columns import assigned, default_of
 from stele.query.postgres.default_times import as_defined
 from stele.query.postgres.identity import MAXIMA, Identity, identity_of, sequence_name, with_identity
-from stele.query.postgres.key_names import NO_ACTIONS, key_name, noted_actions, noted_names
-from stele.query.postgres.schema_steps import ABSENT, EMPTY, Redeclare, Restart, Step, without_documents
+from stele.query.postgres.key_names import NO_ACTIONS, key_name, noted_names
+from stele.query.postgres.schema_steps import (
+    ABSENT,
+    EMPTY,
+    Redeclare,
+    Restart,
+    Step,
+    without_documents,
+    without_values,
+)
 from stele.query.postgres.sqlstates import INVALID_ARGUMENT, NOT_SUPPORTED, WRONG_TYPE, Invalid, unsupported
 from stele.query.postgres.syntax import Identifier
 from stele.query.postgres.types import INTEGERS, Type, field_of, of_field
@@ -27,6 +35,7 @@ from stele.rules.documents import rules_of
 from stele.rules.errors import RuleBroken
 from stele.rules.field_notes import NoteName
 from stele.rules.keys import key_fields
+from stele.rules.redeclaration import pruned
 from stele.rules.references import References
 from stele.rules.table import TableEntry
 
@@ -190,6 +199,7 @@ class TableDraft:
                 [each for each in declared.references if all(path[0] != name.text for path in each.fields)]
             ),
         )
+        self.declared = pruned(self.declared)
         for index in self.table.indexes:
             paths = [*index.fields, *filter(None, [index.sum])]
             if any(folded(path_of(each)[0]) == folded(name.text) for each in paths):
@@ -272,12 +282,11 @@ class TableDraft:
         made = Reference(
             self._constraint_name(name, own, "fkey"), tuple([(each,) for each in own]), target.text
         )
-        self.change(references=(*self.declared.references, made))
-        self.declared = _renoted(
-            self.declared, "deferred", [made.name], {made.name: own[0]} if is_deferred else {}
-        )
-        added = {} if actions == NO_ACTIONS else {f"{actions} {made.name}": own[0]}
-        self.declared = _renoted(self.declared, "actions", noted_actions(self.declared, made.name), added)
+        self.declared = replace(pruned(self.declared), references=(*self.declared.references, made))
+        if is_deferred:
+            self.declared = _noted(self.declared, "deferred", {made.name: own[0]})
+        if actions != NO_ACTIONS:
+            self.declared = _noted(self.declared, "actions", {f"{actions} {made.name}": own[0]})
 
     def add_index(
         self,
@@ -303,10 +312,7 @@ class TableDraft:
             checks=tuple([each for each in before.checks if each.name != name.text]),
             references=tuple([each for each in before.references if each.name != name.text]),
         )
-        self.declared = _renoted(self.declared, "deferred", [name.text], {})
-        self.declared = _renoted(self.declared, "actions", noted_actions(before, name.text), {})
         if before.primary_key and name.text == key_name(self.table.name, before):
-            self._name_key("")
             self.change(primary_key=())
             self._relations.discard(name.text)
         if any(each.unique and each.name == name.text for each in self.table.indexes):
@@ -314,11 +320,22 @@ class TableDraft:
         elif self.declared == before and not is_optional:
             message = f'constraint "{name.text}" of relation "{self.table.name}" does not exist'
             raise Invalid("42704", message, name.at)
+        self.declared = pruned(self.declared)
 
     # The result.
 
+    def lacking_indexes(self, table: Table) -> list[str]:
+        """The new unique constraints for which an existing table has no index."""
+        found = [{*map(path_of, each.fields)} for each in table.indexes if each.unique]
+        lacking = [each for each in self._created if {*map(path_of, each.fields)} not in found]
+        return [f"UNIQUE ({', '.join(each.fields)})" for each in lacking]
+
+    def ignore_taken_names(self) -> None:
+        """Let the draft repeat existing indexes and keys, to be compared with them."""
+        self._relations.clear()
+
     def creation(self, is_optional: bool) -> list[Step]:
-        self.declared = _renoted(self.declared, "unique", (), self._unique)
+        self.declared = _noted(self.declared, "unique", self._unique)
         self._check(self.declared)
         table = CreateTable(self.table.name, {}, is_optional, self.declared, bool(self.write_once))
         return [table, *self._created]
@@ -343,7 +360,7 @@ class TableDraft:
         steps += [*self._created, *self._restarts]
         # The notes come last, so that they never name an index that has failed.
         ended = [*self._dropped, *[each.name for each in self._created]]
-        noted = _renoted(self.declared, "unique", ended, self._unique)
+        noted = _noted(pruned(self.declared, ended), "unique", self._unique)
         if noted != self.declared:
             self._check(noted)
             steps.append(Redeclare(name, self.declared, noted, noted))
@@ -361,14 +378,12 @@ class TableDraft:
             raise Invalid(NOT_SUPPORTED, str(error)) from None
 
 
-def _renoted(
-    declared: Declaration, note: NoteName, ended: Collection[str], added: Mapping[str, str]
-) -> Declaration:
-    """Remove notes of constraints by their names, and add others to their first columns."""
-    fields = []
-    for each in declared.fields:
-        kept = [name for name in each.notes(note) if name not in ended]
-        fields.append(each.with_note(note, *kept, *[name for name in added if added[name] == each.name]))
+def _noted(declared: Declaration, note: NoteName, added: Mapping[str, str]) -> Declaration:
+    """Add notes of constraints to their first columns."""
+    fields = [
+        each.with_note(note, *each.notes(note), *[name for name in added if added[name] == each.name])
+        for each in declared.fields
+    ]
     return replace(declared, fields=tuple(fields))
 
 
@@ -401,6 +416,5 @@ def _tested(declared: Declaration, added: Sequence[Field]) -> Declaration:
     """What existing documents must obey: new columns are null in all of them, so none can have a default."""
     if any(each.plain_default for each in added):
         return without_documents(EMPTY, added[0])
-    nulls = [Condition("is-null", (Condition("field", path=(each.name,)),)) for each in added]
-    absent = [Check(ABSENT, Condition("and", (*nulls, Condition("true"))))] if added else []
+    absent = [without_values(ABSENT, added)] if added else []
     return replace(declared, checks=(*absent, *declared.checks))

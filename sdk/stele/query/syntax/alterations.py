@@ -8,13 +8,16 @@ from itertools import count
 
 from msgspec.structs import replace
 
+from stele.query.errors import QueryInvalid
 from stele.query.syntax.checks import FieldPath, Place, Term, field_called, path_text, resolved
 from stele.query.syntax.schema import quoted
 from stele.query.syntax.tree import Name
 from stele.rules.conditions import terms_of
 from stele.rules.declaration import NAME_LENGTH_MAX, Check, Condition, Declaration, Field, Reference, folded
+from stele.rules.differences import column_warnings, ignored, removal_warnings
 from stele.rules.documents import rules_of
 from stele.rules.errors import DeclarationInvalid
+from stele.rules.redeclaration import merged, pruned
 
 
 @dataclass(frozen=True)
@@ -36,6 +39,7 @@ class ChangeField:
     path: FieldPath
     change: Callable[[Field], Field | None]
     is_optional: bool = False
+    is_type: bool = False
 
 
 @dataclass(frozen=True)
@@ -114,6 +118,8 @@ def applied(declaration: Declaration | None, actions: Iterable[Action], place: P
             case SetClosed():
                 closed = action.closed
     _check_kept([each for each in named if isinstance(each, Check)], root, place)
+    kept = tuple([each for each in named if isinstance(each, Reference)])
+    root = replace(root, fields=pruned(Declaration(root.fields, primary_key=key, references=kept)).fields)
     for each in added:
         if isinstance(each, AddPrimaryKey):
             if key:
@@ -130,6 +136,26 @@ def applied(declaration: Declaration | None, actions: Iterable[Action], place: P
     except DeclarationInvalid as error:
         raise place.invalid(str(error)) from None
     return None if made == Declaration() else made
+
+
+def action_warnings(table: str, action: Action, before: Declaration, after: Declaration) -> list[str]:
+    """Warn of an ignored field that differs, and of what a new type has removed."""
+    if not isinstance(action, AddField | ChangeField):
+        return []
+    old, new = (_found(Field("OBJECT", fields=each.fields), action.path) for each in (before, after))
+    if old is None or new is None:
+        return []
+    if isinstance(action, AddField) and action.is_optional:
+        name, field = path_text(action.path), replace(action.field, name=old.name)
+        change = ChangeField(action.place, action.path, lambda old: field)
+        try:
+            wanted = applied(Declaration(after.fields), [change, *action.constraints], action.place)
+        except QueryInvalid as error:
+            return [ignored(f"field {name}", str(error))]
+        return column_warnings(name, merged(wanted or Declaration(), after), after)
+    if isinstance(action, ChangeField) and action.is_type:
+        return removal_warnings(table, Declaration((replace(old, not_null=False),)), Declaration((new,)))
+    return []
 
 
 def _found(field: Field | None, path: FieldPath) -> Field | None:

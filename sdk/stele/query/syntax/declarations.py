@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from stele.query.syntax.alterations import Action, SetClosed, applied
+from stele.query.syntax.alterations import Action, SetClosed, action_warnings, applied
 from stele.query.syntax.checks import Place
 from stele.query.syntax.definitions import DefinitionParser
-from stele.query.syntax.schema import AlterTable, quoted
+from stele.query.syntax.schema import AlterTable, CreateTable, quoted
 from stele.query.syntax.tokens import TEXT_SIZE_MAX
 from stele.rules.conditions import condition_text
 from stele.rules.declaration import (
@@ -19,6 +19,8 @@ from stele.rules.declaration import (
     field_text,
     path_text,
 )
+from stele.rules.differences import ignored_warnings, rules_in
+from stele.rules.redeclaration import merged
 
 
 def parse_declaration(definitions: Sequence[str], *, closed: bool = False) -> Declaration | None:
@@ -45,6 +47,27 @@ def altered(declaration: Declaration | None, change: AlterTable) -> Declaration 
     """A table's declaration after ALTER TABLE. None if it declares nothing."""
     table, actions, _ = DefinitionParser(change.statement).alter_table()
     return applied(declaration, actions, Place(change.statement, table.at))
+
+
+def alteration_warnings(
+    change: AlterTable, before: Declaration | None, after: Declaration | None
+) -> list[str]:
+    """The warnings of an ALTER TABLE that has made `after`."""
+    if before is None or after is None:
+        return []
+    _, actions, _ = DefinitionParser(change.statement).alter_table()
+    return [text for each in actions for text in action_warnings(change.table, each, before, after)]
+
+
+def creation_warnings(
+    change: CreateTable, found: Declaration | None, write_once: bool, *, is_postgres: bool = False
+) -> list[str]:
+    """The warnings of CREATE TABLE IF NOT EXISTS for an existing table. A mere name fits every table."""
+    if change.declaration is None and not change.write_once:
+        return []
+    given = change.declaration or Declaration()
+    wanted = rules_in(given if is_postgres else merged(given, found), write_once=change.write_once)
+    return ignored_warnings(f"table {change.table!r}", wanted, rules_in(found, write_once=write_once))
 
 
 def definitions_of(declaration: Declaration | None) -> list[str]:

@@ -37,6 +37,7 @@ from stele.rules.declaration import (
     Field,
     Type,
 )
+from stele.rules.redeclaration import retyped
 
 ACTIONS_MAX = 2 * FIELDS_MAX
 """Of one ALTER TABLE."""
@@ -142,21 +143,18 @@ class DefinitionParser(CheckParser):
     def _alter(self) -> Action:
         self.take("COLUMN")
         place, path = self.here(), self.declared_path()
-        change: Callable[[Field], Field]
         if self.take_all("SET", "DATA", "TYPE") or self.take("TYPE"):
             nested: list[Constraint] = []
             new = self._type(path, nested)
             if nested:
                 raise place.invalid("TYPE takes no constraints: write ADD FOREIGN KEY (a.b) REFERENCES t")
-            change = lambda old: replace(new, name=old.name, not_null=old.not_null)  # noqa: E731
-        elif (word := self.take("SET", "DROP")) is not None:
-            self._refuse_constraint()
-            self.need("NOT")
-            self.need("NULL")
-            change = lambda old: replace(old, not_null=word.word == "SET")  # noqa: E731
-        else:
+            return ChangeField(place, path, lambda old: retyped(old, new), is_type=True)
+        if (word := self.take("SET", "DROP")) is None:
             raise self.wrong("SET NOT NULL, DROP NOT NULL or TYPE")
-        return ChangeField(place, path, change)
+        self._refuse_constraint()
+        self.need("NOT")
+        self.need("NULL")
+        return ChangeField(place, path, lambda old: replace(old, not_null=word.word == "SET"))
 
     def _drop(self) -> Action:
         place = self.here()

@@ -73,6 +73,7 @@ class Table(msgspec.Struct, frozen=True):
     declaration: Declaration | None = None
     is_beside_source: bool = False
     """Whether a source writes to the table's ledger."""
+    write_once: bool = False
 
 
 def index_name(fields: Sequence[str], *, provable: bool = False, sum: str | None = None) -> str:

@@ -1,0 +1,92 @@
+"""Warnings about definitions that remove rules, or that IF NOT EXISTS ignores."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from stele.rules.conditions import condition_text
+from stele.rules.declaration import Condition, Declaration, Field, folded, path_text, quoted, type_text
+
+_LISTED_MAX = 20
+
+Rules = dict[str, str]
+"""The wording of rules, by a text that lacks the names of constraints."""
+
+
+def removal_warnings(table: str, before: Declaration | None, after: Declaration | None) -> list[str]:
+    """A warning that names the rules which `after` lacks, if there are any."""
+    removed = _beyond(rules_in(before, with_types=False), rules_in(after, with_types=False))
+    return [f"the new declaration of table {table!r} has removed {removed}"] if removed else []
+
+
+def ignored_warnings(what: str, wanted: Rules, found: Rules) -> list[str]:
+    """A warning if `what`, such as a table, differs from its definition in IF NOT EXISTS."""
+    sides = {"statement": _beyond(wanted, found), "table": _beyond(found, wanted)}
+    facts = "; ".join(f"only the {side} has {rules}" for side, rules in sides.items() if rules)
+    return [ignored(what, facts)] if facts else []
+
+
+def column_warnings(name: str, wanted: Declaration, found: Declaration) -> list[str]:
+    """As `ignored_warnings`. `wanted` has all fields, but only the constraints of the added one."""
+    constraints = rules_in(found).items() - rules_in(Declaration(found.fields)).items()
+    return ignored_warnings(f"field {name}", rules_in(wanted) | dict(constraints), rules_in(found))
+
+
+def ignored(what: str, facts: str) -> str:
+    return f"{what} exists with another definition, and IF NOT EXISTS has not changed it: {facts}"
+
+
+def rules_in(declaration: Declaration | None, *, write_once: bool = False, with_types: bool = True) -> Rules:
+    """The rules of a table. `with_types` includes its options, and its types in Stele's dialect."""
+    declared = declaration or Declaration()
+    fields = declared.fields
+    texts = [text for each in fields for text in _field_rules(each, quoted(each.name), with_types)]
+    texts += ["write_once"] * write_once + ["closed"] * (declared.closed and with_types)
+    if declared.primary_key:
+        texts.append(f"PRIMARY KEY ({', '.join(map(quoted, declared.primary_key))})")
+    rules = {text: text for text in texts}
+    for each in declared.references:
+        paths = ", ".join(path_text(fields, path, quoted) for path in each.fields)
+        text = f"FOREIGN KEY ({paths}) REFERENCES {quoted(each.table)}"
+        if any(each.name in field.notes("deferred") for field in fields):
+            text += " DEFERRABLE INITIALLY DEFERRED"
+        rules[folded(text)] = f"{quoted(each.name)} {text}"
+    for check in declared.checks:
+        for part in _conjuncts([check.condition]):
+            text = f"CHECK ({condition_text(part, fields)})"
+            rules[text] = f"{quoted(check.name)} {text}"
+    return rules
+
+
+def _field_rules(field: Field, path: str, with_types: bool) -> Iterator[str]:
+    yield f"{path} {type_text(replace(field, fields=(), items=None))}" if with_types else f"the field {path}"
+    if field.mirrors:
+        yield f"{path} MIRRORS '{field.mirrors}'" if with_types else f"{path} MIRRORS"
+    if name := field.subtype or field.note("type"):
+        size = field.length or field.digits
+        yield f"the type {name}{'' if size is None else f'({size})'} of {path}"
+    if field.not_null:
+        yield f"{path} NOT NULL"
+    if identity := field.note("identity"):
+        yield "the counter of {} ({}, START {} INCREMENT {} MINVALUE {} MAXVALUE {})".format(
+            path, *identity.split()
+        )
+    elif field.plain_default:
+        yield f"{path} DEFAULT {field.plain_default}"
+    for each in field.fields:
+        yield from _field_rules(each, f"{path}.{quoted(each.name)}", with_types)
+    if field.items is not None:
+        yield from _field_rules(field.items, f"{path}[*]", with_types)
+
+
+def _conjuncts(conditions: Sequence[Condition]) -> Iterator[Condition]:
+    for each in conditions:
+        yield from _conjuncts(each.operands) if each.op == "and" else [each]
+
+
+def _beyond(rules: Rules, others: Rules) -> str:
+    texts = [text for key, text in rules.items() if key not in others]
+    rest = len(texts) - _LISTED_MAX
+    return ", ".join(texts[:_LISTED_MAX]) + (f" and {rest} more" if rest > 0 else "")

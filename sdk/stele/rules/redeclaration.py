@@ -1,0 +1,61 @@
+"""What a changed declaration keeps of the former one: the parts that its text cannot state."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from msgspec.structs import replace
+
+from stele.rules.declaration import Declaration, Field, field_named, folded
+
+
+def pruned(declaration: Declaration, ended_indexes: Collection[str] = ()) -> Declaration:
+    """The declaration without the notes of constraints that it no longer has.
+
+    Call it before adding constraints, which would inherit the notes of former ones with their names.
+    """
+    fields = []
+    for field in declaration.fields:
+        names = {each.name for each in declaration.references if each.fields[0][0] == field.name}
+        kept = field if field.name in declaration.primary_key[:1] else field.with_note("key")
+        fields.append(
+            kept.with_note("deferred", *names.intersection(field.notes("deferred")))
+            .with_note("actions", *[each for each in field.notes("actions") if each[3:] in names])
+            .with_note("unique", *set(field.notes("unique")).difference(ended_indexes))
+        )
+    return replace(declaration, fields=tuple(fields))
+
+
+def retyped(old: Field, new: Field) -> Field:
+    """The field `old` with the type of `new`. It keeps its default and its constraints."""
+    field = replace(new, name=old.name, not_null=old.not_null, default=old.default)
+    return field.with_note("type", new.note("type")).with_note("mirrors", new.mirrors)
+
+
+def merged(given: Declaration, stored: Declaration | None) -> Declaration:
+    """A declaration in Stele's dialect, with the subtypes, defaults and notes of the stored one."""
+    if stored is None:
+        return given
+    keys = {*given.primary_key, *[path[0] for each in given.references for path in each.fields]}
+    fields = tuple(
+        [_merged(each, field_named(stored.fields, each.name), each.name in keys) for each in given.fields]
+    )
+    if replace(given, fields=fields) == stored:
+        return stored
+    former = {(each.name, each.fields, folded(each.table)) for each in stored.references}
+    references = [each for each in given.references if (each.name, each.fields, folded(each.table)) in former]
+    key = given.primary_key if given.primary_key == stored.primary_key else ()
+    kept = pruned(Declaration(fields, primary_key=key, references=tuple(references)))
+    return replace(given, fields=kept.fields)
+
+
+def _merged(given: Field, stored: Field | None, is_key: bool) -> Field:
+    if stored is None:
+        return given
+    is_same = (given.type, given.precision, given.scale) == (stored.type, stored.precision, stored.scale)
+    if is_key and stored.subtype == "numeric":  # A key needs a fixed scale.
+        is_same = False
+    field = stored if is_same and given.fields == stored.fields else retyped(stored, given)
+    items = given.items and _merged(given.items, stored.items, is_key)
+    field = replace(field, name=given.name, not_null=given.not_null, items=items)
+    return field.with_note("mirrors", given.mirrors)
