@@ -196,6 +196,30 @@ def large_ledger_command(
     _with_folder(lambda folder: large_ledger.run(plan, folder, _show), data)
 
 
+def _keep_replaced(name: str, steps: str) -> None:
+    """Let a command of an earlier release run the steps of `large-ledger` that replace it."""
+
+    @app.command(name=name, show=False, help=f"Deprecated: use `large-ledger --only {steps}`.")
+    def replaced(
+        *,
+        documents: Annotated[Documents, Parameter(alias="--writes")] = limits.LARGE_LEDGER_EVENTS,
+        seconds: Seconds | None = None,
+        against: str | None = None,
+        data: Path | None = None,
+    ) -> None:
+        events = max(documents, limits.LARGE_LEDGER_EVENTS_MIN)
+        successor = f"large-ledger --events {events} --only {steps}"
+        ignored = "" if seconds is None else ", which has no --seconds"
+        print(f"bench: {name} is deprecated; running {successor}{ignored}", file=sys.stderr)
+        large_ledger_command(events=events, only=steps, against=against, data=data)
+
+
+_keep_replaced("memory", "load")
+_keep_replaced("catchup", "replace")
+_keep_replaced("queries", "queries,puts")
+_keep_replaced("large-table", "load,sum,verify")
+
+
 @app.command(name="changes")
 def changes_command(
     *,

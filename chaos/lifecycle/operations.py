@@ -17,7 +17,7 @@ from stele.journal import Until, VerifiedExport, export_journal, import_export, 
 if find_spec("stele.common"):
     from stele.common.observer import Meter, Observer
 else:  # A release is under test.
-    from stele.observer import Meter, Observer  # type: ignore[attr-defined, no-redef]
+    from stele.observer import Meter, Observer  # type: ignore[import-not-found, no-redef]
 
 
 def rotate_keys(world: World) -> None:

@@ -300,7 +300,8 @@ class Statements:
                     lines, seq = await changes.define(
                         sender, transaction.view, ledger_id, found.schema_change
                     )
-                    return Done(found.lines if found.tag else lines, seq, tag=found.tag)
+                    warnings = tuple(changes.warnings)
+                    return Done(found.lines if found.tag else lines, seq, warnings=warnings, tag=found.tag)
                 # In Stele's dialect, the answer of a write has no count of erased documents.
                 done = await self._done(
                     sender, transaction, found if found.tag else replace(found, sources=None)

@@ -3,8 +3,12 @@
 A subpackage is loaded when it is imported or first used.
 """
 
+import sys
+
+from stele.format.deprecation import OldModules
 from stele.format.lazy import export_lazily
 
 __version__ = "0.4.0"
 
 export_lazily(__name__)
+sys.meta_path.append(OldModules())

@@ -108,3 +108,37 @@ async def test_a_full_serial_column_is_widened(sql, name):
         assert change in str(error)
         await run(sql, f"ALTER TABLE {name} ALTER id {change}")
     assert int((await run(sql, insert))[0][0][0]) > 32767
+
+
+async def test_alterations_warn(books, sql, name):
+    await run(sql, f"CREATE TABLE {name} (n int, s varchar(4) DEFAULT 'open')")
+    for action, named in (
+        ("ADD IF NOT EXISTS n STRING", "STRING"),
+        ("ADD IF NOT EXISTS n INT CHECK (n > 0)", "n > 0"),
+        ("ADD IF NOT EXISTS n INT CHECK (absent > 0)", "absent"),
+        ("ALTER s TYPE STRING", "varchar"),
+        ("ALTER s TYPE DATE", "'open'"),
+    ):
+        with pytest.warns(QueryWarning, match=named):
+            await books.query(f"ALTER TABLE {name} {action}")
+
+
+async def test_ignored_definitions_of_postgresql_warn(books, sql, name):
+    await run(sql, f"CREATE TABLE {name} (n int)")
+    for _ in range(2):
+        assert not await warnings_of(sql, f"CREATE INDEX IF NOT EXISTS {name}_i ON {name} (n)")
+    before = await books.table(name)
+    for rest in (
+        "bigint",
+        "int NOT NULL",
+        "int DEFAULT 1",
+        "int UNIQUE",
+        "int CHECK (n > 0)",
+        "int REFERENCES absent",
+    ):
+        assert await warnings_of(sql, f"CREATE TABLE IF NOT EXISTS {name} (n {rest})")
+        assert await warnings_of(sql, f"ALTER TABLE {name} ADD IF NOT EXISTS n {rest}")
+    assert await warnings_of(sql, f"CREATE TABLE IF NOT EXISTS {name} (n int) WITH (write_once)")
+    assert await warnings_of(sql, f"CREATE UNIQUE INDEX IF NOT EXISTS {name}_i ON {name} (n)")
+    after = await books.table(name)
+    assert (after.declaration, after.indexes) == (before.declaration, before.indexes)

@@ -6,6 +6,7 @@ import sys
 import pytest
 
 from bench import tpch
+from bench.__main__ import app
 from bench.connection import BenchmarkError
 from bench.large_ledger import events, run, stores
 from bench.large_ledger.figures import FILTER, GROUPED_SUM, HISTORY, THIS, WORKER_MEMORY, Figures
@@ -45,6 +46,23 @@ def test_a_wrong_answer_of_any_system_and_a_refusal_of_this_code_are_failures():
     with attempt(figures, THIS, FILTER):
         raise CommandFailed("create an index")
     assert figures.failures == [f"old: {FILTER}", f"{THIS}: {FILTER}"]
+
+
+@pytest.mark.parametrize(
+    ("command", "step"),
+    [
+        ("memory --documents 2000", "load"),
+        ("catchup --writes 2000 --seconds 1", "replace"),
+        ("queries --documents 2000", "filter"),
+        ("large-table --documents 2000", "verify"),
+    ],
+)
+def test_a_replaced_command_runs_its_successor(command, step, monkeypatch, tmp_path):
+    plans = []
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(run, "run", lambda plan, *_: plans.append(plan))
+    app(command, result_action="return_value")
+    assert [(each.events, step in each.steps) for each in plans] == [(2000, True)]
 
 
 def test_an_unknown_step_is_refused():

@@ -1,4 +1,4 @@
-"""A CHECK is refused, or gives PostgreSQL's verdict on every row."""
+"""A CHECK is refused, gets a warning, or gives PostgreSQL's verdict on every row."""
 
 # ruff: noqa: F811, S608
 
@@ -45,9 +45,13 @@ COLUMNS = {name: column for each in FAMILIES for name, column in each.items()}
 DEFINED = ", ".join(f"{name} {type_}" for name, (type_, _) in COLUMNS.items())
 
 
-def declared(*checks):
+def planned(*checks):
     text = f"CREATE TABLE x ({', '.join([DEFINED, *[f'CHECK ({each})' for each in checks]])})"
-    return plan(text, ()).schema_change.steps[0].declaration
+    return plan(text, ()).schema_change
+
+
+def declared(*checks):
+    return planned(*checks).steps[0].declaration
 
 
 def condition(chance):
@@ -79,7 +83,7 @@ def condition(chance):
 
 
 def verdicts(connection, seed, count):
-    """Generated checks that PostgreSQL can run: whether each agrees on all rows, or None if it is refused."""
+    """Generated checks that PostgreSQL can run: whether each agrees on all rows, or None if it need not."""
     chance, declaration = Random(seed), declared()
     rows = [[chance.choice([*texts, *texts, None]) for _, texts in COLUMNS.values()] for _ in range(300)]
     connection.execute(f"SET timezone = UTC; CREATE TEMPORARY TABLE x (place serial, {DEFINED})")
@@ -97,13 +101,14 @@ def verdicts(connection, seed, count):
     for text in [condition(chance) for _ in range(count)]:
         try:
             [expected] = connection.execute(f"SELECT array_agg({text} ORDER BY place) FROM x").fetchone()
-            holds = compiled(declared(text).checks[0].condition, declaration.fields)
+            change = planned(text)
+            holds = compiled(change.steps[0].declaration.checks[0].condition, declaration.fields)
         except (psycopg.DataError, psycopg.ProgrammingError):
             continue
         except (QueryError, DeclarationInvalid):
             found[text] = None
         else:
-            found[text] = [*map(holds, documents)] == expected
+            found[text] = None if change.warnings else [*map(holds, documents)] == expected
     return found
 
 
@@ -126,12 +131,19 @@ def test_generated_checks_agree_with_postgres(postgres_server):
 def test_a_check_whose_casts_are_harmless_is_accepted(text):
     declaration = declared(text)
     assert compiled(declaration.checks[0].condition, declaration.fields)({}) in (None, True)
+    assert not planned(text).warnings
+
+
+@pytest.mark.parametrize("text", ["c <> v", "n < f", "n = 0.1::float8", "m * i <= f", "n >= r"])
+def test_a_check_that_can_differ_from_postgres_is_created_with_a_warning(text):
+    change = planned(text)
+    assert len(change.steps[0].declaration.checks) == len(change.warnings) == 1
 
 
 @pytest.mark.parametrize(
     "text",
     [
-        *("c <> v", "n < f", "n = 0.1::float8", "i::smallint > 0", "f + 1 > 0", "length(y) > 1", "i > NULL"),
+        *("i::smallint > 0", "f + 1 > 0", "length(y) > 1", "i > NULL"),
         *("i IN (SELECT 1)", "i > $1", "z < now()", "t = current_user"),
     ],
 )

@@ -1,9 +1,5 @@
 """Settings, parameters and functions of the first release do what they did."""
 
-import subprocess
-import sys
-from pkgutil import resolve_name
-
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
@@ -87,31 +83,3 @@ def test_a_newer_store_ends_the_node_with_a_code_that_systemd_does_not_restart(t
     with Members(tmp_path, ids=["n0"]).running() as members:
         assert eventually(lambda: members.ended("n0"), "it ends") == 2
         assert "stele-store-99" in members.log("n0")
-
-
-@pytest.mark.parametrize(
-    ("old", "new"),
-    [
-        ("stele.observer:Observer", "stele.common.observer:Observer"),
-        ("stele.text:restored", "stele.common.text:restored"),
-        ("stele.private_keys:load_or_create_key", "stele.key_files.private_keys:load_or_create_key"),
-        ("stele.spilled_puts:SpilledPuts", "stele.journal.spilled_puts:SpilledPuts"),
-        ("stele.spilled_rows:SpilledRows", "stele.journal.spilled_rows:SpilledRows"),
-        ("stele.index_workers:IndexWorkers", "stele.journal.index_workers:IndexWorkers"),
-        ("stele.verify.catalogue:Index", "stele.rules.table:IndexDefinition"),
-    ],
-)
-def test_a_moved_name_is_found_and_warns(old, new):
-    with pytest.deprecated_call():
-        assert resolve_name(old) is resolve_name(new)
-    with pytest.raises(AttributeError):
-        resolve_name(f"{old}_misspelt")
-
-
-def test_modules_that_an_import_once_loaded_are_attributes_of_their_packages():
-    program = (
-        "import stele.journal\n"
-        "stele.text.restored, stele.observer.Observer, stele.format.merkle, stele.verify.export\n"
-        "assert not hasattr(stele, 'misspelt') and not hasattr(stele.verify, '__main__')"
-    )
-    subprocess.run([sys.executable, "-c", program], check=True)

@@ -14,6 +14,7 @@ from stele.cli.output import item_of
 from stele.cli.waiting import wait_until
 from stele.client import BlockingLedger, Erasure, ErasureReplica
 from stele.common.observer import Meter
+from stele.format.deprecation import moved
 
 WAIT_S_DEFAULT = 120.0
 VERSIONS_MAX = 1_000
@@ -189,3 +190,6 @@ def _print(erasure: Erasure, output: Output) -> None:
         printer.item({name: value for name, value in members.items() if name != "replicas"})
     shows_pause = output.format == "table" and any(each.paused_until for each in erasure.replicas)
     printer.items(replicas, (*REPLICA_COLUMNS, "paused_until") if shows_pause else REPLICA_COLUMNS)
+
+
+moved(__name__)

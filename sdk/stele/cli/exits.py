@@ -9,6 +9,7 @@ import sys
 
 from stele.common.errors import InputError as InputError
 from stele.common.errors import UsageError as UsageError
+from stele.format.deprecation import moved
 from stele.format.visible import make_visible
 
 _SECRET_KEY = re.compile("(?<=AGE-SECRET-KEY-)[A-Z0-9-]+", re.IGNORECASE)
@@ -46,3 +47,6 @@ def print_error_line(text: str) -> None:
     with contextlib.suppress(OSError):
         sys.stderr.write(f"{make_visible(_SECRET_KEY.sub('…', text))}\n")
         sys.stderr.flush()
+
+
+moved(__name__)

@@ -13,6 +13,7 @@ from stele.cli.erasure_lists import advise_repeating
 from stele.cli.exits import complain
 from stele.cli.progress import TERMINAL
 from stele.cli.verification import policy_of, verify_export_file, warn_of_weak_proof
+from stele.format.deprecation import moved
 from stele.journal.importing import Until, import_export
 
 import_app = App(name="import")
@@ -63,3 +64,6 @@ def import_journal(
         complain("without --target-policy the result is not proved: one node is trusted")
     advise_repeating("the export", export.report.name)
     session.printer().item(imported)
+
+
+moved(__name__)

@@ -15,6 +15,7 @@ from stele.cli.output import item_of
 from stele.cli.progress import TERMINAL
 from stele.client import SignedCheckpoint
 from stele.client.trust.memory import state_path
+from stele.format.deprecation import moved
 from stele.format.wording import plural
 from stele.journal.exporting import export_journal
 from stele.verify.merkle import verify_consistency, verify_inclusion
@@ -196,3 +197,6 @@ def _hash(text: str) -> bytes:
         return bytes.fromhex(text)
     except ValueError as error:
         raise InputError(f"{text[:80]!r} is not a hash in hex") from error
+
+
+moved(__name__)

@@ -7,6 +7,7 @@ from contextlib import AbstractContextManager, nullcontext
 
 from stele.cli.exits import complain
 from stele.common.observer import Meter, Observer
+from stele.format.deprecation import moved
 
 
 def progress_bar(title: str, unit: str, *, total: float | None = None) -> AbstractContextManager[Meter]:
@@ -20,3 +21,6 @@ def progress_bar(title: str, unit: str, *, total: float | None = None) -> Abstra
 
 
 TERMINAL = Observer(complain, progress_bar)
+
+
+moved(__name__)

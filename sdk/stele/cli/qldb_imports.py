@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from stele.common.extras import install_advice
+from stele.format.deprecation import moved
 
 try:
     from stele.qldb.errors import QldbFormatError
@@ -70,3 +71,6 @@ def import_qldb(
     if imported.get("proved"):
         warn_of_weak_proof(session)
     session.printer().item({**imported, **msgspec.structs.asdict(result.report), "notes": result.notes})
+
+
+moved(__name__)

@@ -23,6 +23,7 @@ from stele.cli.queries import (
 from stele.cli.source_time import NOW, SourceMoment, tables_in
 from stele.client.queries.changes import quoted
 from stele.common.files import destination, write_whole
+from stele.format.deprecation import moved
 from stele.load.sources import read_whole
 from stele.verify.limits import RECEIPT_SIZE_BYTES_MAX
 from stele.verify.receipt import parse_receipt
@@ -184,3 +185,6 @@ def timestamp_receipt(
     timestamp = parse_receipt(stamped).timestamp
     if timestamp is not UNSET and timestamp.note is UNSET:
         complain(f"warning: {OF_EARLIER_VERSION}, so stele verify --before needs --accept-text-timestamp")
+
+
+moved(__name__)

@@ -18,6 +18,7 @@ from stele.cli.progress import TERMINAL
 from stele.cli.running import needing_extra, run_until_stopped
 from stele.cli.source_compare import compare_database
 from stele.client import TrustPolicy
+from stele.format.deprecation import moved
 from stele.source.errors import NotReady
 
 if TYPE_CHECKING:
@@ -209,3 +210,6 @@ def _options(dsn: str, how: SourceOptions) -> Options:
 def _check_slot(slot: str | None) -> None:
     if slot is not None and not re.fullmatch("[a-z_][a-z0-9_]{0,62}", slot):
         raise UsageError("--slot needs 1 to 63 characters a-z 0-9 _, not beginning with a digit")
+
+
+moved(__name__)

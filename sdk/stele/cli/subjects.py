@@ -24,6 +24,7 @@ from stele.client.erasure.lost_holds import LostHold
 from stele.client.erasure.plans import PlanOutdated
 from stele.client.erasure.subjects import to_approve
 from stele.common.files import is_special, write_private, write_whole
+from stele.format.deprecation import moved
 from stele.format.wording import plural
 
 T = TypeVar("T")
@@ -362,3 +363,6 @@ def _write(path: Path, text: bytes, *, private: bool = True) -> None:
         (write_private if private else write_whole)(path, text)
     except OSError as error:
         raise InputError(f"cannot write {path}: {error.strerror}") from error
+
+
+moved(__name__)

@@ -8,6 +8,7 @@ from stele.cli.connection import SESSION, InputArgument, Session, Unverified
 from stele.cli.context import Context, context_of
 from stele.cli.exits import UsageError
 from stele.cli.signing_keys import AUTHOR, Author
+from stele.format.deprecation import moved
 from stele.load.sources import read_whole
 
 transaction_app = App(name="transaction", help="Show transactions.")
@@ -58,3 +59,6 @@ def show_transaction(
             "demands proofs: --unverified accepts it"
         )
     session.printer().item(found)
+
+
+moved(__name__)

@@ -19,6 +19,7 @@ from stele.cli.root_counts import root_counts_item
 from stele.client.times import is_future
 from stele.client.trust.policy import parse_key
 from stele.encryption import Identities
+from stele.format.deprecation import moved
 from stele.format.wording import plural
 from stele.journal.index_workers import usable_cores
 from stele.journal.verifying import VerifiedExport, verify_journal
@@ -234,3 +235,6 @@ def _report_item(report: ExportReport) -> dict[str, Any]:
         "last_at": report.last_at,
         "signed_by": ", ".join(report.signed_by) or None,
     }
+
+
+moved(__name__)

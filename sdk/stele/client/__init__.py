@@ -75,6 +75,7 @@ from stele.client.queries.receipts import QueryReceiptReport, verify_query_recei
 from stele.client.results.rows import QueryWarning, Rows
 from stele.client.trust.memory import CheckpointFile, CheckpointMemory, InProcessMemory
 from stele.client.trust.policy import SignedCheckpoint, TrustPolicy
+from stele.format.lazy import export_lazily
 from stele.format.note import SigningKey
 from stele.format.signed_write import ApprovalRule
 from stele.format.structures import work_out_structures
@@ -196,3 +197,4 @@ __all__ = [
 ]
 
 work_out_structures("stele")
+export_lazily(__name__)

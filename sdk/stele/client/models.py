@@ -15,6 +15,7 @@ from typing import Any, Literal, NamedTuple, Protocol, Self
 
 import msgspec
 
+from stele.format.deprecation import moved
 from stele.wire.approvals import Approval as Approval
 from stele.wire.approvals import ApprovalList as ApprovalList
 from stele.wire.approvals import RulesAnswer
@@ -241,3 +242,6 @@ class TimestampList(msgspec.Struct, frozen=True):
 class BlockPage(msgspec.Struct, frozen=True):
     blocks: list[msgspec.Raw]
     next: int | None = None
+
+
+moved(__name__)

@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import sys
 import warnings
+from collections.abc import Mapping, Sequence
 from importlib import import_module
+from importlib.machinery import ModuleSpec
+from types import ModuleType
+from typing import Any, cast
 
 
 def warn_replaced(old: str, new: str) -> None:
@@ -13,20 +17,70 @@ def warn_replaced(old: str, new: str) -> None:
 
 
 def moved(old: str, /, *homes: str, **renamed: str) -> None:
-    """Let the public module `old` find the names that it lacks in the modules `homes`.
+    """Let the module `old` find the names that `old_names.MOVED` lists for it.
 
-    Call it at the end of `old`. `renamed` maps old names to new ones.
+    Call it at the end of `old`. `homes` are further modules to search, where `renamed` maps old names to new.
+    """
+    vars(sys.modules[old])["__getattr__"] = lambda name: find_moved(old, name, homes, renamed)
+
+
+def find_moved(old: str, name: str, homes: Sequence[str] = (), renamed: Mapping[str, str] = {}) -> object:
+    """Find a name for the `__getattr__` of the module `old`, and warn its caller."""
+    missing = AttributeError(f"module {old!r} has no attribute {name!r}")
+    # Every `from module import name` asks for `__path__`, which must not load the table.
+    if name.startswith("__") and name != "__all__":
+        raise missing
+    successors, listed = _moves(old)
+    successors += homes
+    if name == "__all__" and (successors or listed):
+        modules = map(import_module, (old, *successors))
+        return [
+            *{*renamed, *listed, *(each for module in modules for each in vars(module) if each[0] != "_")}
+        ]
+    places = [listed[name]] if name in listed else [(home, renamed.get(name, name)) for home in successors]
+    for home, new in places:
+        if new in (names := vars(import_module(home))):
+            warnings.warn(f"{old}.{name} is deprecated: use {home}.{new}", DeprecationWarning, stacklevel=3)
+            return names[new]
+    raise missing
+
+
+def _moves(old: str) -> tuple[list[str], dict[str, tuple[str, str]]]:
+    """The successors of a module, and the present module and name of each listed name."""
+    successors, listed = [], {}
+    for home, names in _table().get(old.removeprefix("stele."), {}).items():
+        for entry in names.split():
+            name, _, new = entry.partition("=")
+            if name == "*":
+                successors.append(f"stele.{home}")
+            else:
+                listed[name] = f"stele.{home}", new or name
+    return successors, listed
+
+
+def _table() -> dict[str, dict[str, str]]:
+    from stele.format.old_names import MOVED
+
+    return MOVED
+
+
+class OldModules:
+    """Finds and loads the modules that no longer have a file (PEP 451).
+
+    It comes last in `sys.meta_path`, so it sees only imports that have failed.
     """
 
-    def find(name: str) -> object:
-        if name == "__all__":
-            modules = map(import_module, (old, *homes))
-            return [*renamed, *{each for module in modules for each in vars(module) if each[0] != "_"}]
-        new = renamed.get(name, name)
-        for home in () if name.startswith("__") else homes:
-            if new in (names := vars(import_module(home))):
-                warn_replaced(f"{old}.{name}", f"{home}.{new}")
-                return names[new]
-        raise AttributeError(f"module {old!r} has no attribute {name!r}")
+    def find_spec(self, name: str, path: object, target: object = None) -> ModuleSpec | None:
+        package, _, old = name.partition(".")
+        if package != "stele" or old not in _table():
+            return None
+        is_package = any(each.startswith(f"{old}.") for each in _table())
+        return ModuleSpec(name, cast(Any, self), is_package=is_package)
 
-    vars(sys.modules[old])["__getattr__"] = find
+    def create_module(self, spec: ModuleSpec) -> None:
+        """Use an ordinary module."""
+
+    def exec_module(self, module: ModuleType) -> None:
+        successors, _ = _moves(module.__name__)
+        warn_replaced(module.__name__, successors[0])
+        moved(module.__name__)

@@ -7,9 +7,11 @@ from collections.abc import Sequence
 from importlib import import_module
 from importlib.util import find_spec
 
+from stele.format.deprecation import find_moved
+
 
 def export_lazily(package: str, **modules: Sequence[str]) -> None:
-    """Let `package` find its modules, and the names that `modules` lists for them.
+    """Let `package` find its modules, their names in `modules`, and its old names.
 
     Importing one module then need not import the others, although programs use them as attributes.
     """
@@ -21,6 +23,6 @@ def export_lazily(package: str, **modules: Sequence[str]) -> None:
             return getattr(import_module(f"{package}.{homes[name]}"), name)
         if name.isidentifier() and not name.startswith("_") and find_spec(f"{package}.{name}"):
             return import_module(f"{package}.{name}")
-        raise AttributeError(f"module {package!r} has no attribute {name!r}")
+        return find_moved(package, name)
 
     members.update(__getattr__=find, __dir__=lambda: sorted({*members, *homes}))

@@ -6,3 +6,7 @@ queries with it, and clients verify answers with it.
 Each layer imports only those after it: postgres, plan, execute, bind, syntax, values. Start at
 `plan.statement.plan`.
 """
+
+from stele.format.lazy import export_lazily
+
+export_lazily(__name__)

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from psycopg2.extensions import connection as Connection
 
 from stele.common.observer import Observer
+from stele.format.deprecation import moved
 from stele.source import declarations, dropped, erasures, slots
 from stele.source.catalogue import scope_of
 from stele.source.database import blocking
@@ -245,3 +246,6 @@ def _with_notes(data: bytes) -> dict[str, tuple[Any, Any]]:
     document = msgspec.json.decode(data)
     notes = document.pop(UNFIT) if isinstance(document.get(UNFIT), dict) else {}
     return {name: (document.get(name), notes.get(name)) for name in document | notes}
+
+
+moved(__name__)

@@ -7,6 +7,7 @@ from functools import partial
 from itertools import islice
 from typing import Any, NamedTuple
 
+from stele.format.deprecation import moved
 from stele.format.limits import INTEGER_MAX
 from stele.query.postgres import arrays, types
 from stele.rules.declaration import Field
@@ -109,3 +110,6 @@ _CONVERSIONS: dict[str, Callable[[str], Any]] = {
     "DATE": _date,
     "TIMESTAMP": _timestamp,
 }
+
+
+moved(__name__)

@@ -48,4 +48,4 @@ def rules_checked(where: str) -> Iterator[None]:
         raise InvalidSignature(f"{where}: {error}") from None
 
 
-moved(__name__, "stele.rules.table", Index="IndexDefinition")
+moved(__name__)

@@ -1,1 +1,5 @@
 """Bulk loads."""
+
+from stele.format.lazy import export_lazily
+
+export_lazily(__name__)

@@ -625,7 +625,7 @@ class Transaction:
         if own is None:
             self._proved_keys.add((table, key))
             return (await self.look(table, key, self.read_seq)).data
-        return msgspec.json.decode(encode_json(own.data, "data")) if isinstance(own, Put) else None
+        return msgspec.json.decode(encode_json(own.data)) if isinstance(own, Put) else None
 
     async def commit(self) -> None:
         """Commit all writes in one block, unless anything that was read has changed.

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
+from stele.format.deprecation import moved
 from stele.query.bind.binder import Binder
 from stele.query.bind.inference import type_of
 from stele.query.bind.mistakes import is_decided
@@ -120,3 +121,6 @@ def _has(value: Value, names: Sequence[Name]) -> bool:
     if not names or type(value) is not dict:
         return not names and value is not MISSING
     return _has(finder(names[0])(value), names[1:])
+
+
+moved(__name__)

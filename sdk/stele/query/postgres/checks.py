@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import time
 from decimal import Decimal
 from math import inf
@@ -25,6 +25,14 @@ _ALLOWED = (
     "OR, NOT, length(), and +, - and * of exact numbers"
 )
 _CASTS = "this CHECK needs a cast that could change a column's value: compare values of one type"
+_ROUNDING = (
+    "this CHECK compares numbers exactly, whereas PostgreSQL first rounds to a float, so they can differ on "
+    "nearly equal numbers: compare values of one type"
+)
+_PADDING = (
+    "this CHECK counts the trailing spaces of a varchar, which PostgreSQL ignores beside a char: compare "
+    "values of one type"
+)
 
 # These match the names of routines, which `casts.applied` makes of the types that the analyzer has chosen.
 _EXACT = r"(?:smallint|integer|bigint|numeric)(?:\([0-9,]+\))?"
@@ -32,6 +40,7 @@ _is_arithmetic = re.compile(rf"[-+*]\({_EXACT}(?:, {_EXACT})?\) \w+").fullmatch
 _is_length = re.compile(r"(?:char_|character_)?length\((?:text|character)|cardinality\(").match
 _keeps_value = re.compile(rf"cast\({_EXACT}\) numeric|cast\(real\) double precision").fullmatch
 _to_float = re.compile(rf"cast\(({_EXACT})\) (real|double precision)").fullmatch
+_to_char = re.compile(r"cast\(character varying(?:\(\d+\))?\) character").fullmatch
 
 _INTEGER_DIGITS = {"int2": 5, "int4": 10, "int8": 19}
 
@@ -41,18 +50,25 @@ class _Analyzer(ExpressionAnalyzer):
         raise Invalid(NOT_SUPPORTED, "cannot use subquery in check constraint", node.at)
 
 
-def condition_of(node: syntax.Node, table: str, fields: Sequence[Field]) -> Condition:
-    """Raises Invalid."""
+def condition_of(
+    node: syntax.Node, table: str, fields: Sequence[Field], warn: Callable[[str], None]
+) -> Condition:
+    """Calls `warn` if PostgreSQL could judge a row differently. Raises Invalid."""
     columns = tuple([Column(each.name, Typed(exact(each.name), of_field(each))) for each in fields])
     scope = Scope(Namespace((Range(table, columns),), columns), clause="check constraints")
-    return _term(_Analyzer("").condition(node, scope, "CHECK"), {each.name: each for each in fields})
+    return _term(_Analyzer("").condition(node, scope, "CHECK"), {each.name: each for each in fields}, warn)
 
 
-def _term(node: tree.Node, fields: Mapping[str, Field], compared: Sequence[tree.Node] = ()) -> Condition:
+def _term(
+    node: tree.Node,
+    fields: Mapping[str, Field],
+    warn: Callable[[str], None],
+    compared: Sequence[tree.Node] = (),
+) -> Condition:
     """`compared` are the operands of the operation to which the node belongs."""
 
     def operation(name: str, operands: Sequence[tree.Node]) -> Condition:
-        terms = [_term(each, fields, operands) for each in operands]
+        terms = [_term(each, fields, warn, operands) for each in operands]
         return Condition(cast("Operator", name.lower()), tuple(terms))
 
     match node:
@@ -87,8 +103,11 @@ def _term(node: tree.Node, fields: Mapping[str, Field], compared: Sequence[tree.
         case tree.Call(name, operands) if _is_length(name):
             return operation("length", operands)
         case tree.Call(name, (operand,)) if name.startswith("cast("):
-            term = _term(operand, fields)
+            term = _term(operand, fields, warn)
             if _keeps_value(name) or _rounds_harmlessly(name, term, fields, compared):
+                return term
+            if _to_float(name) or _to_char(name):
+                warn(_PADDING if _to_char(name) else _ROUNDING)
                 return term
             raise Invalid(NOT_SUPPORTED, _CASTS, node.at)
     raise Invalid(NOT_SUPPORTED, _ALLOWED, node.at)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from stele.format.deprecation import moved
 from stele.query.errors import QueryError
 from stele.query.postgres import casts, functions, syntax
 from stele.query.postgres.default_times import as_applied
@@ -60,3 +61,6 @@ def without_unfit_default(field: Field) -> Field:
     except QueryError:
         return field.with_default("")
     return field
+
+
+moved(__name__)

@@ -328,7 +328,7 @@ class _Parser(IdentityParser):
             self.take_all("NULLS", "DISTINCT")
             self._constraints.append(partial(draft.add_index, name, columns(), True, is_constraint=True))
         elif self.take_all("CHECK", "("):
-            self._constraints.append(partial(draft.add_check, name, self.expression()))
+            self._constraints.append(partial(draft.add_check, name, self.expression(), self.warnings.append))
             self.need(")")
         elif self.take_all("FOREIGN", "KEY") if column is None else self.next_is("REFERENCES"):
             own = columns()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import UTC
 from itertools import count
 from typing import Any
@@ -233,8 +233,8 @@ class TableDraft:
             raise Invalid("42710", message, name.at)
         return self._free_name(columns, suffix, taken) if name is None else name.text
 
-    def add_check(self, name: Identifier | None, node: syntax.Node) -> None:
-        condition = condition_of(node, self.table.name, self.declared.fields)
+    def add_check(self, name: Identifier | None, node: syntax.Node, warn: Callable[[str], None]) -> None:
+        condition = condition_of(node, self.table.name, self.declared.fields, warn)
         columns = _columns(condition)
         check = Check(self._constraint_name(name, columns if len(columns) == 1 else (), "check"), condition)
         self.change(checks=(*self.declared.checks, check))

@@ -8,6 +8,7 @@ from itertools import count
 
 from msgspec.structs import replace
 
+from stele.format.deprecation import moved
 from stele.query.errors import QueryInvalid
 from stele.query.syntax.checks import FieldPath, Place, Term, field_called, path_text, resolved
 from stele.query.syntax.schema import quoted
@@ -257,3 +258,6 @@ def _check_stem(condition: Condition) -> str:
     """As in PostgreSQL: `balance_check` for a check of one field, otherwise `check`."""
     fields = {each.path[0] for each in terms_of(condition) if each.path}
     return f"{fields.pop()[: NAME_LENGTH_MAX - len('_check99')]}_check" if len(fields) == 1 else "check"
+
+
+moved(__name__)
