@@ -72,7 +72,6 @@ def load(request, tmp_path, monkeypatch):
         (DAYS + "Kokku,,11.35", [4]),
         ("text,qty,amount/a,1,3.00/b,2,4.00/Total,3,9.15", [4]),
         ("text,fee,amount/a,5.10,300/b,6.25,20/Balance,11.35,915", [4]),
-        ("text,note,amount/a,x,1/b,y,1/Balance,,2", [4]),
         ("note,text,amount/x,a,100/,b,200/,,300/,c,7", [4]),
         ("item,amount,share/A,100,33.3/B,100,33.3/C,100,33.3/Total,300,100.0", [5]),
         ("item,amount,share/A,100,33%/B,200,66%/Total,300,100%", [4]),
@@ -104,6 +103,10 @@ def test_totals_are_left_out(load, lines, totals):
     ("lines", "doubted"),
     [
         (DAYS + "2026-01-31,Saldo,11.35", [4]),
+        ("text,note,amount/a,x,1/b,y,1/Balance,,2", [4]),
+        ("payee,memo,amount/Shell,fuel,20/Aral,fuel,30/Total Wash,,50/Esso,fuel,9", [4]),
+        ("item,note,qty,price/Pen,blue,1,2.50/Ink,red,1,4.10/Colgate Total,,2,3.99/Pad,A4,5,1", [4]),
+        ("day,item,memo,amount/2026-03-01,Tea,x,2/2026-03-01,Tea,y,3/2026-03-01,Tea,,5", [4]),
         ("id,kind,amount/1,a,300/2,b,20/3,Total,320", [4]),
         ("day,text,amount/2026-03-01,Deposit,500/2026-05-01,Final balance,500/2026-05-09,Mop,80", [3]),
         ("text,amount/Shell,50/Total,50/Aral,7", [3]),

@@ -8,8 +8,9 @@ import json
 import msgspec
 import pytest
 
+from node.problems import Problem
 from stele.cli import periods as commands
-from stele.client import Client, Forbidden, Invalid, Put
+from stele.client import Client, Conflict, Forbidden, Invalid, Put
 from stele.client.queries.postgres import Statement
 from stele.journal.exporting import export_journal
 from stele.period.deletion import Archive, obstacle_of
@@ -131,3 +132,14 @@ def test_a_table_of_postgresqls_dialect_is_copied_whole(log, columns):
     if "serial" in columns:
         run(new.name, "INSERT INTO acts DEFAULT VALUES")
         assert new.get("acts", "1").data["at"]
+
+
+def test_an_older_node_that_cannot_copy_a_table_is_explained(log, monkeypatch):
+    def refuse(*_):
+        raise Problem("invalid-field", "Object contains unknown field `like`", field="like")
+
+    body = {"dialect": "postgres", "statement": "CREATE TABLE acts (n integer)"}
+    assert log.node.ask("POST", f"/v1/ledgers/{log.rotate()}/query", body).status == 200
+    monkeypatch.setattr("node.api.v1.tables.require", refuse)
+    with pytest.raises(Conflict, match=r"'acts'.*original statement"):
+        log.rotate(1)

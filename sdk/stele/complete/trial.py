@@ -115,7 +115,7 @@ class Trial:
     def _has_field(self, table: str, field: Name, is_in: Callable[[Value], bool]) -> bool:
         parts = [each for each in self._proved.parts if each.table == table]
         found = [self._documents(table, each.entries) for each in parts]
-        found += [self._get(table, key) for name, key in self._proved.documents if name == table]
+        found += [iter(self._get(table, key)) for name, key in self._proved.documents if name == table]
         if any(is_in(document) for each in found for _, document in each):
             self.has_inner_field = True
             return True

@@ -80,6 +80,10 @@ class _Judge:
         """The places of the texts, dates and ids that a row lacks and the last `count` records have."""
         return [place for place in self._others if not row[place] and self._filled[place] >= count]
 
+    def _is_id(self, place: int) -> bool:
+        """Whether the last record has a date or an id there, and not a text."""
+        return self._above[place][:1].isdigit()
+
     def _is_total(self, row: list[str], numbers: list[float], size: int, sums: list[float]) -> bool:
         """Whether a row is the total of the last `size` records."""
         columns = zip(self._summed, numbers, sums, strict=True)
@@ -102,8 +106,12 @@ class _Judge:
                 return False
             if gaps and texts == [0] and row[0].isalpha() and is_iso_time(self._above[0]):
                 return True  # A word in place of the date is a label in any language.
-            least = Label.NAME if gaps else Label.PLAIN if is_round else Label.LIKELY
+            # Records often lack a note, so only a lacking date or id makes a label of a name.
+            lacks_id = gaps and (gaps[0] < texts[0] or any(map(self._is_id, gaps + texts)))
+            least = Label.NAME if lacks_id else Label.PLAIN if is_round else Label.LIKELY
             return all(names_total(row[place], self._above, least) for place in texts)
+        if {self._is_id(place) for place in self._others if row[place]} == {True, False}:
+            return False  # A row with both a date or id and a text only lacks a note.
         # A record without a date may well be a multiple of equal instalments.
         is_instalment = any(row[place] for place in self._others) and all(shared[place] for place in exact)
         return bool(gaps) and any(numbers) and not (whole or is_instalment or (figures and is_round))

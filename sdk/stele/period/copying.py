@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 
 from msgspec.structs import replace
 
-from stele.client import BlockingClient, BlockingLedger, ConditionFailed, Conflict, TableInfo
+from stele.client import BlockingClient, BlockingLedger, ConditionFailed, Conflict, Invalid, TableInfo
 from stele.common.observer import Observer
 from stele.journal.importing import wait_for_indexes
 from stele.query.syntax.declarations import definitions_of
@@ -34,7 +35,8 @@ def copy_definitions(
     # References may form a cycle, so they are added once all tables exist.
     for table in [each for each in tables if each.name not in present]:
         declaration = table.declaration or Declaration()
-        with suppress(ConditionFailed):  # It exists with another declaration, which is compared below.
+        # A table that exists with another declaration is compared below.
+        with suppress(ConditionFailed), _explaining_older_nodes(table.name, source.name, target.name):
             target.create_table(
                 table.name,
                 definitions_of(replace(declaration, references=())),
@@ -50,7 +52,8 @@ def copy_definitions(
             and wanted != copy.declaration
             and (wanted.references or table.definitions == copy.definitions)
         ):
-            copy = target.declare_table(table.name, definitions_of(wanted), like=_like(source, wanted))
+            with _explaining_older_nodes(table.name, source.name, target.name):
+                copy = target.declare_table(table.name, definitions_of(wanted), like=_like(source, wanted))
         _compare(table, copy, source.name, target.name)
         for index in table.indexes:
             if index.state != "failed":
@@ -89,6 +92,20 @@ def _like(source: BlockingLedger, declaration: Declaration) -> str | None:
     """Older nodes refuse `like`, so it is sent only for fields that their definitions do not state whole."""
     is_stated = all(each.with_note("mirrors") == each.released_form for each in declaration.fields)
     return None if is_stated else source.name
+
+
+@contextmanager
+def _explaining_older_nodes(table: str, source: str, target: str) -> Iterator[None]:
+    try:
+        yield
+    except Invalid as error:
+        if "unknown field `like`" not in str(error):
+            raise
+        raise Conflict(
+            f"{source} stays open, because nodes before 0.5.0 cannot copy the PostgreSQL types and defaults "
+            f"of table {table!r}: upgrade them, or create it anew in {target} with the original statement; "
+            "then repeat the command"
+        ) from error
 
 
 def _compare(table: TableInfo, copy: TableInfo, source: str, target: str) -> None:

@@ -381,7 +381,7 @@ class _Parser(IdentityParser):
 
     def _ignore_index(self, draft: TableDraft, name: str, columns: list[str], is_unique: bool) -> None:
         table = draft.table
-        found = {
+        found: dict[str, tuple[list[tuple[str, ...]], bool]] = {
             key_name(table.name, draft.declared): ([(each,) for each in draft.declared.primary_key], True)
         }
         found |= {each.name: ([*map(path_of, each.fields)], each.unique) for each in table.indexes}
