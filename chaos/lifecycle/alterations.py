@@ -61,6 +61,18 @@ def undeclare(world: World) -> None:
     steps.create_indexes(world, table.name, is_provable=True)
 
 
+def redeclare(world: World) -> None:
+    """Declares a table with its own definitions."""
+    table, ledger = world.active_table(), world.live.ledger
+    before = ledger.table(table.name)
+    if before.declaration is None:
+        raise Impossible
+    world.say(f"declare {table.id} again")
+    ledger.declare_table(table.name, before.definitions)
+    after = ledger.table(table.name).declaration
+    world.expect("a repeated declaration changes nothing", table.id, after, before.declaration)
+
+
 def refer(world: World) -> None:
     """Adds a reference to a table with a past. The table then refuses deletes."""
     table, ledger = world.live.state.ledger.table(OPEN_TABLE), world.live.ledger
@@ -153,5 +165,5 @@ def revision_types(world: World, copy: Copy) -> None:
                         )
 
 
-ALTERATIONS: dict[Callable[[World], None], float] = {alter: 10, undeclare: 1.5}
+ALTERATIONS: dict[Callable[[World], None], float] = {alter: 10, undeclare: 1.5, redeclare: 1.5}
 """Further steps of users, with their weights."""

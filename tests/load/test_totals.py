@@ -176,6 +176,22 @@ def test_a_wrong_subtotal_does_not_hide_the_next(load, first):
     assert (left_out, doubted) == ([7], [4])
 
 
+def test_last_rows_with_only_a_name_are_records(load):
+    found, left_out, doubted = load(
+        "name,phone,city/Ada Lee,123,Bern/Ben Ng,456,Rom//Cleo Smith,,/Source: HR,,"
+    )
+    assert (len(found), left_out, doubted) == (3, [6], [5])
+
+
+def test_a_word_in_place_of_a_date_is_a_value_of_its_own(load):
+    found, left_out, doubted = load(DAYS + "pending,,11.35")
+    assert (len(found), left_out, doubted) == (3, [], [4])
+
+
+def test_a_large_mean_price_is_no_id(load):
+    assert load("item,amount,price/A,100,1500/B,250,2500/Total,350,2000")[1] == [4]
+
+
 def test_a_column_that_several_records_lack_is_no_key(load):
     _, left_out, doubted = load(DAYS + ",Pen,70/2026-01-03,Pad,3/" * 8 + "2026-01-04,Ink,1")
     assert (left_out, doubted) == ([], [4])

@@ -134,8 +134,12 @@ def test_an_undeclared_field_comes_before_that_of_an_outer_query():
     ("text", "meant"),
     [
         ("SELECT COUNT(*) FROM p WHERE acount = 1", "acct"),
-        ("SELECT SUM(x.amnt) FROM p AS x", "amt"),
+        ("SELECT SUM(p.amnt) FROM p WHERE acct = 1", "amt"),
+        ("SELECT SUM(o.amont) FROM p", "amount"),
+        ("SELECT SUM(l.amont) FROM p, p.lines AS l", "amount"),
+        ("SELECT lines[0].amont FROM p", "amount"),
         ("DELETE FROM p WHERE dya IS NULL", "day"),
+        ("INSERT INTO p VALUE {'acct': 2} RETURNING acount", "acct"),
     ],
 )
 def test_a_misspelt_field_is_refused_if_the_table_is_closed_and_otherwise_gets_a_warning(text, meant):
@@ -143,25 +147,6 @@ def test_a_misspelt_field_is_refused_if_the_table_is_closed_and_otherwise_gets_a
         answer(text, closed=True)
     (warning,) = answer(text)[1]
     assert f"did you mean {meant}" in warning
-
-
-@pytest.mark.parametrize(
-    ("text", "meant"),
-    [
-        ("SELECT SUM(p.amnt) FROM p WHERE acct = 1", "amt"),
-        ("SELECT SUM(o.amont) FROM p", "amount"),
-        ("SELECT SUM(l.amont) FROM p, p.lines AS l", "amount"),
-        ("SELECT lines[0].amont FROM p", "amount"),
-        ("SELECT COALESCE(x.o.amont, 0) FROM p AS x", "amount"),
-        ("DELETE FROM p WHERE o.amont = 1 OR ref = '9'", "amount"),
-        ("INSERT INTO p VALUE {'acct': 2} RETURNING acount", "acct"),
-    ],
-)
-def test_a_misspelt_path_gets_a_warning_also_if_the_table_is_closed(text, meant):
-    rows, (warning,) = answer(text)
-    closed_rows, (closed_warning,) = answer(text, closed=True)
-    assert closed_rows == rows
-    assert all(f"did you mean {meant}" in each for each in (warning, closed_warning))
 
 
 @pytest.mark.parametrize(

@@ -72,7 +72,7 @@ class OldModules:
 
     def find_spec(self, name: str, path: object, target: object = None) -> ModuleSpec | None:
         package, _, old = name.partition(".")
-        if package != "stele" or old not in _table():
+        if package != "stele" or old == "format.old_names" or old not in _table():
             return None
         is_package = any(each.startswith(f"{old}.") for each in _table())
         return ModuleSpec(name, cast(Any, self), is_package=is_package)

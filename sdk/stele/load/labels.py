@@ -13,7 +13,7 @@ from stele.load.cells import EMPTY_TEXT, is_value
 _TOTALS = (
     "total|totals|totale|totales|totali|totais|totaux|totaal|totalt|sum|summe|summa|suma|soma|somme|somma|"
     "gesamt|insgesamt|ergebnis|razem|ogółem|celkem|součet|spolu|ukupno|skupaj|összesen|yhteensä|i alt|toplam|"
-    "jumlah|tổng|итого|итог|всего|разом|всього|общо|σύνολο|المجموع|الإجمالي|कुल"
+    "kokku|kopā|iš viso|samtals|jumlah|tổng|итого|итог|всего|разом|всього|общо|σύνολο|المجموع|الإجمالي|कुल"
 )
 _BALANCES = "balance|saldo|solde|kontostand|saldovortrag|brought forward|carried forward|übertrag"
 _UNSPACED = "合計|合计|小計|小计|総計|總計|总计|汇总|集計|합계|소계|총계|รวม"
@@ -34,6 +34,7 @@ _split = re.compile(
 _words = re.compile(r"[^\W\d]+").findall
 _name = re.compile(rf"(?<![^\W\d])(?!(?:{_QUALIFIERS})\b)[^\W\d]+").findall
 _without_asides = re.compile(r"\([0-9][^()]*\)").sub  # As in Total (2 items).
+_marks_note = re.compile(r"^\W|: |:$").search
 _LABEL_LENGTH_MAX = 80
 
 
@@ -116,3 +117,10 @@ def remarks_among(
         if is_remark or (index in totals and not has_record):
             count = len(notes)
     return notes[:count]
+
+
+def is_like_records(row: Sequence[str], records: Sequence[Sequence[str]]) -> bool:
+    """Whether a supposed remark may be a name or key like those that begin the records."""
+    names = [each[0] for each in records if each and " " in each[0] and not is_value(each[0])]
+    text = row[0].strip()
+    return 0 < len(text) <= 2 * max(map(len, names), default=0) and not (_marks_note(text) or label_of(text))

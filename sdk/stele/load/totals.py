@@ -7,8 +7,9 @@ from bisect import bisect_left
 from collections.abc import Collection, Iterator, Sequence
 from itertools import chain, compress, islice, takewhile
 
-from stele.load.cells import EMPTY_TEXT, is_iso_time, is_value
-from stele.load.labels import Label, label_of, maybe_labelled, names_total, remarks_among
+from stele.load.cells import EMPTY_TEXT, is_value
+from stele.load.inference import meaning_of
+from stele.load.labels import Label, is_like_records, label_of, maybe_labelled, names_total, remarks_among
 from stele.load.options import LoadOptions
 from stele.load.sums import Sums, is_exact, is_near, numbers_of, summed_columns
 from stele.load.tables import Row
@@ -27,7 +28,9 @@ _BLANK = frozenset({"", EMPTY_TEXT, "-", "--", "–", "—"})
 class _Judge:
     """Applies the rule of "Titles and totals" in docs/develop/bulk.md to consecutive portions of rows."""
 
-    def __init__(self, width: int, summed: list[int], has_comma: bool) -> None:
+    def __init__(self, names: Sequence[str], summed: list[int], has_comma: bool) -> None:
+        width = len(names)
+        self._amounts = {place for place in summed if meaning_of(names[place]) == "amount"}
         self._summed, self._has_comma, self._sums = summed, has_comma, Sums(len(summed))
         self._others = [place for place in range(width) if place not in summed]
         self._above = [""] * width
@@ -102,10 +105,10 @@ class _Judge:
         is_round = sum(len(f"{abs(each):.2f}".strip("0.")) for each in exact.values()) <= _ROUND_DIGITS_MAX
         if texts := [place for place in new if place not in figures]:
             # A number that is no sum may be a mean, but also an id or a date.
-            if min(new) < texts[0] or any(len(row[place]) >= _ID_DIGITS_MIN for place in whole):
+            if min(new) < texts[0] or any(
+                len(row[place]) >= _ID_DIGITS_MIN for place in {*whole} - self._amounts
+            ):
                 return False
-            if gaps and texts == [0] and row[0].isalpha() and is_iso_time(self._above[0]):
-                return True  # A word in place of the date is a label in any language.
             # Records often lack a note, so only a lacking date or id makes a label of a name.
             lacks_id = gaps and (gaps[0] < texts[0] or any(map(self._is_id, gaps + texts)))
             least = Label.NAME if lacks_id else Label.PLAIN if is_round else Label.LIKELY
@@ -185,13 +188,14 @@ class Totals:
         if self._left_out.count:
             yield (
                 f"{name}: left out as totals or closing remarks: {self._left_out.text(self._unit)}; "
-                "--keep-total loads them"
+                "--keep-total treats them as records"
             )
         if self._doubted.count:
-            cure = ", or give --skip-last-lines for those at the end" if self._may_leave_out else ""
+            cure = " (in a new load, --skip-last-lines drops the last ones)" if self._may_leave_out else ""
             yield (
                 f"{name}: loaded as records, but may be totals or balances: "
-                f"{self._doubted.text(self._unit)}; if they are, remove them{cure}; if not, give --keep-total"
+                f"{self._doubted.text(self._unit)}; if they are, delete their documents{cure}; "
+                "if not, give --keep-total"
             )
 
     def _even(self, rows: Sequence[Row], width: int) -> list[list[str]]:
@@ -208,16 +212,20 @@ class Totals:
         mark = self._options.decimal or ("," if delimiter == ";" else ".")
         has_comma = mark == "," and delimiter is not None
         summed = summed_columns(names, self._even(ahead, len(names)), self._keys)
-        judge = _Judge(len(names), summed, has_comma)
+        judge = _Judge(names, summed, has_comma)
         while ahead:
             is_last = len(ahead) < _PORTION_ROWS + _FOOTER_ROWS_MAX
             portion, ahead = (ahead, []) if is_last else (ahead[:_PORTION_ROWS], ahead[_PORTION_ROWS:])
             found = judge.verdicts(self._even(portion, len(names))) if summed else {}
             if is_last:
                 totals = {index for index, is_total in found.items() if is_total}
-                found |= dict.fromkeys(
-                    remarks_among([row for _, row in portion], len(names), totals, summed), True
-                )
+                cells = [row for _, row in portion]
+                remarks = remarks_among(cells, len(names), totals, summed)
+                for index in remarks:
+                    may_load = len(cells[index]) == len(names) or names[0].casefold() in self._keys
+                    follows_total = any(remarks[-1] <= each <= index for each in totals)
+                    is_record = may_load and is_like_records(cells[index], cells[: remarks[-1]])
+                    found[index] = follows_total or not is_record
             for index, is_total in sorted(found.items()):
                 if is_total and self._may_leave_out:
                     self._left_out.add(portion[index])

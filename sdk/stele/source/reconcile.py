@@ -139,7 +139,10 @@ class Reconciler:
         ledger, key_secret = self._recorder.ledger, self._options.key_secret
         if not entry.oid and (why := await dropped.why_kept(ledger, self._watcher.settings, name)):
             if is_kept := await self._watcher.keep(name, entry):
-                self._observer.warn(f"kept the documents of the dropped table {name}, because {why}")
+                self._observer.warn(
+                    f"kept the documents of the dropped table {name}, because {why}; a new table of that "
+                    "name would replace them, unless you give --exclude-table"
+                )
             return is_kept
         table = taken.table(entry) if entry.oid else None
         blocks = MarkedBlocks(self._recorder, name, reason, self._metrics)

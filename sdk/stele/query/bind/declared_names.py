@@ -82,8 +82,7 @@ class DeclaredNames:
                 break
             passed += [holders] if holders else []
         if passed and variable is None and scope.table(node) is None:
-            are_tables = all(scope.table(each.table) for each in passed[0])
-            self._unknown(passed[0], (node,), [each.type for each in passed[0]], refuses=are_tables)
+            self._unknown(passed[0], (node,), [each.type for each in passed[0]])
         return node
 
     def _allows_column(self, node: Name, own: Sequence[Variable]) -> bool:
@@ -115,13 +114,11 @@ class DeclaredNames:
             before, root = root.steps, root.root
         variable = scope.variable(root) or scope.hidden(root)
         names = [each.name for each in before if isinstance(each, Field)]
-        is_alias = variable is not None and not variable.is_implied and bool(scope.table(variable.table))
         for step in steps:
             match step:
                 case Field():
                     names.append(step.name)
-                    variables = () if variable is None else (variable,)
-                    type_ = self._member(type_, variables, tuple(names), refuses=is_alias and len(names) == 1)
+                    type_ = self._member(type_, () if variable is None else (variable,), tuple(names))
                 case Index(key=Literal_(value=str() as text)):
                     names.append(Name(text, is_quoted=True, text=text))
                     type_ = type_.fields.get(text, ANY)
@@ -133,12 +130,10 @@ class DeclaredNames:
         inferred = Type("ARRAY", items=type_) if is_many else type_
         return Path(root, (*before, *steps), at=node.at, inferred=inferred)
 
-    def _member(
-        self, holder: Type, variables: Sequence[Variable], names: tuple[Name, ...], *, refuses: bool
-    ) -> Type:
+    def _member(self, holder: Type, variables: Sequence[Variable], names: tuple[Name, ...]) -> Type:
         found = member(holder, names[-1])
         if found is None and holder.knows_fields:
-            self._unknown(variables, names, [holder], refuses=refuses)
+            self._unknown(variables, names, [holder])
         elif found is None and holder.is_declared and holder.kind != "OBJECT":
             advice = ": name the array in FROM, or an element as in [0]" if holder.kind == "ARRAY" else ""
             consequence = f"and has no field {quoted(names[-1].text)}{advice}"
@@ -146,27 +141,15 @@ class DeclaredNames:
         return found or ANY
 
     def _unknown(
-        self,
-        variables: Sequence[Variable],
-        names: tuple[Name, ...],
-        holders: Sequence[Type],
-        *,
-        refuses: bool,
+        self, variables: Sequence[Variable], names: tuple[Name, ...], holders: Sequence[Type]
     ) -> None:
-        """Report a path from `variables` whose last name none of `holders` declares.
-
-        `refuses`: in a closed table, it is an error. Other paths get a warning, because 0.2.0 answers them.
-        """
+        """Report a path from `variables` whose last name none of `holders` declares."""
         name = names[-1]
         if name.matches(ION) or not self._binder.declarations:
             return
         if all(each.is_closed and each.is_declared for each in holders):
             hint = suggestion(name.text, [text for each in holders for text in each.fields])
-            message = f"the table is closed, and has no field {quoted(name.text)}{hint}"
-            if refuses:
-                raise self._binder.wrong(message, name)
-            self._binder.mistakes.warn(message, name)
-            return
+            raise self._binder.wrong(f"the table is closed, and has no field {quoted(name.text)}{hint}", name)
         origins = [each.origin for each in variables if each.origin is not None]
         if origins and (message := misspelt(name, holders)):
             self._binder.mistakes.suspect(origins, names, message)
