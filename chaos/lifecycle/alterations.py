@@ -40,6 +40,8 @@ def alter(world: World) -> None:
     closed = len(later) == len(TYPES) and world.chance(0.5)
     _alter(world, table, f"{change}, SET (closed = {closed})")
     state.types[table.id] = later
+    if IS_0_3_OR_LATER:
+        _redeclare(world, table)
 
 
 def undeclare(world: World) -> None:
@@ -61,13 +63,10 @@ def undeclare(world: World) -> None:
     steps.create_indexes(world, table.name, is_provable=True)
 
 
-def redeclare(world: World) -> None:
+def _redeclare(world: World, table: Table) -> None:
     """Declares a table with its own definitions."""
-    table, ledger = world.active_table(), world.live.ledger
+    ledger = world.live.ledger
     before = ledger.table(table.name)
-    if before.declaration is None:
-        raise Impossible
-    world.say(f"declare {table.id} again")
     ledger.declare_table(table.name, before.definitions)
     after = ledger.table(table.name).declaration
     world.expect("a repeated declaration changes nothing", table.id, after, before.declaration)
@@ -165,5 +164,5 @@ def revision_types(world: World, copy: Copy) -> None:
                         )
 
 
-ALTERATIONS: dict[Callable[[World], None], float] = {alter: 10, undeclare: 1.5, redeclare: 1.5}
+ALTERATIONS: dict[Callable[[World], None], float] = {alter: 10, undeclare: 1.5}
 """Further steps of users, with their weights."""

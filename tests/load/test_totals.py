@@ -69,7 +69,6 @@ def load(request, tmp_path, monkeypatch):
         ("day,text,amount/2026-01-01,Tea,10/2026-01-02,Ink,20/Account Total,,30", [4]),
         (DAYS + ",Total January,11.35", [4]),
         (DAYS + ",,11.35", [4]),
-        (DAYS + "Kokku,,11.35", [4]),
         ("text,qty,amount/a,1,3.00/b,2,4.00/Total,3,9.15", [4]),
         ("text,fee,amount/a,5.10,300/b,6.25,20/Balance,11.35,915", [4]),
         ("note,text,amount/x,a,100/,b,200/,,300/,c,7", [4]),

@@ -13,7 +13,7 @@ from stele.load.cells import EMPTY_TEXT, is_value
 _TOTALS = (
     "total|totals|totale|totales|totali|totais|totaux|totaal|totalt|sum|summe|summa|suma|soma|somme|somma|"
     "gesamt|insgesamt|ergebnis|razem|ogółem|celkem|součet|spolu|ukupno|skupaj|összesen|yhteensä|i alt|toplam|"
-    "kokku|kopā|iš viso|samtals|jumlah|tổng|итого|итог|всего|разом|всього|общо|σύνολο|المجموع|الإجمالي|कुल"
+    "jumlah|tổng|итого|итог|всего|разом|всього|общо|σύνολο|المجموع|الإجمالي|कुल"
 )
 _BALANCES = "balance|saldo|solde|kontostand|saldovortrag|brought forward|carried forward|übertrag"
 _UNSPACED = "合計|合计|小計|小计|総計|總計|总计|汇总|集計|합계|소계|총계|รวม"
