@@ -2,6 +2,7 @@
 
 import asyncio
 import tempfile
+import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from itertools import islice
@@ -14,11 +15,12 @@ from bench.large_ledger.nodes import Code, Node
 from bench.large_ledger.stores import new_log_key, write_events
 from bench.large_ledger.timing import expect, median_s
 from chaos.lab import builds
-from stele.client import Ledger
+from stele.client import Ledger, Put
 from stele.client.queries.changes import ChangeFilter
 
 SMALL_REVISIONS, CHANGES = 10_000, 1_000
 RATIO_MAX, MEMORY_MB_MAX = 2, 300
+WRITERS = 64
 _ROOT = Path(__file__).resolve().parents[1]
 
 
@@ -26,6 +28,37 @@ async def run(folder: Path, revisions: int, rows: int, report: Callable[[str], N
     """Raises BenchmarkError for a wrong answer."""
     with tempfile.TemporaryDirectory(dir=folder) as scratch:
         await _measure(Path(scratch), revisions, rows, report)
+
+
+async def run_by(folder: Path, blocks: int, against: str, report: Callable[[str], None]) -> None:
+    """Time `stele changes --by` on blocks of three revisions, with another commit and with this one."""
+    with tempfile.TemporaryDirectory(dir=folder) as name:
+        scratch = Path(name)
+        other = Code(against, builds.python_path(builds.of_commit(against, scratch / "build")))
+        key = new_log_key(scratch)
+        for code in (other, Code(THIS, builds.python_path(builds.checkout(_ROOT)))):
+            with Node(code, scratch, key) as node:
+                await node.start()
+                if code is other:
+                    await _write_small_blocks(node, blocks)
+                await node.stele("changes", LEDGER, "--limit", 1)  # The first query starts a worker.
+                start_s = time.monotonic()
+                await node.stele("changes", LEDGER, "--by", "nobody", "--query-timeout-s", 0)
+                report(f"changes --by, {blocks:,} blocks, {code.name}: {time.monotonic() - start_s:.2f} s")
+
+
+async def _write_small_blocks(node: Node, blocks: int) -> None:
+    async with node.client() as client:
+        await client.create_ledger(LEDGER)
+        ledger = client.ledger(LEDGER)
+        await ledger.create_table(TABLE)
+
+        async def write(writer: int) -> None:
+            for number in range(writer, blocks, WRITERS):
+                keys = f"from-{writer}", f"to-{writer}", f"transfer-{number}"
+                await ledger.write([Put(TABLE, key, {"amount": number}) for key in keys])
+
+        await asyncio.gather(*map(write, range(WRITERS)))
 
 
 async def _measure(folder: Path, revisions: int, rows: int, report: Callable[[str], None]) -> None:

@@ -20,6 +20,7 @@ OF_CONTEXT = frozenset(("time", "time_from", "claimed_user", "context"))
 OF_AUTHOR = OF_CONTEXT | {"principal"}
 
 CONTEXT_ERASED = "the contexts of some changes are erased, and with them any claimed user and commit time"
+LEFT_OUT = "changes that were recorded in this period are left out, because their commit times lie outside it"
 
 _time_of = lru_cache(1_024)(Timestamp.at)
 
@@ -83,6 +84,17 @@ def _row(table: str, change: Change, page: Page, used: frozenset[str]) -> Value:
         for each in sides.values()
     )
     erased = [name for name, each in sides.items() if each and each.is_erased]
+    changed = None
+    if "changed" in used and not erased:
+        retyped = before
+        if (
+            before
+            and change.before
+            and change.after
+            and change.before.declared_by != change.after.declared_by
+        ):
+            retyped = read(change.before.payload, page.declarations[change.after.declared_by])
+        changed = _differing(before, after, retyped)
     return {
         "block": commit.seq,
         "ordinal": change.ordinal,
@@ -99,13 +111,20 @@ def _row(table: str, change: Change, page: Page, used: frozenset[str]) -> Value:
         "operation": "delete" if change.after is None else "insert" if change.before is None else "update",
         "before": before,
         "after": after,
-        "changed": _differing(before, after) if "changed" in used and not erased else None,
+        "changed": changed,
         "erased": "both" if len(erased) == 2 else erased[0] if erased else None,
     }
 
 
-def _differing(before: Value, after: Value) -> list[str]:
-    """The fields that only one side has, or whose values differ."""
+def _differing(before: Value, after: Value, retyped: Value) -> list[str]:
+    """The fields that only one side has, or whose values differ.
+
+    `retyped` is `before` under the declaration of `after`: a new type alone is not the writer's change.
+    """
     old, new = (each if type(each) is dict else {} for each in (before, after))
     unequal = {name for name in old.keys() & new.keys() if order_key(old[name]) != order_key(new[name])}
+    if retyped is not before and type(retyped) is dict:
+        unequal -= {
+            name for name in unequal & retyped.keys() if order_key(retyped[name]) == order_key(new[name])
+        }
     return sorted(unequal | (old.keys() ^ new.keys()))

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from node import limits
 from node.query.canonical_rows import canonical_pieces, check_repeatable
+from node.query.changes import LEFT_OUT
 from node.query.codec import Codec, CodecName, codec
 from node.query.messages import Answer, Lacks, Postgres, Read, Refusal, Rows, StatementRequest, Write
 from node.query.pages import ReadAhead
@@ -269,6 +270,8 @@ def execute(
                 found.add(value)
             lines = found.take()
         warnings, sources = tuple(context.warnings), planned.sources(parameters, context)
+        if planned.past_tables and not ask.is_cosigned:  # Replicas of 0.4.0 must sign the same warnings.
+            warnings = _with_coverage(warnings, sources, read_pages)
         return Answer(
             lines,
             documents_read=context.rows,
@@ -286,6 +289,18 @@ def execute(
         send(Read(_observed(planned.readings, readers)))
 
 
+def _with_coverage(
+    warnings: Iterable[str], sources: Iterable[Past], read_pages: ReadPages
+) -> tuple[str, ...]:
+    """Add what `changes()` has left out. The warning with a count replaces the plain one."""
+    found = [*warnings]
+    for past in sources:
+        if isinstance(past, JournalRange):
+            found += read_pages([Wanted(past.table, past=past, is_coverage=True)])[0].warnings
+    is_counted = any(each.startswith(f"{LEFT_OUT}:") for each in found)
+    return tuple(each for each in dict.fromkeys(found) if each != LEFT_OUT or not is_counted)
+
+
 def _lag_warnings(ask: StatementRequest, sources: Iterable[Past], read_pages: ReadPages) -> list[str]:
     """The warnings for times at which mirrored tables may lack commits of their source."""
     is_mirrored = any(each.is_beside_source for each in ask.tables)
@@ -299,7 +314,8 @@ def _lag_warnings(ask: StatementRequest, sources: Iterable[Past], read_pages: Re
         # Replicas of 0.3.0 must sign the same warnings for AS OF TIME.
         is_asked = is_mirrored and (isinstance(past, JournalRange) or not ask.is_cosigned)
         if is_asked or moment.source_time_us is not None:
-            found.update(read_pages([Wanted(past.table, past=past, is_lag=True)])[0].warnings)
+            wanted = Wanted(past.table, past=past, is_lag=True, is_cosigned=ask.is_cosigned)
+            found.update(read_pages([wanted])[0].warnings)
     return sorted(found)
 
 

@@ -63,6 +63,10 @@ class Wanted(msgspec.Struct, frozen=True):
     """For `changes()`, whose used columns are the `members`."""
     is_lag: bool = False
     """Asks only for warnings about commits of a source that `past` may lack."""
+    is_cosigned: bool = False
+    """With `is_lag`: only the warnings that replicas of 0.4.0 sign, too."""
+    is_coverage: bool = False
+    """Asks only for warnings about what the finished walks of `changes()` have left out."""
 
 
 def history_after(key: str, seq: int = INTEGER_MAX, leaf_index: int = 0) -> str:

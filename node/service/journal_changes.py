@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Iterator
 from itertools import product
 from typing import NamedTuple
@@ -10,18 +11,23 @@ import msgspec
 from msgspec.structs import replace
 
 from node import limits
-from node.query.changes import OF_AUTHOR, OF_CONTENTS, Change, Commit, Side
+from node.query.changes import LEFT_OUT, OF_AUTHOR, OF_CONTENTS, Change, Commit, Side
 from node.query.pages import Page, Wanted
-from node.service.authors import Authors
-from node.service.source_times import commit_of, members_of
+from node.service.authors import Authors, principal_in
+from node.service.source_times import commit_of, commit_time_us, members_of
 from stele.format.limits import INTEGER_MAX
 from stele.format.names import table_name
 from stele.query.plan.journal import Place, Walk
+from stele.query.plan.journal_authors import CLAIMED_USER, CONTEXT_USER, PRINCIPAL
+from stele.query.values.ion_types import ION
+from stele.query.values.names import fold
 from stele.rules.contexts import SOURCE_POSITION, SOURCE_TABLE
 from stele.rules.declaration import Declaration
+from stele.rules.system import CONTEXTS_TABLE
 from storage.declarations import Declarations
 from storage.journal.blocks import Journal, Leaf, decode_leaf
 from storage.ledger_state import CATALOGUE_TABLE
+from storage.rows import RevisionRow, StoredBlock
 from storage.view import Revision, TableInfo, View
 
 PAGE_COST_MAX = 4_000
@@ -34,9 +40,11 @@ LAG_US_MAX = 60_000_000
 PARTS_MAX = 1_024
 """The later blocks of a transaction in which its claim is sought."""
 
-_LEFT_OUT = (
-    "changes that were recorded in this period are left out, because their commit times lie outside it"
-)
+LEFT_OUT_BLOCKS_MAX = 10_000
+"""The blocks whose changes that warning counts."""
+
+SKIPPED_BYTES_PER_COST = 1_024
+"""Searching so many bytes of leaves takes about as long as decoding one leaf."""
 
 SOUGHT_DOCUMENTS_MAX = 64
 """For more documents, a seek for each costs more than reading the next block."""
@@ -58,8 +66,11 @@ class Extent(NamedTuple):
         # An origin can state any time, which must not hide its change from every period.
         if commit.time_from != "source":
             return commit.seq in self.recorded
-        is_early = self.start_us is not None and commit.time_us < self.start_us
-        return not is_early and (self.end_us is None or commit.time_us <= self.end_us)
+        return self.has_time(commit.time_us)
+
+    def has_time(self, time_us: int) -> bool:
+        is_early = self.start_us is not None and time_us < self.start_us
+        return not is_early and (self.end_us is None or time_us <= self.end_us)
 
 
 class _Block(NamedTuple):
@@ -98,6 +109,25 @@ class JournalChanges:
         self._cost = 0
         self._claims: dict[object, str | None] = {}
         """By its xid, the user of the last transaction that has several blocks."""
+        self.asked_tables: set[str] | None = set()
+        """The tables that the walks have named; None means all."""
+        self._left_out: dict[int, int] = {}
+        """By block, the number of changes that their commit time takes out of the period."""
+
+    def omissions(self) -> list[str]:
+        """The warnings about what the walks so far have left out."""
+        found = []
+        # Only the grants count, so that the warning does not tell whether other tables exist.
+        if not all(map(self._may_read, ["*"] if self.asked_tables is None else self.asked_tables)):
+            scope = "your grants do not cover all tables" if self.tables else "you may read none"
+            found.append(f"changes() lists only the tables that you may read, and {scope}")
+        if self._left_out:
+            first, last = min(self._left_out), max(self._left_out)
+            found.append(
+                f"{LEFT_OUT}: at least {sum(self._left_out.values()):,} in blocks {first} to {last}. "
+                f"To list them, use changes({first}, {last}), or --since {first} --until {last}"
+            )
+        return found
 
     def page(self, wanted: Wanted) -> Page:
         """The page from the place `after` on. It may be short or empty without being the last one."""
@@ -107,12 +137,14 @@ class JournalChanges:
         declarations: list[Declaration | None] = []
         commit, warnings = None, list[str]()
         self._cost = size_bytes = 0
+        if self.asked_tables is not None:
+            self.asked_tables = None if walk.tables is None else self.asked_tables | walk.tables
         for seq, ordinal, shown in self._places(walk, wanted.after):
             if len(found) >= rows_max or size_bytes > limits.QUERY_PAGE_SIZE_BYTES or shown is None:
                 return Page(found, f"{seq} {ordinal}", declarations=declarations, warnings=warnings)
             index, leaf = shown
             name = self.tables[leaf.table]
-            if not _is_among(name, walk.tables) or not _is_among(leaf.key, walk.keys):
+            if not self._is_wanted(leaf, walk):
                 continue
             if commit is not None and commit.seq == seq and not self.extent.has(commit):
                 continue
@@ -127,8 +159,14 @@ class JournalChanges:
                 found.append((name, msgspec.msgpack.encode(change)))
                 size_bytes += len(commit.context)
             elif seq in self.extent.recorded and abs(commit.recorded_us - commit.time_us) > LAG_US_MAX:
-                warnings = [_LEFT_OUT]
+                warnings = [LEFT_OUT]
+                if len(self._left_out) >= LEFT_OUT_BLOCKS_MAX:
+                    self._left_out.popitem()  # The first and the last block of the walk remain.
+                self._left_out[seq] = sum(self._is_wanted(each, walk) for _, each in self._block.shown)
         return Page(found, declarations=declarations, warnings=warnings)
+
+    def _is_wanted(self, leaf: Leaf, walk: Walk) -> bool:
+        return _is_among(self.tables[leaf.table], walk.tables) and _is_among(leaf.key, walk.keys)
 
     def _places(self, walk: Walk, after: str) -> Iterator[tuple[int, int, tuple[int, Leaf] | None]]:
         """The block, ordinal and leaf of each change. A place without a leaf ends the turn."""
@@ -153,7 +191,9 @@ class JournalChanges:
         written = [self.view.table_use(name).last_seq or last_seq for name in tables.values()]
         last_seq, step = min(last_seq, max(written, default=-1)), -1 if walk.descending else 1
         if walk.keys is None or len(tables) * len(walk.keys) > SOUGHT_DOCUMENTS_MAX:
-            yield from range(first_seq, last_seq + 1)[::step]
+            seqs = range(first_seq, last_seq + 1)[::step]
+            is_filtered = walk.tables is not None or walk.authors is not None
+            yield from self._filtered(seqs, walk, tables) if is_filtered else seqs
             return
         seq = last_seq if walk.descending else first_seq
         while first_seq <= seq <= last_seq:
@@ -167,6 +207,40 @@ class JournalChanges:
                 return
             yield seq
             seq += step
+
+    def _filtered(self, seqs: range, walk: Walk, table_ids: Iterable[str]) -> Iterator[int]:
+        """The blocks that may have the tables and authors of a walk, and the block that ends the turn."""
+        has_table = re.compile("|".join(map(re.escape, table_ids)).encode() if walk.tables else b"").search
+        contexts = CONTEXTS_TABLE.encode()
+        for seq, block in self._journal.blocks(seqs):
+            leaves = b"".join(block.leaf_ends)
+            if self._cost > PAGE_COST_MAX:
+                yield seq
+            elif leaves and has_table(leaves):
+                is_author = (
+                    walk.authors is None or (PRINCIPAL, principal_in(block.information)) in walk.authors
+                )
+                if is_author or (contexts in leaves and self._has_context(seq, block, walk)):
+                    yield seq
+            self._cost += 1 + len(leaves) // SKIPPED_BYTES_PER_COST + BLOCK_COST * (contexts in leaves)
+
+    def _has_context(self, seq: int, block: StoredBlock, walk: Walk) -> bool:
+        found = self._journal.rows_naming(seq, block, CONTEXTS_TABLE)
+        return any(self._may_matter(row, walk) for row in found)
+
+    def _may_matter(self, row: RevisionRow, walk: Walk) -> bool:
+        """Whether a context may name a wanted user, or cause a warning."""
+        context, authors = members_of(row.payload), walk.authors or ()
+        if row.erased_by is not None or not context or ION in context or context.get("last") is False:
+            return True
+        match context:
+            case {"claimed": {"user": str(user)}} if (CLAIMED_USER, user) in authors:
+                return True
+        users = [value for name, value in context.items() if fold(name) == "user" and value is not None]
+        if any(type(each) is not str or (CONTEXT_USER, each) in authors for each in users):
+            return True
+        time_us = commit_time_us(context) if "committed_at" in context else None
+        return time_us is not None and not self.extent.has_time(time_us)
 
     def _read(self, seq: int) -> _Block:
         if self._block.seq != seq:

@@ -16,6 +16,7 @@ from stele.query.plan.past import JournalRange, Moment, Snapshot
 from storage.view import View
 
 _NOT_REACHED = "the source has not yet recorded all commits up to that time"
+_INTERRUPTED = "it was altered or not followed at an unknown time before the next commit"
 _NOT_EXACT = "the next changes in the ledger have no commit time"
 
 
@@ -44,7 +45,26 @@ class MirrorReads:
         reason = _NOT_EXACT if reach.is_reached else _NOT_REACHED
         return [f"changes() may lack changes of mirrored tables: {reason}"]
 
-    async def table_warnings(self, past: Snapshot) -> list[str]:
+    async def gap_warnings(self, past: JournalRange, recorded: range, tables: set[str] | None) -> list[str]:
+        """The warning if the source did not follow some of `tables` throughout a period. None means all."""
+        if not self._source_times.tables:
+            return []
+        start_us, end_us = ((each or Moment()).time_us for each in (past.start, past.end))
+        first_seq, last_seq = recorded.start, recorded.stop - 1
+        if start_us is not None:
+            first_seq = min(first_seq, (await self.reach(start_us)).next_seq) - 1
+        if end_us is not None:
+            last_seq = max(last_seq, (await self.reach(end_us)).beyond_seq)
+        found = await self._source_times.unfollowed(first_seq, last_seq, from_copy=start_us is None)
+        names = sorted(filter(self._may_read, found if tables is None else found & tables))
+        reason = "the source did not follow these tables throughout the period"
+        return [f"changes() may lack changes of {', '.join(map(repr, names))}: {reason}"] if names else []
+
+    async def _is_interrupted(self, table: str, reach: Reach) -> bool:
+        """A source notices a migration only later, so it may have happened before the time of `reach`."""
+        return table in await self._source_times.unfollowed(reach.seq, reach.beyond_seq)
+
+    async def table_warnings(self, past: Snapshot, *, is_cosigned: bool) -> list[str]:
         """The warnings if a mirrored table lacks commits that its source had made by a time."""
         table, moment = table_name(past.table), past.moment or Moment()
         if moment.source_time_us is not None:
@@ -53,6 +73,8 @@ class MirrorReads:
             if not self._source_times.was_followed(table, reach.seq):
                 return [f"table {table!r} may lack commits up to that time: the source did not follow it"]
             if reach.is_exact:
+                if not is_cosigned and await self._is_interrupted(table, reach):
+                    return [f"table {table!r} may lack commits up to that time: {_INTERRUPTED}"]
                 return []
             return [
                 f"table {table!r} may lack commits up to that time: the next changes in the ledger have no "
@@ -62,7 +84,8 @@ class MirrorReads:
             return []
         store, ledger = self._views.store, self._view.ledger
         # The statement's own view may be as of that time, and so lack the late blocks.
-        reach = await SourceTimes(store, self._views.reads, store.view(ledger)).reach(moment.time_us)
+        newest = SourceTimes(store, self._views.reads, store.view(ledger))
+        reach = await newest.reach(moment.time_us)
         seq = store.seq_at(ledger, moment.time_us) or 0
         if reach.seq > seq:
             return [
@@ -72,6 +95,8 @@ class MirrorReads:
         if not self._source_times.was_followed(table, seq):
             return [f"table {table!r} is mirrored, and the source did not follow it at that time"]
         if reach.is_reached and reach.is_exact:
+            if table in await newest.unfollowed(seq, reach.beyond_seq):
+                return [f"table {table!r} is mirrored, and may lack commits before that time: {_INTERRUPTED}"]
             return []
         reason = _NOT_EXACT if reach.is_reached else _NOT_REACHED
         return [f"table {table!r} is mirrored, and may lack commits before that time: {reason}"]

@@ -48,7 +48,7 @@ def commit_of(revision: Revision, authors: Authors, *, is_of_source: bool) -> Co
     match context:
         case {"claimed": {"user": str(user)}}:
             found = replace(found, claimed_user=user)
-    if (time_us := _time_us(context.get("committed_at"))) is None:
+    if (time_us := commit_time_us(context)) is None:
         return found
     return replace(found, time_us=time_us, time_from="origin" if "origin" in context else "source")
 
@@ -71,6 +71,8 @@ class Reach(NamedTuple):
     """The source's next block, or the end of the journal."""
     is_reached: bool
     is_exact: bool
+    beyond_seq: int
+    """That later block, or the last block of the journal."""
 
 
 class SourceTimes:
@@ -85,17 +87,37 @@ class SourceTimes:
     def tables(self) -> set[str]:
         """The names of the mirrored tables."""
         found = [] if self._table is None else self._view.history(SOURCE_TABLE, "settings", None, 1)
-        tables = members_of(found[0].payload).get("tables") if found else None
-        return {*tables} if isinstance(tables, dict) else set()
+        return {*_followed(found[0])} if found else set()
 
     def was_followed(self, table: str, seq: int) -> bool:
         """Whether the source recorded a table's changes as of a block."""
         if self._table is None or seq < self._table.created_seq:
             return False
         found = self._store.view(self._view.ledger, seq).history(SOURCE_TABLE, "settings", None, 1)
-        tables = members_of(found[0].payload).get("tables") if found else None
-        state = tables.get(table) if isinstance(tables, dict) else None
-        return isinstance(state, dict) and bool(state.get("is_published")) and not state.get("is_pending")
+        return bool(found) and _followed(found[0]).get(table, False)
+
+    async def unfollowed(self, first_seq: int, last_seq: int, *, from_copy: bool = False) -> set[str]:
+        """The tables whose changes the source did not record as of some block of a range.
+
+        `from_copy`: the tables with which the source began count only from their first copy on.
+        """
+        if self._table is None or last_seq < self._table.created_seq:
+            return set() if from_copy else self.tables
+        view = self._store.view(self._view.ledger, min(last_seq, self._view.seq))
+        newest = view.history(SOURCE_TABLE, "settings", None, 1)
+        found, copying, later = set[str](), set[str](), set[str]()
+        for version in reversed(range(newest[0].version + 1 if newest else 0)):
+            async with self._reads.turn():
+                settings = view.version(SOURCE_TABLE, "settings", version)
+            if settings is None or not (states := _followed(settings)):
+                continue
+            followed = {name for name in states if states[name]}
+            found |= (self.tables - states.keys()) | (copying & followed)
+            copying |= states.keys() - followed
+            later |= followed
+            if settings.seq <= first_seq:
+                return found | copying
+        return found | (copying - later if from_copy else copying | self.tables)
 
     def complete_us(self) -> int:
         """The time up to which the ledger is known to have all commits."""
@@ -126,10 +148,10 @@ class SourceTimes:
             next_seq, is_exact = next(later, self._view.seq + 1), True
             for position, commit in self._forwards(seq):
                 if _is_beyond(position, commit, time_us):
-                    return Reach(seq, next_seq, True, is_exact)
+                    return Reach(seq, next_seq, True, is_exact, position.seq)
                 is_exact &= position.seq == seq or not (commit.context or commit.is_context_erased)
             is_reached = any(_is_beyond(*each, time_us) for each in self._backwards(self._view.seq))
-        return Reach(seq, next_seq, is_reached, is_exact)
+        return Reach(seq, next_seq, is_reached, is_exact, self._view.seq)
 
     def _probe(self, seq: int, time_us: int) -> tuple[bool, Revision | None]:
         """Whether no commit up to a block is later than a time, and the last block that shows this."""
@@ -167,6 +189,19 @@ class SourceTimes:
                 break
             position = self._view.version(SOURCE_TABLE, SOURCE_POSITION, position.version - parts) or position
         return position.seq
+
+
+def _followed(settings: Revision) -> dict[str, bool]:
+    """For each table in a source's settings, whether its changes are recorded."""
+    tables = members_of(settings.payload).get("tables")
+    return {
+        name: isinstance(state, dict) and bool(state.get("is_published")) and not state.get("is_pending")
+        for name, state in (tables.items() if isinstance(tables, dict) else ())
+    }
+
+
+def commit_time_us(context: dict[str, Any]) -> int | None:
+    return _time_us(context.get("committed_at"))
 
 
 def _is_beyond(position: Revision, commit: Commit, time_us: int) -> bool:

@@ -166,7 +166,9 @@ class StatementReads:
             return await self._changes(wanted, past)
         if isinstance(past, Snapshot):
             if wanted.is_lag:
-                return Page([], warnings=await self._mirrors.table_warnings(past))
+                return Page(
+                    [], warnings=await self._mirrors.table_warnings(past, is_cosigned=wanted.is_cosigned)
+                )
             past = await self._mirrors.in_ledger(past)
         if wanted.is_declaration and past is not None:
             return Page([], declarations=[await self._declaration(wanted.table, past)])
@@ -399,6 +401,11 @@ class StatementReads:
     async def _changes(self, wanted: Wanted, past: JournalRange) -> Page:
         if wanted.is_declaration:
             return Page([])
+        if wanted.is_coverage:
+            if (walked := self._journals.get(past)) is None:
+                return Page([])
+            gaps = await self._mirrors.gap_warnings(past, walked.extent.recorded, walked.asked_tables)
+            return Page([], warnings=[*walked.omissions(), *gaps])
         changes = await self._journal(past)
         if wanted.is_lag:
             return Page([], warnings=await self._mirrors.period_warnings(past))

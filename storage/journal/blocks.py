@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import islice
 
 import msgspec
@@ -15,7 +15,7 @@ from storage import keys, rows
 from storage.disk import Disk
 from storage.erased_counts import erased_sides
 from storage.errors import BlockUnknown, InvariantBroken
-from storage.ledger_state import LedgerState, stored_block
+from storage.ledger_state import LedgerState, stored_block, stored_blocks
 from storage.scans import LEAF_MAX, revision_of
 from storage.view import Revision
 
@@ -74,6 +74,12 @@ class Journal:
             raise BlockUnknown(seq, self.size)
         return stored_block(self._disk, self._state.number, seq)
 
+    def blocks(self, seqs: range) -> Iterator[tuple[int, rows.StoredBlock]]:
+        """Some blocks with their numbers. Successive blocks are read with one scan."""
+        if seqs.step == 1 and 0 <= seqs.start < seqs.stop <= self.size:
+            return stored_blocks(self._disk, self._state.number, seqs.start, seqs.stop)
+        return ((seq, self.block(seq)) for seq in seqs)
+
     def information(self, seq: int) -> bytes:
         """As `block(seq).information`, without decoding the leaves."""
         row = self._disk.get(keys.block(self._state.number, seq)) if 0 <= seq < self.size else None
@@ -131,6 +137,13 @@ class Journal:
         """The revisions of block `seq` whose leaves are `wanted`, in their order."""
         leaves = enumerate(map(decode_leaf, block.leaves))
         return [(leaf, self._stored_revision(leaf, seq, index)) for index, leaf in leaves if wanted(leaf)]
+
+    def rows_naming(self, seq: int, block: rows.StoredBlock, table: str) -> Iterator[rows.RevisionRow]:
+        """The revisions of one table in a block, without decoding the other leaves."""
+        name = table.encode()
+        for index, end in enumerate(block.leaf_ends):
+            if name in end and table_name((leaf := decode_leaf(block.leaves[index])).table) == table:
+                yield self._stored_revision(leaf, seq, index)
 
     def with_previous(self, leaf: Leaf, seq: int, index: int) -> tuple[Revision, Revision | None]:
         """The revision of a leaf, and the one before it, which may be in the same block."""

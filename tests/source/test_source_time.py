@@ -126,3 +126,21 @@ def test_a_period_says_what_it_may_lack_and_a_late_claim_covers_all_parts(mirror
     assert (found, len(found.warnings)) == ([1100], 1)
     found = mirror.ledger.query("SELECT * FROM changes(?)", between)
     assert (found, len(found.warnings)) == ([], 2)
+
+
+def test_holes_in_the_history_name_their_tables(mirror):
+    mirror.sql("CREATE TABLE other (id int PRIMARY KEY)")
+    mirror.follow("--table", "public.*")
+    assert not mirror.ledger.query("SELECT * FROM changes()").warnings
+    start = now()
+    mirror.sql("CREATE TABLE u (id int PRIMARY KEY); INSERT INTO u VALUES (1); DELETE FROM u")
+    mirror.sql("ALTER TABLE t ALTER v TYPE int USING v * 100")
+    end = now()
+    mirror.sql("INSERT INTO other VALUES (1)")
+    mirror.follow()
+    for clause in ("SOURCE TIME", "TIME"):
+        assert "'t'" in str(mirror.ledger.query(f"SELECT * FROM t AS OF {clause} ?", end).warnings)
+    for bounds in ((start, end), (start, None), (None, None)):
+        for table in ("t", "u", "other"):
+            found = mirror.ledger.query("SELECT * FROM changes(?, ?) WHERE table_name = ?", *bounds, table)
+            assert any(repr(table) in each for each in found.warnings) == (table != "other")

@@ -180,7 +180,8 @@ def test_a_reader_of_one_table_learns_nothing_of_others(tmp_path):
                 rows = own.ledger("books").query("SELECT * FROM changes()", cosigned=cosigned)
                 assert [(each["key"], each["ordinal"], each["context"]) for each in rows] == [("o", 0, None)]
                 assert not rows.erased
-                assert not rows.warnings
+                assert len(rows.warnings) == (0 if cosigned else 1)
+                assert "closed" not in str(rows.warnings)
             assert own.ledger("books").query("SELECT * FROM changes() WHERE table_name = 'closed'") == []
         parts = asyncio.run(cosigned_in_postgres_dialect(node.url, token, file))
         assert [[*each] for each in parts.rows] == [["o", '{"n": 2}']]

@@ -12,9 +12,10 @@ from stele.format.limits import INTEGER_MAX
 from stele.query.errors import EvaluationFailed
 from stele.query.execute.run import Documents, Row, Table, Unbound
 from stele.query.plan.access_path import Arms, Order
+from stele.query.plan.journal_authors import Authors
 from stele.query.plan.terms import Term, spans_of
 from stele.query.values import ranges
-from stele.query.values.indexed import Contents, Declared, IndexField
+from stele.query.values.indexed import ANYTHING, Contents, Declared, IndexField
 from stele.query.values.names import fold
 from stele.query.values.order import ABSENT, TEXT, order_key
 from stele.query.values.projection import Paths
@@ -34,6 +35,8 @@ class Walk(msgspec.Struct, frozen=True):
     tables: frozenset[str] | None = None
     keys: frozenset[str] | None = None
     descending: bool = False
+    authors: Authors | None = None
+    """The blocks of other authors may be skipped."""
 
 
 class JournalTable(Table):
@@ -50,13 +53,20 @@ def is_descending(order: Order | None) -> bool | None:
     return order.fields[0].descending if paths == _ORDER[: len(paths)] else None
 
 
-def walk_of(terms: Sequence[Term], alternatives: Sequence[Arms], row: Row, *, descending: bool) -> Walk:
+def walk_of(
+    terms: Sequence[Term],
+    alternatives: Sequence[Arms],
+    row: Row,
+    *,
+    descending: bool,
+    authors: Authors | None = None,
+) -> Walk:
     """A walk that finds all changes which meet the conditions, and possibly others."""
     first, last = _places(terms, row)
     for arms in alternatives:
         firsts, lasts = zip(*[_places([*terms, *arm], row) for arm in arms], strict=True)
         first, last = max(first, min(firsts)), min(last, max(lasts))
-    return Walk(first, last, _texts(terms, "table_name", row), _texts(terms, "key", row), descending)
+    return Walk(first, last, _texts(terms, "table_name", row), _texts(terms, "key", row), descending, authors)
 
 
 def _places(terms: Sequence[Term], row: Row) -> tuple[Place, Place]:
@@ -79,7 +89,7 @@ def _texts(terms: Sequence[Term], column: str, row: Row) -> frozenset[str] | Non
 
 
 def _spans(terms: Sequence[Term], column: str, declared: Declared, row: Row) -> list[Span]:
-    found, field = [ranges.ANY], IndexField(declared, lambda is_needed: Contents())
+    found, field = [ranges.ANY], IndexField(declared, lambda is_needed: Contents() if declared else ANYTHING)
     for term in terms:
         if term.slots or tuple(map(fold, term.path)) != (column,):
             continue

@@ -32,6 +32,7 @@ from stele.query.plan.join_order import (
     reads_working_table,
 )
 from stele.query.plan.journal import JournalTable, is_descending, walk_of
+from stele.query.plan.journal_authors import authors_of
 from stele.query.plan.primary_key import with_key_term
 from stele.query.plan.provable_table import FirstRows, ProvableTable
 from stele.query.plan.terms import Condition, Term, Terms
@@ -359,11 +360,12 @@ class SourcePlanner:
         found, alternatives = terms.of(wishes.where), terms.alternatives(wishes.where)
         descending = is_descending(order_of(terms, wishes.order, inner, may_stop=wishes.may_stop))
         used = self.used_fields.get(table, WHOLE)
+        authors = authors_of(terms, wishes.where, is_strict=self.binder.dialect.refuses_wrong_types)
         self.steps.add(f"WALK {table} BACKWARDS" if descending else f"WALK {table}")
 
         def rows(row: Row) -> Iterable[Row]:
             journal: JournalTable = row[0].tables[table]
-            walk = walk_of(found, alternatives, row, descending=bool(descending))
+            walk = walk_of(found, alternatives, row, descending=bool(descending), authors=authors(row))
             return _with_documents(node, row, journal.walked(walk, used))
 
         return Found(rows, frozenset(), descending is not None, not found)
