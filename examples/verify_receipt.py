@@ -900,6 +900,12 @@ def verify_cosigned_receipt(receipt: Object, policy: Policy) -> list[str]:
     report.append(
         "the receipt does not record its tables" if tables is None else f"tables: {json.dumps(tables)}"
     )
+    if re.search(r'\bchanges"?\s*(\(|/\*|--)', claim["statement"], re.IGNORECASE):
+        report.append(
+            "changes() covers only documents in the listed tables, not other tables or acts such as DROP"
+            if tables
+            else "warning: without its tables, a receipt of changes() proves no absence of changes"
+        )
     return report + [f"{name}: {json.dumps(value)}" for name, value in (claim | result).items()]
 
 

@@ -98,7 +98,7 @@ function ofStatement({ receipt, checkpoint }) {
   return { claim: `The answer is proved complete. ${CHECK_STATEMENT}`, facts: answerFacts(receipt, { "As of": asOf }), parts: rowParts(receipt) };
 }
 
-function ofCosigned({ answer: { receipt, signers, replicas, tables }, provedUntil }) {
+function ofCosigned({ answer: { receipt, signers, replicas, tables, caveat }, provedUntil }) {
   const facts = {
     Dialect: receipt.dialect === "partiql" ? undefined : receipt.dialect,
     Mode: receipt.strict ? "strict" : undefined,
@@ -109,7 +109,7 @@ function ofCosigned({ answer: { receipt, signers, replicas, tables }, provedUnti
     "Cosigned by": signers.join(", "),
   };
   return {
-    claim: `The answer is cosigned by ${signers.length} of ${counted(replicas, "replica")}. ${CHECK_STATEMENT}`,
+    claim: `The answer is cosigned by ${signers.length} of ${counted(replicas, "replica")}. ${caveat ? `Note that ${caveat}. ` : ""}${CHECK_STATEMENT}`,
     facts: answerFacts(receipt, facts),
     parts: [...endWarnings(provedUntil), ...receipt.warnings.map(warningOf), ...rowParts(receipt)],
   };

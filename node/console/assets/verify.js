@@ -990,6 +990,7 @@ function checkPolicy(policy) {
 // src/verify/answer.ts
 var RESULT = ["columns", "rows", "row_types"];
 var TABLES = "stele.tables/v1";
+var CALLS_CHANGES = /\bchanges"?\s*(\(|\/\*|--)/iu;
 var values = list((value) => value);
 var Proof = struct({ checkpoint: text, signatures: text });
 var AnswerReceipt = struct({
@@ -1055,7 +1056,14 @@ ${splitNote(note).text}`;
   );
   const tables = await tablesOf(signed, lines, replicas);
   const all = namesOf([...replicas.witnesses.values()]);
-  return { receipt, checkpoint, signers: namesOf(keys), replicas: all.length, tables };
+  const answer = { receipt, checkpoint, signers: namesOf(keys), replicas: all.length, tables };
+  return CALLS_CHANGES.test(receipt.statement) ? { ...answer, caveat: caveatOf(tables) } : answer;
+}
+function caveatOf(tables) {
+  if (!tables)
+    return "this receipt does not record which tables changes() read, so it proves no absence of changes";
+  if (!tables.length) return "changes() read no table, so this receipt proves no absence of changes";
+  return "changes() covers only documents in the listed tables, not other tables or acts such as DROP";
 }
 function checkQuestion({ receipt, checkpoint }, question) {
   const { seq = checkpoint.size - 1, at } = question.moment ?? {};

@@ -5,6 +5,7 @@ The verifier evaluates nothing. docs/reference/formats.md describes the receipt.
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, replace
 from hashlib import sha256
 from typing import Any, Literal
@@ -22,6 +23,9 @@ from stele.verify.policy import NO_QUORUM, TrustPolicy
 from stele.verify.shape import Count
 
 _TABLES = "stele.tables/v1"
+
+_CALLS_CHANGES = re.compile(r'\bchanges"?\s*(\(|/\*|--)', re.IGNORECASE)
+"""A comment may follow the name. A match inside a text only adds a needless caveat."""
 
 _Lines = dict[tuple[str, bytes], bytes]
 """Signatures by name and key id."""
@@ -112,6 +116,19 @@ class CosignedAnswer:
     tables: tuple[TableRead, ...] | None = None
     keys_replaced_at: str | None = None
     """When the keys that verified it were replaced, if they are former keys of the policy."""
+
+    @property
+    def caveat(self) -> str | None:
+        """What an answer of `changes()` does not prove. Its rows depend on the asker's grants."""
+        if not _CALLS_CHANGES.search(self.receipt.statement):
+            return None
+        if self.tables is None:
+            return (
+                "this receipt does not record which tables changes() read, so it proves no absence of changes"
+            )
+        if not self.tables:
+            return "changes() read no table, so this receipt proves no absence of changes"
+        return "changes() covers only documents in the listed tables, not other tables or acts such as DROP"
 
 
 @dataclass(frozen=True, slots=True)

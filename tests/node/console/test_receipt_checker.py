@@ -7,8 +7,10 @@ import sys
 import pytest
 import pytest_asyncio
 
+from stele.client import verify_query_receipt
 from stele.format.answer import answer_receipt, answer_text, sign_answer, tables_lines, tables_text
 from stele.format.canonical import canonicalize
+from stele.verify import TrustPolicy
 from tests.commands import stele
 from tests.node.console.browser import Watched, started_browser
 from tests.typescript.vectors import answers, documents, signatures
@@ -164,6 +166,40 @@ async def test_an_answer_lists_its_tables_and_saves_the_file_of_the_command(chec
     assert saved == (tmp_path / "command.csv").read_bytes()
     assert saved.startswith(b"total,note,_1\n-100000000000000000000.10,'=1+1,\n")
     assert saved.endswith(b",,\n,,7\n")
+
+
+@pytest.mark.parametrize(
+    ("source", "tables", "caveat"),
+    [
+        ("changes()", None, "proves no absence"),
+        ("CHANGES /* all */ (1)", [], "proves no absence"),
+        ("Changes -- all\n()", [{"id": "a@1", "block": 2, "from_block": 0}], "not other tables"),
+        ("changes", None, None),
+    ],
+)
+async def test_each_verifier_says_what_changes_leaves_open(
+    checker, vectors, tmp_path, source, tables, caveat
+):
+    inputs, keys = vectors["answer with two of three"].inputs, (answers.N0, answers.N1)
+    checkpoint = json.loads(inputs["text"])["proof"]["checkpoint"]
+    signed = answers.CLAIM | {"statement": f"SELECT * FROM {source}", "warnings": []}
+    result = canonicalize({"columns": [], "rows": []})
+    text = answer_text(checkpoint.partition("\n\n")[0] + "\n", signed, result)
+    lines = "".join(sign_answer(each, text) for each in keys)
+    if tables is not None:
+        listed = canonicalize({"tables": tables})
+        lines += tables_lines(listed, [sign_answer(each, tables_text(text, listed)) for each in keys])
+    (file := tmp_path / "receipt.json").write_bytes(answer_receipt(signed, result, checkpoint, lines))
+    (policy := tmp_path / "policy").write_text(inputs["policy"])
+    for said in (
+        (await verdict(checker, file.read_text(), inputs["policy"]))[1],
+        stele("verify", file, "--policy", policy).out,
+        subprocess.check_output(
+            [sys.executable, "examples/verify_receipt.py", file, "--policy", policy], text=True
+        ),
+        verify_query_receipt(file.read_bytes(), TrustPolicy.parse(inputs["policy"])).caveat or "",
+    ):
+        assert caveat in said if caveat else "changes()" not in said
 
 
 async def test_other_keys_and_newer_kinds_are_not_called_forged(checker, vectors):

@@ -57,6 +57,8 @@ def cosigned_item(text: bytes, policy: TrustPolicy) -> dict[str, Any]:
     head, receipt = answer.head, answer.head.receipt
     for warning in receipt.warnings:
         complain(f"warning: {escaped(warning)}")
+    if head.caveat and not head.tables:
+        complain(f"warning: {head.caveat}")
     is_later = receipt.as_of is not None and receipt.as_of > receipt.sealed_at
     optional: dict[str, object] = {"types": receipt.types, "strict": receipt.strict, "as_of": receipt.as_of}
     optional |= {"proved_until": is_later and receipt.sealed_at, "parameter_types": receipt.parameter_types}
@@ -73,6 +75,7 @@ def cosigned_item(text: bytes, policy: TrustPolicy) -> dict[str, Any]:
         "parameters": receipt.parameters,
         **{name: value for name, value in optional.items() if value},
         "tables": head.tables,
+        **({"caveat": head.caveat} if head.caveat else {}),
         "rows": _Rows(answer),
         **({"warnings": [*receipt.warnings]} if receipt.warnings else {}),
         "erased": receipt.erased,

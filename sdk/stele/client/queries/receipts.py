@@ -34,6 +34,11 @@ class QueryReceiptReport:
     sealed_at: str
     proofs: ReceiptReport | CosignedAnswer
 
+    @property
+    def caveat(self) -> str | None:
+        """What the receipt of `changes()` does not prove; None for other statements."""
+        return self.proofs.caveat if isinstance(self.proofs, CosignedAnswer) else None
+
 
 def verify_query_receipt(
     text: bytes,

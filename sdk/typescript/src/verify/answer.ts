@@ -13,6 +13,8 @@ import { verifiesEd25519 } from "./webcrypto.js";
 
 const RESULT = ["columns", "rows", "row_types"];
 const TABLES = "stele.tables/v1";
+/** A comment may follow the name. A match inside a text only adds a needless caveat. */
+const CALLS_CHANGES = /\bchanges"?\s*(\(|\/\*|--)/iu;
 
 const values = list((value) => value as Json);
 const Proof = struct({ checkpoint: text, signatures: text });
@@ -62,6 +64,8 @@ export interface CosignedAnswer {
   replicas: number;
   /** Null if the receipt does not record the tables that were read. */
   tables: readonly TableRead[] | null;
+  /** What an answer of `changes()` does not prove. Its rows depend on the asker's grants. */
+  caveat?: string;
 }
 
 /** A statement as its request has it. Without `moment`, it asks about the checkpoint's last block. */
@@ -111,7 +115,15 @@ export async function verifyAnswer(shown: unknown, verifier: ProofVerifier): Pro
   );
   const tables = await tablesOf(signed, lines, replicas);
   const all = namesOf([...replicas.witnesses.values()]);
-  return { receipt, checkpoint, signers: namesOf(keys), replicas: all.length, tables };
+  const answer = { receipt, checkpoint, signers: namesOf(keys), replicas: all.length, tables };
+  return CALLS_CHANGES.test(receipt.statement) ? { ...answer, caveat: caveatOf(tables) } : answer;
+}
+
+function caveatOf(tables: readonly TableRead[] | null): string {
+  if (!tables)
+    return "this receipt does not record which tables changes() read, so it proves no absence of changes";
+  if (!tables.length) return "changes() read no table, so this receipt proves no absence of changes";
+  return "changes() covers only documents in the listed tables, not other tables or acts such as DROP";
 }
 
 /** Refuses a genuine answer to another question. */
