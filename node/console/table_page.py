@@ -123,6 +123,7 @@ async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response
         read_seq=found.read_seq,
         block=block,
         columns=columns,
+        key_column=_key_column(columns, rows),
         rows=rows,
         erased=(selected or found).erased,
         next=following,
@@ -182,6 +183,15 @@ async def _with_erased(
         return rows, found.next
     del rows[limits.CONSOLE_PAGE_ROWS :]
     return rows, rows[-1].document.key + slash + tag
+
+
+def _key_column(columns: Sequence[Field], rows: Sequence[_Row]) -> Field | None:
+    """The column that only repeats the keys. A number keeps its column, because it sorts differently."""
+    for place, column in enumerate(columns):
+        repeats = [row.cells[place] == Cell([(row.document.key, None)]) for row in rows if row.cells]
+        if repeats and all(repeats) and column.type not in ("INT", "DECIMAL", "FLOAT"):
+            return column
+    return None
 
 
 def _row(document: Document, columns: Sequence[Field], links: Links) -> _Row:

@@ -69,7 +69,7 @@ function changeOf(fact, previous) {
     // The parser of HTML drops the character NUL, which the name of a member may have.
     rows.push([row[0].replaceAll("\0", ""), row[1], row[2]]);
   }
-  return rows.length ? rows : ["The same content again."];
+  return rows.length ? rows : ["The fields are unchanged."];
 }
 
 function cut(text) {
