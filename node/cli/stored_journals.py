@@ -13,8 +13,8 @@ import msgspec
 
 from node.ledger.own_ledgers import SYSTEM_LEDGER
 from stele.format.block import parse_header
-from stele.journal.spilled_puts import SpilledPuts
 from stele.journal.spilled_rows import SpilledRows
+from stele.journal.spilled_store import spilled_store
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint, parse_checkpoint_text
 from stele.verify.errors import Mismatch, NewerFormat, Unsigned, VerificationError
 from stele.verify.export import ExportVerifier
@@ -171,7 +171,7 @@ class StoredJournals:
     def _verify(self, info: LedgerInfo, signed: Checkpoint | None, progress: Progress) -> None:
         """Verify all blocks, and that `signed` has the root of the first ones. Raises VerificationError."""
         lines = partial(_lines, self._store.journal(info.name))
-        verifier = ExportVerifier(None, replaced=SpilledPuts(), reread=lines, new_rows=SpilledRows)
+        verifier = ExportVerifier(None, store=spilled_store(), reread=lines, new_rows=SpilledRows)
         # An unfinished import is a part of a journal, whose later blocks may have erased contents.
         size = info.size + info.importing
         head = {"export": 1, "ledger": info.id.hex(), "name": info.name, "from": 0, "to": info.size}

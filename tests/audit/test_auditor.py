@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock
@@ -19,6 +21,11 @@ from tests.client.log import Log
 from tests.client.served import Handler, serving
 
 LOG_KEY = Log().key
+
+
+@pytest.fixture(autouse=True, params=["200", "0"])
+def budget(request, monkeypatch):
+    monkeypatch.setenv("STELE_VERIFY_MEMORY_MB", request.param)
 
 
 def filled(documents: int, *, seed: int = 1) -> Log:
@@ -131,10 +138,8 @@ async def test_a_server_behind_the_copy_is_a_rollback(tmp_path: Path) -> None:
 async def test_a_state_saved_by_another_version_is_replayed(tmp_path: Path) -> None:
     log = filled(3)
     await audited(served(log), tmp_path)
-    saved = (tmp_path / "replay.state").read_bytes()
-    end = 4 + int.from_bytes(saved[:4], "big")
-    head = msgspec.msgpack.encode([3, *msgspec.msgpack.decode(saved[4:end])[1:4]])
-    (tmp_path / "replay.state").write_bytes(len(head).to_bytes(4, "big") + head + saved[end:])
+    head = msgspec.msgpack.encode([3])
+    (tmp_path / "replay.state").write_bytes(len(head).to_bytes(4, "big") + head)
     report = await audited(served(log), tmp_path)
     assert (report.size, report.new_blocks) == (log.size, 0)
 
@@ -156,3 +161,39 @@ async def test_blocks_wait_while_missing_contents_cannot_be_checked(
         patch.setattr(Auditor, "follow_once", interrupted)
         assert (await audited(served(log), tmp_path)).size == log.size
     assert (await audited(served(log), tmp_path)).new_blocks == 0
+
+
+@pytest.mark.parametrize("damage", ["DELETE FROM pages", "UPDATE pages SET page = x'0a'"])
+async def test_a_damaged_page_is_not_a_forgery(tmp_path, damage):
+    for number in range(-2, 3):
+        log, copy = filled(2), tmp_path / str(number)
+        await audited(served(log), copy)
+        with closing(sqlite3.connect(copy / "state.sqlite")) as database, database:
+            assert database.execute(f"{damage} WHERE number = ?", (number,)).rowcount
+        log.put("k0", {})
+        report = await audited(served(log), copy)
+        assert (report.size, report.keys, report.new_blocks) == (log.size, 3, 2)
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+async def test_an_interrupted_first_run_resumes(tmp_path, monkeypatch, is_lost):
+    log, append, read = filled(5), Auditor._append, []
+
+    def interrupted(auditor, line):
+        read.append(line)
+        if len(read) == 9:
+            auditor._incoming.close()
+            raise InterruptedError
+        append(auditor, line)
+
+    monkeypatch.setattr(auditor_module, "_SAVE_EVERY_S", 0)
+    monkeypatch.setattr(Auditor, "_append", interrupted)
+    with pytest.raises(InterruptedError):
+        await audited(served(log), tmp_path)
+    if is_lost:
+        (tmp_path / "incoming.ndjson").unlink()
+    report = await audited(served(log), tmp_path)
+    assert (report.size, report.new_blocks) == (13, 13 if is_lost else 6)
+    read.clear()
+    assert (await audited(served(log), tmp_path)).root == log.journal.root()
+    assert len(read) == 1

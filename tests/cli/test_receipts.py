@@ -175,10 +175,11 @@ def test_an_audit_follows_and_resumes(stele: Stele, filled: str, policy: Path, t
     replayed = stele("audit", filled, "--copy", copy, "--policy", policy, "--from-start")
     assert (replayed.code, "commitment" in replayed.err) == (6, True)
     journal.write_bytes(whole)
-    kept = copy / "replay.state"
+    kept = copy / "state.sqlite"
+    assert stele("audit", filled, "--copy", copy, "--policy", policy).code == 0
     state = kept.read_bytes()
-    kept.write_bytes(state[:-40] + bytes([state[-40] ^ 1]) + state[-39:])
-    assert stele("audit", filled, "--copy", copy, "--policy", policy).code == 6
+    kept.write_bytes(state[:100])
+    assert stele("audit", filled, "--copy", copy, "--policy", policy).code == 0  # It is rebuilt.
     kept.unlink()
     whole_again = stele("audit", filled, "--copy", copy, "--policy", policy, "--replica", "-o", "json")
     assert whole_again.json["root"] == grown.json["root"]

@@ -159,6 +159,7 @@ def test_a_full_disk_is_no_fault_of_the_journal(monkeypatch: pytest.MonkeyPatch)
     def full(*_: object, **__: object) -> None:
         raise sqlite3.OperationalError("database or disk is full")
 
+    monkeypatch.setenv("STELE_VERIFY_MEMORY_MB", "0")
     monkeypatch.setattr(sqlite3, "connect", full)
     with pytest.raises(OSError, match="TMPDIR"):
         verify_export(erased(0, "erased").export(), VERIFIER, replaced=SpilledPuts())

@@ -1,7 +1,6 @@
 """Audit a journal: recompute all blocks, versions, state roots and checkpoints.
 
-The auditor trusts only its own copy and the signatures that its policy demands. Memory: two entries per key,
-one for versions and one for the state map (see stele.verify.history and stele.verify.state_map).
+The auditor trusts only its own copy and the signatures that its policy demands.
 """
 
 from __future__ import annotations
@@ -9,25 +8,34 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
+from functools import reduce
+from hashlib import sha256
 from itertools import chain, islice
+from time import monotonic
 from typing import Literal
 
 from stele.audit.journal_copy import Incoming, JournalCopy
+from stele.audit.state_file import Summary
 from stele.client import Ledger, Rollback, SignedCheckpoint, VerificationFailed
 from stele.client.errors import NotFound
-from stele.journal.spilled_puts import SpilledPuts
+from stele.common.observer import log_warning
 from stele.journal.spilled_rows import SpilledRows
+from stele.journal.spilled_store import spilled_store
 from stele.verify.chain import Chain
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint
 from stele.verify.errors import Incomplete, Mismatch, UnknownForm, Unsigned, VerificationError
 from stele.verify.index_roots import NO_ROOTS, RootCounts
 from stele.verify.policy import TrustPolicy
-from stele.verify.saved_chain import Mark, OtherVersion, mark, restored, saved
+from stele.verify.saved_chain import Mark, head_of, mark, mark_in, take_up
+from stele.verify.store import StateDamaged
 from stele.verify.withheld import LateErasure, WithheldPlaces
 from stele.wire.journal import KeptCheckpoint
 
 Progress = Callable[[int], None]
 """Called with the number of blocks checked so far."""
+
+_SAVE_EVERY_S = 60
+"""A long run saves its state at the first seal after this time, so that it can be resumed."""
 
 _ROUNDS_MAX = 3
 """Checkpoints that one pass follows to reach late erasures. A busy ledger may always have another one."""
@@ -87,87 +95,142 @@ class Auditor:
         self._log = log
         self._copy = copy
         self._ledger_id = ledger_id
-        self._begin()
+        self._is_replayed = False
         self._checkpoints = 0
         # Verified blocks that no checkpoint covers yet. They survive a broken connection.
         self._incoming: Incoming | None = None
 
-    def _begin(self) -> None:
+    def _begin(self, summary: Summary | None = None) -> None:
+        self._store = spilled_store(self._copy.state)
+        self._store.unpaged_bytes = 0  # Only pages are saved.
+        if summary is not None:
+            self._store.restore(summary.store)
         self._chain = Chain(
-            self._ledger_id,
-            self._ledger.name,
-            replaced=SpilledPuts(),
-            reread=self._reread,
-            new_rows=SpilledRows,
+            self._ledger_id, self._ledger.name, reread=self._reread, new_rows=SpilledRows, store=self._store
         )
-        self._offset_bytes = self._copy.begin_bytes
-        self._digest = self._copy.hashed(self._offset_bytes)
+        self._chain.withheld_places = WithheldPlaces(self._store)
+        self._offset_bytes, self._digest = self._copy.begin_bytes, b""
         self._mark: Mark | None = None
+        self._save_at_s = monotonic() + _SAVE_EVERY_S
+        if summary is not None:
+            take_up(self._chain, summary.head)
+            self._offset_bytes, self._digest = summary.head.mark.offset_bytes, summary.head.mark.digest
 
     def replay(self, progress: Progress | None = None, *, from_start: bool = False) -> None:
         """Verify the copy, and compare it with the checkpoint it was last checked against.
 
         Continues from the saved replay, if there is one: its state is checked against the same checkpoint,
-        and earlier blocks are compared by digest. `from_start` begins at the first block instead.
-        Raises VerificationError.
+        and earlier blocks are compared by digest if their file was written since. A damaged state is rebuilt.
+        `from_start` begins at the first block instead. Raises VerificationError.
         """
+        try:
+            self._replay(None if from_start else self._summary(), progress)
+        except StateDamaged as error:
+            self._rebuild(error, progress)
+        self._is_replayed = True
+
+    def _rebuild(self, error: StateDamaged, progress: Progress | None) -> None:
+        log_warning(f"warning: {error}; rebuilding the audit's state from the copy")
+        self._replay(None, progress)
+
+    def _replay(self, summary: Summary | None, progress: Progress | None) -> None:
+        if self._incoming is not None:
+            self._incoming.close()
+            self._incoming = None
+        if summary is None:
+            self._copy.state.delete()
+        self._begin(summary)
+        if summary is not None and summary.incoming_bytes:
+            self._resume(summary)
+            if self._incoming is not None:
+                return
         note = self._copy.note()
         known = None if note is None else self._opened(note)
-        frames = None if from_start or known is None else self._copy.replay()
-        if frames is not None:
-            # After an upgrade, begin at the first block.
-            with suppress(OtherVersion):
-                self._take_up(frames)
+        if known is not None and known.size <= self._chain.next_seq:
+            raise StateDamaged("the saved state is newer than the copy's checkpoint")
         for line in self._copy.blocks(self._offset_bytes):
-            if known is not None and self._chain.next_seq == known.size - 1:
-                self._mark_seal()
             self._append(line)
             if known is not None and self._chain.next_seq == known.size:
                 _compare(known, self._chain.tree.root())
+            self._save_if_due()
             if progress is not None:
                 progress(self._chain.next_seq)
         if known is not None and self._chain.next_seq < known.size:
             raise Incomplete("blocks of the copy", expected=f">= {known.size}", found=self._chain.next_seq)
         # They were checked before they were copied, under the roles of that time.
-        self._chain.withheld_places = WithheldPlaces()
+        self._chain.withheld_places.clear()
 
-    def _take_up(self, frames: Iterator[bytes]) -> None:
-        self._chain, at = restored(
-            frames,
-            self._ledger_id,
-            self._ledger.name,
-            SpilledPuts(),
-            reread=self._reread,
-            new_rows=SpilledRows,
-        )
-        self._digest = self._copy.hashed(at.offset_bytes)
-        if self._digest.digest() != at.digest:
-            raise Mismatch(
-                f"digest of the first {at.size} blocks of the copy",
-                expected=at.digest,
-                found=self._digest.digest(),
-            )
-        self._offset_bytes = at.offset_bytes
+    def _summary(self) -> Summary | None:
+        """The state to continue from. Raises Mismatch if the blocks that it covers were altered."""
+        if (frames := self._copy.replay()) is not None:  # An earlier version ran last.
+            if (at := mark_in(frames)) is not None and self._copy.note() is not None:
+                _compare_digest(at, self._copy.hashed(at.offset_bytes).digest())
+            return None
+        summary = self._copy.state.summary()
+        if summary is None or summary.head.ledger != self._ledger_id:
+            return None
+        if not summary.incoming_bytes and summary.stamp != self._copy.stamp:
+            at = summary.head.mark
+            if self._copy.size_bytes <= at.offset_bytes:
+                return None  # The checkpoint decides whether blocks are missing.
+            _compare_digest(at, reduce(_chained, islice(self._copy.blocks(), at.size), b""))
+        return summary
+
+    def _resume(self, summary: Summary) -> None:
+        """Take over the blocks that an interrupted run has verified, unless it has added them to the copy."""
+        if self._copy.size_bytes == summary.copy_bytes:
+            self._incoming = self._copy.incoming(summary.incoming_bytes)
+        size = self._chain.next_seq
+        lines = self._reread(0, size + 1)
+        digest, seal = reduce(_chained, islice(lines, size), b""), next(lines, b"")
+        if _chained(digest, seal) != summary.digest:
+            raise StateDamaged("the blocks of an interrupted run are missing or damaged")
+        if self._incoming is not None:
+            self._append(seal)
 
     def _reread(self, from_seq: int, to_seq: int) -> Iterator[bytes]:
         incoming = () if self._incoming is None else self._incoming.blocks()
         return islice(chain(self._copy.blocks(), incoming), from_seq, to_seq)
 
     def _append(self, line: bytes) -> None:
+        seals = self._chain.seals
+        self._mark = None
+        before = mark(self._chain, self._offset_bytes, self._digest) if b'"seal"' in line else None
         self._chain.append(line)
-        self._digest.update(line + b"\n")
+        if self._chain.seals > seals:
+            self._mark = before
+        self._digest = _chained(self._digest, line)
         self._offset_bytes += len(line) + 1
 
-    def _mark_seal(self) -> None:
-        self._mark = mark(self._chain, self._offset_bytes, self._digest.digest())
+    def _save_if_due(self) -> None:
+        if monotonic() >= self._save_at_s:
+            self._save()
+
+    def _save(self) -> None:
+        """Commit the state, if the last block is a seal."""
+        if self._mark is None:
+            return
+        if self._incoming is not None:
+            self._incoming.sync()
+        summary = Summary(
+            head=head_of(self._chain, self._mark),
+            store=self._store.saved(),
+            digest=self._digest,
+            stamp=self._copy.stamp,
+            copy_bytes=self._copy.size_bytes,
+            incoming_bytes=max(0, self._offset_bytes - self._copy.size_bytes),
+        )
+        self._copy.state.commit(summary)
+        self._copy.delete_replay()
+        self._save_at_s = monotonic() + _SAVE_EVERY_S
 
     def keep(self) -> None:
         """Save the replay beside the copy.
 
         Does nothing without a new checkpoint since the last time, or while blocks wait outside the copy.
         """
-        if self._incoming is None and self._mark is not None and self._chain.next_seq == self._mark.size + 1:
-            self._copy.keep_replay(saved(self._chain, self._mark))
+        if self._is_replayed and self._incoming is None:
+            self._save()
             self._mark = None
 
     async def follow_once(self, progress: Progress | None = None) -> AuditReport:
@@ -177,6 +240,15 @@ class Auditor:
         checks an erasure against holds and retention. Raises VerificationFailed, with evidence saved beside
         the copy, and other SteleErrors.
         """
+        if not self._is_replayed:
+            self.replay()
+        try:
+            return await self._follow(progress)
+        except StateDamaged as error:
+            self._rebuild(error, progress)
+            return await self._follow(progress)
+
+    async def _follow(self, progress: Progress | None) -> AuditReport:
         before = self._chain.next_seq
         for _ in range(_ROUNDS_MAX):
             if not await self._catch_up(progress):
@@ -261,7 +333,7 @@ class Auditor:
         """
         await self._ledger.prove_erasures(self._chain.erasures.awaited_claims())
         unmarked = await self._ledger.check_withheld(self._chain.withheld_places, self._chain.next_seq)
-        self._chain.withheld_places = WithheldPlaces()
+        self._chain.withheld_places.clear()
         return unmarked
 
     async def _read(self, signed: _Signed, incoming: Incoming, progress: Progress | None) -> None:
@@ -274,12 +346,11 @@ class Auditor:
             async for line in lines:
                 checkpoint = await signed.of_size(self._chain.next_seq + 1)
                 incoming.add(line)
-                if self._chain.next_seq == end - 1:
-                    self._mark_seal()
                 self._append(line)
                 if checkpoint is not None:
                     _compare(checkpoint, self._chain.tree.root())
                     self._checkpoints += 1
+                self._save_if_due()
                 if progress is not None:
                     progress(self._chain.next_seq)
         if self._chain.next_seq != end:
@@ -328,6 +399,16 @@ class _Signed:
             self._next = await anext(self._kept, None)
         self.note = self._next.note if self._next is not None and self._next.size == size else None
         return None if self.note is None else self._opened(self.note)
+
+
+def _chained(digest: bytes, line: bytes) -> bytes:
+    """The digest of a copy with one more block. Unlike a file's hash, a later run can continue it."""
+    return sha256(digest + line).digest()
+
+
+def _compare_digest(at: Mark, found: bytes) -> None:
+    if found != at.digest:
+        raise Mismatch(f"digest of the first {at.size} blocks of the copy", expected=at.digest, found=found)
 
 
 def _compare(signed: Checkpoint | SignedCheckpoint, root: bytes) -> None:

@@ -1,8 +1,9 @@
 """An auditor's copy of a journal: plain files in a directory with a lock.
 
 `journal.ndjson` has a line that names the ledger, then one block per line, as exported. Blocks are added only
-after they were checked against a signed checkpoint, which is then saved in `checkpoint.note`. `replay.state`
-is the saved state of the verification, which shortens the next one. `late-erasures.json` names the proved
+after they were checked against a signed checkpoint, which is then saved in `checkpoint.note`. `state.sqlite`
+is the saved state of the verification; versions up to 0.4.0 write `replay.state` instead.
+`late-erasures.json` names the proved
 erasure block of each content that was erased while it was copied. Data that contradicts a checkpoint is kept
 in the same directory as evidence. New files have mode 0600, because blocks can have contents.
 """
@@ -17,6 +18,7 @@ from pathlib import Path
 
 import msgspec
 
+from stele.audit.state_file import StateFile
 from stele.common.files import open_private, write_private
 from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
 
@@ -50,23 +52,31 @@ class JournalCopy:
         self._incoming = directory / "incoming.ndjson"
         self._note = directory / "checkpoint.note"
         self._replay = directory / "replay.state"
+        self.state = StateFile(directory / "state.sqlite")
         self._late = directory / "late-erasures.json"
         try:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._lock = (directory / "lock").open("ab")
             fcntl.flock(self._lock.fileno(), fcntl.LOCK_EX | fcntl.LOCK_NB)
-            self._incoming.unlink(missing_ok=True)
             if not self._journal.exists():
+                self.state.delete()
                 self._late.unlink(missing_ok=True)
                 write_private(self._journal, msgspec.json.encode(head) + b"\n")
             self._begin_bytes = self._check_head(head)
             self._cut_torn_line()
+            self.stamp: str | None = self._stamp()
+            """Differs after any write to the journal's file. None if another program wrote it meanwhile."""
         except OSError as error:
             raise CopyDamaged(f"cannot use {directory}: {error.strerror or error}") from error
 
     def close(self) -> None:
         """Release the copy for other processes."""
+        self.state.close()
         self._lock.close()
+
+    def _stamp(self) -> str:
+        found = self._journal.stat()
+        return f"{found.st_ino} {found.st_size} {found.st_mtime_ns} {found.st_ctime_ns}"
 
     @property
     def size_bytes(self) -> int:
@@ -135,24 +145,32 @@ class JournalCopy:
         """The frames saved by `keep_replay`, or None."""
         return self._frames() if self._replay.exists() else None
 
+    def delete_replay(self) -> None:
+        self._replay.unlink(missing_ok=True)
+
     def _frames(self) -> Iterator[bytes]:
         with self._replay.open("rb") as file:
             while len(size := file.read(4)) == 4:
                 yield file.read(min(int.from_bytes(size, "big"), EXPORT_LINE_SIZE_BYTES_MAX))
 
-    def incoming(self) -> Incoming:
-        """A file for new blocks until they are checked against a checkpoint."""
-        return Incoming(self._incoming)
+    def incoming(self, kept_bytes: int = 0) -> Incoming:
+        """A file for new blocks until they are checked against a checkpoint.
+
+        It begins with `kept_bytes` of an interrupted run's file.
+        """
+        return Incoming(self._incoming, kept_bytes)
 
     def accept(self, incoming: Incoming, note: str, late_erasures: Sequence[int] = ()) -> None:
         """Append verified blocks, and save the checkpoint that covers them, and their late erasures."""
         incoming.close()
         try:
+            is_untouched = self.stamp == self._stamp()
             with self._incoming.open("rb") as source, self._journal.open("ab") as file:
                 while piece := source.read(1 << 20):
                     file.write(piece)
                 file.flush()
                 os.fsync(file.fileno())
+            self.stamp = self._stamp() if is_untouched else None
             write_private(self._note, note.encode())
             # Written last, so that a crash cannot make the count of withheld contents too low.
             if late_erasures:
@@ -193,15 +211,22 @@ class JournalCopy:
                     end = start + newline + 1
                     break
                 end = start
-            file.truncate(end)
+            if end < self.size_bytes:
+                file.truncate(end)
 
 
 class Incoming:
     """New blocks that are not yet part of the copy."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, kept_bytes: int = 0) -> None:
         self._path = path
-        self._file = open_private(path)
+        path.touch(mode=0o600)
+        os.truncate(path, min(kept_bytes, path.stat().st_size))
+        self._file = path.open("ab")
+
+    def sync(self) -> None:
+        self._file.flush()
+        os.fsync(self._file.fileno())
 
     def add(self, line: bytes) -> None:
         self._file.write(line + b"\n")

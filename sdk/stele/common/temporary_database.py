@@ -23,7 +23,9 @@ def file_errors(what: str) -> Iterator[None]:
     """Raise OSError if the file that keeps `what` cannot be written or read."""
     try:
         yield
-    except sqlite3.OperationalError as error:
+    except (sqlite3.IntegrityError, sqlite3.ProgrammingError):
+        raise
+    except sqlite3.DatabaseError as error:
         raise OSError(
             f"cannot keep {what} in a temporary file: {error}; set TMPDIR to a writable directory with free "
             "space"

@@ -25,8 +25,8 @@ from stele.format.merkle import leaf_hash, root_of_leaves
 from stele.format.names import table_number
 from stele.format.times import format_time, parse_time
 from stele.journal.export_summary import Change, ExportSummary, decode_block
-from stele.journal.spilled_puts import SpilledPuts
 from stele.journal.spilled_rows import SpilledRows
+from stele.journal.spilled_store import spilled_store
 from stele.journal.verifying import VerifiedExport
 from stele.rules.errors import RuleBroken
 from stele.rules.holds import conceal, is_replaced
@@ -176,7 +176,7 @@ class EarlyEnd:
     def _verify(self, observer: Observer) -> None:
         """A cluster that refused an appended block would be left with an import that cannot finish."""
         report = self._export.report
-        chain = Chain(report.ledger, report.name, replaced=SpilledPuts(), new_rows=SpilledRows)
+        chain = Chain(report.ledger, report.name, store=spilled_store(), new_rows=SpilledRows)
         with observer.progress("verifying the end", "blocks", total=self._last.seq) as bar:
             for seq, line in enumerate(self.lines(self._read())):
                 try:

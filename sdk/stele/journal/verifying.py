@@ -19,7 +19,7 @@ from stele.common.errors import InputError
 from stele.common.observer import LOGGING, Meter, Observer, Warn, log_warning
 from stele.encryption import Identities
 from stele.journal.index_workers import IndexWorkers
-from stele.journal.spilled_puts import SpilledPuts
+from stele.journal.spilled_store import spilled_store
 from stele.load.sources import Source, opened
 from stele.verify.contents import rereading
 from stele.verify.errors import Incomplete
@@ -65,7 +65,7 @@ def _verified(
     first = next(lines, b"")
     head = ExportHead.parse(first)
     verifier = ExportVerifier(
-        key, replaced=SpilledPuts(), reread=rereading(journal.export), new_replay=workers.new_replay
+        key, store=spilled_store(), reread=rereading(journal.export), new_replay=workers.new_replay
     )
     with observer.progress("verifying", "blocks", total=head.to_seq) as bar:
         verifier.feed(first)
@@ -117,7 +117,7 @@ class VerifiedExport:
             self.report = verify_export(
                 self._recorded(source, bar),
                 trust,
-                replaced=SpilledPuts(),
+                store=spilled_store(),
                 reread=self._blocks if source.rewindable else None,
                 new_replay=workers.new_replay,
             )

@@ -7,7 +7,9 @@ from collections import Counter
 import msgspec
 
 from stele.format.names import table_name
+from stele.journal.spilled_store import spilled_store
 from stele.verify import shape
+from stele.verify.store import Map
 
 
 class TableChanges(msgspec.Struct, frozen=True):
@@ -30,18 +32,17 @@ class Writes:
     """Counts revisions. It remembers the deleted keys: a leaf does not say what its predecessor was."""
 
     def __init__(self) -> None:
-        self._deleted: dict[str, set[str]] = {}
+        self._deleted = Map(spilled_store().scratch, None, tuple[str, str], bool)
         self._counts: Counter[tuple[str, str]] = Counter()
 
     def append(self, leaf: shape.Leaf, *, is_counted: bool) -> None:
         """Process the next revision of the journal."""
-        deleted = self._deleted.setdefault(leaf.table, set())
+        place = leaf.table, leaf.key
         if leaf.op == "delete":
             kind = "delete"
-            deleted.add(leaf.key)
+            self._deleted[place] = True
         else:
-            kind = "insert" if leaf.version == 0 or leaf.key in deleted else "overwrite"
-            deleted.discard(leaf.key)
+            kind = "insert" if leaf.version == 0 or self._deleted.swap(place, None) else "overwrite"
         if is_counted:
             self._counts[leaf.table, kind] += 1
 

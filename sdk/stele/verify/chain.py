@@ -16,7 +16,7 @@ from stele.format.times import parse_time
 from stele.verify import shape
 from stele.verify.approvals import ApprovalHistory, RequiredSigners, signers_of_erasure
 from stele.verify.contents import Reread, current_contents, opened
-from stele.verify.corrections import Corrections, after, named_corrections
+from stele.verify.corrections import Corrections, EndedRetentions, after, named_corrections
 from stele.verify.erasures import Erasures
 from stele.verify.errors import BrokenChain, Malformed, Mismatch
 from stele.verify.history import CATALOGUE, History
@@ -27,6 +27,7 @@ from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
 from stele.verify.merkle import TreeBuilder, leaf_hash, root_of
 from stele.verify.replaced_puts import ReplacedPuts
 from stele.verify.state_map import StateReplay, StateRow
+from stele.verify.store import Store
 from stele.verify.withheld import WithheldPlaces
 
 _HASH_SIZE_BYTES = 32
@@ -57,30 +58,33 @@ class Chain:
         reread: Reread | None = None,
         new_rows: NewRows = dict,
         new_replay: NewReplay | None = None,
+        store: Store | None = None,
     ) -> None:
         """`ledger` is the ledger id in hex. `history`: remember every key (see History).
 
         `signers`: signatures that the reader demands of revisions. `replaced`: an empty store for History.
-        `reread`, `new_rows` and `new_replay` are those of `ExportVerifier`.
+        `reread`, `new_rows`, `new_replay` and `store` are those of `ExportVerifier`.
 
         Roots of the state and of indexes are recomputed only with `history` and if `first_seq` is 0.
         """
+        store = store or Store()
         self.ledger = ledger
         self.name = name
         self.next_seq = first_seq
         self.revisions = 0
         self.withheld = 0
-        self.withheld_places = WithheldPlaces()
+        self.withheld_places = WithheldPlaces(store.scratch)
         """Filled only with `history`, and not part of a saved state."""
         self.tree = TreeBuilder()
         self.first_at = ""
         self.last_at = ""
-        self.history = History(first_seq, replaced) if history else None
-        self.erasures = Erasures()
+        self.history = History(first_seq, replaced, store) if history else None
+        self.erasures = Erasures(store)
         self.approvals = ApprovalHistory(ledger, signers, first_seq)
-        self.lifetimes = Lifetimes(self.approvals)
+        self.approvals.ended_retentions = EndedRetentions(store)
+        self.lifetimes = Lifetimes(self.approvals, store)
         """Filled only with `history`."""
-        self.state = StateReplay(ledger) if history and first_seq == 0 else None
+        self.state = StateReplay(ledger, store) if history and first_seq == 0 else None
         self.indexes = IndexRoots(self.history, new_rows, new_replay) if self.history and self.state else None
         self._reread = reread
         self.corrections: Corrections = ()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from hashlib import sha256
 from itertools import islice
@@ -18,6 +17,7 @@ from stele.verify.history import History
 from stele.verify.index_replay import Content
 from stele.verify.merkle import leaf_hash
 from stele.verify.state_map import StateReplay, StateRow
+from stele.verify.store import Map
 
 Reread: TypeAlias = Callable[[int, int], Iterable[bytes]]
 """Returns the lines of the blocks `from_seq` to `to_seq` (exclusive) again. They need not be trusted."""
@@ -41,7 +41,9 @@ def current_contents(
     if reread is None:
         yield from ((key, None) for key, _ in history.newest_puts(table_id))
         return
-    wanted = Counter(seq for _, seq in history.newest_puts(table_id))
+    wanted = Map(history.store.scratch, None, int, int)
+    for _, seq in history.newest_puts(table_id):
+        wanted[seq] = wanted.get(seq, 0) + 1
     if not wanted:
         return
     for seq, line in enumerate(reread(min(wanted), max(wanted) + 1), min(wanted)):

@@ -6,7 +6,6 @@ corrections, so a proof, which contains a seal, cannot hide one.
 
 from __future__ import annotations
 
-from array import array
 from collections.abc import Iterator, Sequence
 from typing import TypeAlias
 
@@ -15,6 +14,7 @@ from msgspec import UnsetType
 from stele.format.times import parse_time
 from stele.verify import shape
 from stele.verify.errors import BrokenChain, Malformed, Mismatch
+from stele.verify.store import Pairs, Store
 
 Corrections: TypeAlias = tuple[tuple[int, str], ...]
 """Block and time of each correction, as in block headers. Both ascend."""
@@ -26,15 +26,14 @@ class EndedRetentions:
     None can be forgotten, because a correction may go back to any time. Each takes 16 bytes.
     """
 
-    def __init__(self) -> None:
-        self._numbers = array("q")
+    def __init__(self, store: Store | None = None) -> None:
+        self._pairs = Pairs(store or Store(), "ended retentions")
 
     def add(self, seq: int, ended_at_us: int) -> None:
-        self._numbers.extend((seq, ended_at_us))
+        self._pairs.add(seq, ended_at_us)
 
     def __iter__(self) -> Iterator[tuple[int, int]]:
-        numbers = iter(self._numbers)
-        return zip(numbers, numbers, strict=True)
+        return iter(self._pairs)
 
     def early(self, corrections: Corrections) -> tuple[int, ...]:
         """The erasure blocks that a later correction has moved inside the retention."""

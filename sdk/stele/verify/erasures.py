@@ -8,6 +8,7 @@ from msgspec import UNSET
 
 from stele.verify import shape
 from stele.verify.errors import BrokenChain, Malformed, Mismatch
+from stele.verify.store import Map, Store
 
 
 class Erasures:
@@ -16,32 +17,40 @@ class Erasures:
     It keeps an entry for each erased revision until it reads its erasure block.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, store: Store | None = None) -> None:
+        store = store or Store()
         self.erased = 0
         """Revisions shown as erased so far."""
-        # erasure block -> (table id, key) -> versions that name this block as their erasure.
-        self._awaited: dict[int, dict[tuple[str, str], list[int]]] = {}
-        self.newest_put_at: dict[int, str] = {}
+        self._counts = Map(store, "counts of claims", int, int)
+        self._claims = Map(store, "claims", tuple[int, int], tuple[str, str, int])
+        """By erasure block and a running number: the table id, key and version that name this block."""
+        self.newest_put_at = Map(store, "times of claims", int, str)
         """For each awaited erasure block, the time of the newest content that it has erased."""
 
     def awaited_claims(self) -> list[tuple[int, str, str, list[int]]]:
         """Erased revisions without their erasure block: (block, table id, key, versions)."""
-        return [
-            (seq, table, key, versions)
-            for seq, places in self._awaited.items()
-            for (table, key), versions in places.items()
-        ]
+        versions: dict[tuple[int, str, str], list[int]] = {}
+        if self._claims:
+            for (seq, _), (table, key, version) in sorted(self._claims.items()):
+                versions.setdefault((seq, table, key), []).append(version)
+        return [(*place, each) for place, each in versions.items()]
 
     def restore(self, erased: int, claims: Sequence[tuple[int, str, str, list[int]]]) -> None:
         """Restore the state from `erased` and `awaited_claims`."""
         self.erased = erased
         for seq, table, key, versions in claims:
-            self._awaited.setdefault(seq, {})[table, key] = versions
+            for version in versions:
+                self._await(seq, table, key, version)
+
+    def _await(self, seq: int, table: str, key: str, version: int) -> None:
+        count = self._counts.find(seq) or 0
+        self._claims[seq, count] = table, key, version
+        self._counts[seq] = count + 1
 
     @property
     def awaited(self) -> int:
         """The number of erased revisions whose erasure block was not read yet."""
-        return sum(len(versions) for places in self._awaited.values() for versions in places.values())
+        return len(self._claims)
 
     def claim(self, revision: shape.Revision, header: shape.Header, index: int) -> None:
         """Record a revision that is shown as erased, in the block with this header.
@@ -55,8 +64,7 @@ class Erasures:
             raise BrokenChain(
                 f"block {seq}: revision {index}: erased", expected=f"> {seq}", found=revision.erased
             )
-        places = self._awaited.setdefault(revision.erased, {})
-        places.setdefault((revision.leaf.table, revision.leaf.key), []).append(revision.leaf.version)
+        self._await(revision.erased, revision.leaf.table, revision.leaf.key, revision.leaf.version)
         self.erased += 1
         if revision.leaf.op == "put":
             self.newest_put_at[revision.erased] = max(header.at, self.newest_put_at.get(revision.erased, ""))
@@ -69,7 +77,7 @@ class Erasures:
         erasure = block.info.erasure
         if (block.header.kind == "erasure") != isinstance(erasure, shape.Erasure):
             raise Malformed(f"block {seq}: an erasure belongs to the information of its own kind of block")
-        claims = self._awaited.pop(seq, {})
+        claims = self._counts.find(seq) or 0
         if not isinstance(erasure, shape.Erasure):
             if claims:
                 raise Mismatch(f"block {seq}: kind", expected="erasure", found=block.header.kind)
@@ -77,9 +85,9 @@ class Erasures:
         if block.header.revision_count:
             raise Mismatch(f"block {seq}: revision_count", expected=0, found=block.header.revision_count)
         _check_ranges(erasure, seq)
-        for (table, key), versions in claims.items():
-            for version in versions:
-                check_named(erasure, table, key, version, seq)
+        self._counts.pop(seq, None)
+        for number in range(claims):
+            check_named(erasure, *self._claims.pop((seq, number)), seq)
 
 
 def _check_ranges(erasure: shape.Erasure, seq: int) -> None:

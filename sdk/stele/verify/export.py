@@ -33,6 +33,7 @@ from stele.verify.note import VerifierKey, open_note
 from stele.verify.origin import Origin
 from stele.verify.policy import TrustPolicy
 from stele.verify.replaced_puts import ReplacedPuts
+from stele.verify.store import Store
 from stele.verify.withheld import LateErasure, WithheldPlaces
 
 _LEDGER_ID_SIZE_BYTES = 16
@@ -97,6 +98,7 @@ def verify_export(
     reread: Reread | None = None,
     new_rows: NewRows = dict,
     new_replay: NewReplay | None = None,
+    store: Store | None = None,
     progress: Callable[[int, int], None] | None = None,
 ) -> ExportReport:
     """Verify an export, given its lines in order.
@@ -114,6 +116,7 @@ def verify_export(
         reread=reread,
         new_rows=new_rows,
         new_replay=new_replay,
+        store=store,
     )
     for line in lines:
         verifier.feed(line)
@@ -130,9 +133,8 @@ class ExportVerifier:
     it is checked against its signed checkpoint. With None only its inner consistency is checked, which shows
     damage but not forgery. `ledger_id` (32 hex digits) is the ledger expected, if known.
 
-    Memory: one line at a time, and with `history` one entry per key (see `stele.verify.history`) and 16 bytes
-    per withheld revision. Also one entry per replaced put, unless `replaced` is a new
-    `stele.journal.spilled_puts.SpilledPuts`, which keeps them in a temporary file. Likewise, the trees of
+    Memory grows with the journal, unless `store` is a new `stele.journal.spilled_store.spilled_store()`,
+    which keeps what exceeds its budget in a temporary file. Likewise, the trees of
     provable indexes are in memory unless `new_rows` is `stele.journal.spilled_rows.SpilledRows`, or
     `new_replay` keeps them elsewhere (`stele.journal.index_workers`).
 
@@ -150,6 +152,7 @@ class ExportVerifier:
         reread: Reread | None = None,
         new_rows: NewRows = dict,
         new_replay: NewReplay | None = None,
+        store: Store | None = None,
     ) -> None:
         self._trust = trust if trust is None or isinstance(trust, VerifierKey) else policy_of(trust)
         self._ledger_id = ledger_id
@@ -158,6 +161,7 @@ class ExportVerifier:
         self._reread = reread
         self._new_rows = new_rows
         self._new_replay = new_replay
+        self._store = store
         self._begun: tuple[shape.ExportStart, Chain, Checkpoint | None] | None = None
         self.unknown: UnknownForm | None = None
         """The first unknown record. Only hashes are checked from there on, and `finish` raises an error."""
@@ -196,6 +200,7 @@ class ExportVerifier:
                 reread=self._reread,
                 new_rows=self._new_rows,
                 new_replay=self._new_replay,
+                store=self._store,
             )
             self._begun = start, chain, signed
             return

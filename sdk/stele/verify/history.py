@@ -7,28 +7,32 @@ from typing import Final
 
 from stele.format.names import make_table_id, match_table_id
 from stele.verify.errors import BrokenChain
-from stele.verify.limits import SEQ_MAX
 from stele.verify.replaced_puts import ReplacedPuts
 from stele.verify.shape import Erasure, Leaf
+from stele.verify.store import Map, Store
 
 CATALOGUE: Final = "$tables@0"
 """The table of tables. Its documents have the tables' names as keys."""
 
-_UNIT = SEQ_MAX + 1
+_Newest = tuple[int, int, int | None]
+"""The version and block of a key's newest revision, and its time if it is a put."""
 
 
 class History:
     """Checks that a key's versions are consecutive, and remembers when they were put.
 
-    `prev_seq` must name the previous one's block. It keeps one entry for each key ever written: 80 to 145
-    bytes (while a dict grows) plus the key's text, so 10 million keys of 20 characters take about 1.7 GB.
+    `prev_seq` must name the previous one's block.
     """
 
-    def __init__(self, first_seq: int, replaced: ReplacedPuts | None = None) -> None:
+    def __init__(
+        self, first_seq: int, replaced: ReplacedPuts | None = None, store: Store | None = None
+    ) -> None:
         self._first_seq = first_seq
-        # table id -> key -> its newest revision (see _packed). One int is smaller than a tuple.
-        self._newest: dict[str, dict[str, int]] = {}
-        self.replaced = replaced or ReplacedPuts()
+        self.store = store or Store()
+        self._newest: dict[str, Map[str, _Newest]] = {}
+        for table in self.store.names("keys/"):
+            self._keys_of(table)
+        self.replaced = replaced or ReplacedPuts(self.store)
         self._tables = {CATALOGUE}
 
     @property
@@ -44,23 +48,23 @@ class History:
     def newest(self) -> Iterator[tuple[str, str, int, int, int | None]]:
         """(table id, key, version, block, time if it is a put) of the newest revision of every key."""
         for table, keys in self._newest.items():
-            for key, packed in keys.items():
-                yield table, key, *_unpacked(packed)
+            for key, found in keys.items():
+                yield table, key, *found
 
     def has_keys(self, table: str) -> bool:
         return table in self._newest
 
     def newest_put(self, table: str, key: str) -> tuple[int, int] | None:
         """The version and block of a key's newest revision; None unless it is a put."""
-        if (packed := self._newest.get(table, {}).get(key)) is None:
+        if (found := self._find(table, key)) is None:
             return None
-        version, seq, put_at_us = _unpacked(packed)
+        version, seq, put_at_us = found
         return None if put_at_us is None else (version, seq)
 
     def newest_puts(self, table: str) -> Iterator[tuple[str, int]]:
         """The keys of a table whose newest revision is a put, each with its block."""
-        for key, packed in self._newest.get(table, {}).items():
-            _, seq, put_at_us = _unpacked(packed)
+        for key, found in self._newest[table].items() if table in self._newest else ():
+            _, seq, put_at_us = found
             if put_at_us is not None:
                 yield key, seq
 
@@ -69,7 +73,15 @@ class History:
         self._tables.update(tables)
 
     def restore_key(self, table: str, key: str, version: int, seq: int, put_at_us: int | None) -> None:
-        self._newest.setdefault(table, {})[key] = _packed(version, seq, put_at_us)
+        self._keys_of(table)[key] = version, seq, put_at_us
+
+    def _keys_of(self, table: str) -> Map[str, _Newest]:
+        if table not in self._newest:
+            self._newest[table] = Map(self.store, f"keys/{table}", str, _Newest)
+        return self._newest[table]
+
+    def _find(self, table: str, key: str) -> _Newest | None:
+        return self._newest[table].find(key) if table in self._newest else None
 
     def append(self, leaf: Leaf, seq: int, at_us: int) -> None:
         """Check and record the next revision, which is in block `seq`. Raises BrokenChain."""
@@ -78,29 +90,28 @@ class History:
         keys = self._newest.get(leaf.table)
         if keys is None:
             self._check_table(leaf.table, seq)
-            keys = self._newest[leaf.table] = {}
-        before = keys.get(leaf.key)
+            keys = self._keys_of(leaf.table)
+        before = keys.swap(leaf.key, (leaf.version, seq, at_us if leaf.op == "put" else None))
         if before is None:
             self._check_first(leaf, seq)
         else:
-            version, prev_seq, put_at_us = _unpacked(before)
+            version, prev_seq, put_at_us = before
             if leaf.version != version + 1:
                 raise BrokenChain(_where(leaf, seq, "version"), expected=version + 1, found=leaf.version)
             if leaf.prev_seq != prev_seq:
                 raise BrokenChain(_where(leaf, seq, "prev_seq"), expected=prev_seq, found=leaf.prev_seq)
             if put_at_us is not None:
                 self.replaced.add((leaf.table, leaf.key, version, put_at_us))
-        keys[leaf.key] = _packed(leaf.version, seq, at_us if leaf.op == "put" else None)
 
     def erased_put_at_us(self, erasure: Erasure, seq: int) -> int | None:
         """The latest time of the puts that block `seq` erases; None if none of them was read.
 
         Raises BrokenChain if it names a version that was never written.
         """
-        packed = self._newest.get(erasure.table, {}).get(erasure.key)
-        if packed is None and self._first_seq:
+        found = self._find(erasure.table, erasure.key)
+        if found is None and self._first_seq:
             return None  # It may have been written before the first block of the export.
-        newest, _, put_at_us = (-1, 0, None) if packed is None else _unpacked(packed)
+        newest, _, put_at_us = (-1, 0, None) if found is None else found
         named = erasure.versions[-1][1]
         if named > newest:
             raise BrokenChain(
@@ -129,17 +140,6 @@ class History:
         """Check that a key's first revision is version 0. Skipped if earlier blocks were left out."""
         if leaf.version != 0 and (leaf.prev_seq is None or leaf.prev_seq >= self._first_seq):
             raise BrokenChain(_where(leaf, seq, "version"), expected=0, found=leaf.version)
-
-
-def _packed(version: int, seq: int, put_at_us: int | None) -> int:
-    put = 0 if put_at_us is None else put_at_us * 2 + 1
-    return (put * _UNIT + version) * _UNIT + seq
-
-
-def _unpacked(packed: int) -> tuple[int, int, int | None]:
-    rest, seq = divmod(packed, _UNIT)
-    put, version = divmod(rest, _UNIT)
-    return version, seq, put // 2 if put else None
 
 
 def _where(leaf: Leaf, seq: int, what: str) -> str:

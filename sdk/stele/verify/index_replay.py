@@ -13,6 +13,7 @@ from stele.rules.errors import RuleBroken
 from stele.rules.index_layout import Document
 from stele.rules.provable import Provable
 from stele.verify.errors import Mismatch
+from stele.verify.store import Map, Store
 
 _PENDING_DOCUMENTS_MAX = 10_000
 _decode_batch = msgspec.msgpack.Decoder(dict[str, bytes]).decode
@@ -84,20 +85,24 @@ class IndexReplay:
         self._created_seq = created_seq
         self._new_rows = new_rows
         self._pending = TreeChanges()
-        self._hidden: set[str] = set()
+        self.keep_in(Store())
+
+    def keep_in(self, store: Store) -> None:
+        """Choose the store for the keys that are not in the tree. Call it before `add`."""
+        self._hidden = Map(store, None, str, bool)
         """Documents whose content is not shown."""
-        self.unfit: set[str] = set()
+        self.unfit = Map(store, None, str, bool)
         """Documents that the index cannot hold: their block replaces them, or the build has failed."""
 
     def add(self, provable: Provable, key: str, content: Content | None) -> None:
         """Add a document that is not in the index; None is erased or withheld content."""
         if content is None:
-            self._hidden.add(key)
+            self._hidden[key] = True
             return
         try:
             tree_key, amount = provable.entry(key, Document(content.payload))
         except RuleBroken:
-            self.unfit.add(key)
+            self.unfit[key] = True
             return
         added = self._pending.added
         added[key] = tree_key, str(amount), tag_of(content.salt, content.leaf_hash, self._created_seq)
@@ -107,9 +112,9 @@ class IndexReplay:
     def remove(self, key: str) -> None:
         """Remove a document that was added."""
         if key in self.unfit:
-            self.unfit.remove(key)
+            del self.unfit[key]
         elif key in self._hidden:
-            self._hidden.remove(key)
+            del self._hidden[key]
         elif self._pending.added.pop(key, None) is None:
             self._pending.removed.append(key)
             if len(self._pending.removed) >= _PENDING_DOCUMENTS_MAX:

@@ -17,6 +17,7 @@ from stele.verify.catalogue import rules_checked
 from stele.verify.errors import Incomplete, Malformed, Mismatch
 from stele.verify.history import History
 from stele.verify.index_replay import Content, IndexReplay, NewReplay, NewRows
+from stele.verify.store import Map
 
 Contents: TypeAlias = Callable[[str], Iterable[tuple[str, Content | None]]]
 """Given a table's id, each key whose newest revision is a put, with its content if that is shown."""
@@ -75,20 +76,24 @@ class IndexRoots:
         """By the id of a roots table and the key; None if withheld."""
         self._rewritten: set[str] = set()
         """The keys of the roots that were put since the last seal."""
-        self._erased: dict[str, set[str]] = {}
+        self._erased: dict[str, Map[str, bool]] = {}
         """By table id, the keys whose newest revision is an erased put. Any table may get an index later."""
         self.tables: set[str] = set()
         """The ids of the tables whose revisions `append` needs."""
         self.counts = NO_ROOTS
+        for table_id in history.store.names("erased/"):
+            self._erased_in(table_id)
 
-    def saved(self) -> SavedRoots:
-        """The state. Call it just after a seal."""
-        return SavedRoots(self.counts, self._documents, self._erased)
+    def saved(self, *, with_keys: bool = True) -> SavedRoots:
+        """The state, with or without the part that the store has. Call it just after a seal."""
+        erased = {table_id: set(keys) for table_id, keys in self._erased.items() if with_keys}
+        return SavedRoots(self.counts, self._documents, erased)
 
     def restore(self, saved: SavedRoots, tables: Iterable[Table], seq: int) -> None:
         """Continue at the seal in block `seq`, after the history was restored."""
-        self.counts, self._documents, self._erased = saved.counts, saved.documents, saved.erased
-        self.tables.update(saved.erased)
+        self.counts, self._documents = saved.counts, saved.documents
+        for table_id, keys in saved.erased.items():
+            self._erased_in(table_id).update(dict.fromkeys(keys, True))
         for table in tables:
             self.change_table(table, seq)
         for index in self._all():
@@ -111,7 +116,7 @@ class IndexRoots:
             if definition.roots not in self._documents:
                 raise Malformed(f"block {seq}: {index} names {definition.roots!r}, not a roots table")
             if not self._history.has_keys(table.id):
-                index.replay = self._new_replay(definition.created_seq)
+                index.replay = self._empty_replay(definition.created_seq)
             self._indexes.setdefault(table.id, []).append(index)
             self.tables.add(table.id)
 
@@ -121,7 +126,7 @@ class IndexRoots:
             self._write_root(leaf, seq, content)
             return
         if leaf.key in self._erased.get(leaf.table, ()):
-            self._erased[leaf.table].remove(leaf.key)
+            del self._erased[leaf.table][leaf.key]
         elif (replaced := self._history.newest_put(leaf.table, leaf.key)) is not None:
             self._remove(leaf.table, leaf.key, replaced[1])
         if leaf.op == "put":
@@ -137,10 +142,7 @@ class IndexRoots:
         newest = self._history.newest_put(erasure.table, erasure.key)
         if newest is None or newest[0] != erasure.versions[-1][1]:
             return
-        erased = self._erased.setdefault(erasure.table, set())
-        if erasure.key not in erased:
-            erased.add(erasure.key)
-            self.tables.add(erasure.table)
+        if not self._erased_in(erasure.table).swap(erasure.key, True):
             self._remove(erasure.table, erasure.key, newest[1])
 
     def seal(self, seq: int, contents: Contents) -> None:
@@ -159,6 +161,17 @@ class IndexRoots:
                 raise Incomplete(f"block {seq}: the root of {index} was deleted")
             index.differences = 0
         self._rewritten.clear()
+
+    def _erased_in(self, table_id: str) -> Map[str, bool]:
+        if table_id not in self._erased:
+            self._erased[table_id] = Map(self._history.store, f"erased/{table_id}", str, bool)
+            self.tables.add(table_id)
+        return self._erased[table_id]
+
+    def _empty_replay(self, created_seq: int) -> IndexReplay:
+        replay = self._new_replay(created_seq)
+        replay.keep_in(self._history.store.scratch)
+        return replay
 
     def _all(self) -> Iterator[_Index]:
         return (index for indexes in self._indexes.values() for index in indexes)
@@ -202,7 +215,7 @@ class IndexRoots:
     def _replay(self, index: _Index, seq: int, contents: Contents) -> IndexReplay:
         replay = index.replay
         if replay is None:
-            replay = index.replay = self._new_replay(index.definition.created_seq)
+            replay = index.replay = self._empty_replay(index.definition.created_seq)
             erased = self._erased.get(index.table_id, ())
             for key, content in contents(index.table_id):
                 if key not in erased:

@@ -15,6 +15,7 @@ from stele.rules.table import Table
 from stele.verify import shape
 from stele.verify.approvals import ApprovalHistory
 from stele.verify.catalogue import rules_checked
+from stele.verify.store import Map, Store
 
 SavedRow = tuple[str, str, bytes | list[tuple[int, int]]]
 
@@ -22,17 +23,15 @@ _decode_owners = msgspec.msgpack.Decoder(list[Owner]).decode
 
 
 class Lifetimes:
-    """The `Facts` of `stele.rules.system` for the blocks that were read.
+    """The `Facts` of `stele.rules.system` for the blocks that were read."""
 
-    Its memory grows with the contexts, the files and the erased documents.
-    """
-
-    def __init__(self, rules: ApprovalHistory) -> None:
+    def __init__(self, rules: ApprovalHistory, store: Store | None = None) -> None:
+        store = store or Store()
         self._rules = rules
         self.protection = rules.protection
-        self._owners: dict[tuple[str, str], bytes] = {}
+        self._owners = Map(store, "owners", tuple[str, str], bytes)
         """Encoded, for each context, manifest and record of an upload that is not erased."""
-        self._erased: dict[tuple[str, str], list[tuple[int, int]]] = {}
+        self._erased = Map(store, "erased versions", tuple[str, str], list[tuple[int, int]])
         self.unkept_contexts = 0
         """How many contexts were erased under a hold or retention, as version 0.2.0 allowed."""
 
@@ -53,7 +52,7 @@ class Lifetimes:
         place, at_us = (erasure.table, erasure.key), parse_time(header.at)
         if self._kind(erasure.table) is None:
             if self._owners:
-                self._erased.setdefault(place, []).extend(erasure.versions)
+                self._erased[place] = [*self._erased.get(place, ()), *erasure.versions]
             return
         with rules_checked(f"block {header.seq} erases too early"):
             check_file_ended(*place, self)

@@ -42,12 +42,12 @@ class Mark(msgspec.Struct, frozen=True):
     offset_bytes: int
     """The offset of the seal in the file from which the blocks are read."""
     digest: bytes
-    """SHA-256 of that file up to this offset."""
+    """A digest of that file up to this offset."""
     corrections: tuple[tuple[int, str], ...]
     withheld: int = 0
 
 
-class _Head(msgspec.Struct, frozen=True, array_like=True):
+class Head(msgspec.Struct, frozen=True, array_like=True):
     stele_saved: int
     ledger: str
     name: str
@@ -79,7 +79,7 @@ _Row = TypeVar("_Row")
 _Key = tuple[str, str, int, int, int | None]
 _encode = msgspec.msgpack.Encoder().encode
 _decode_version = msgspec.msgpack.Decoder(_Version).decode
-_decode_head = msgspec.msgpack.Decoder(_Head).decode
+_decode_head = msgspec.msgpack.Decoder(Head).decode
 _decode_keys = msgspec.msgpack.Decoder(list[_Key]).decode
 _decode_puts = msgspec.msgpack.Decoder(list[ReplacedPut]).decode
 _decode_ended = msgspec.msgpack.Decoder(list[tuple[int, int]]).decode
@@ -113,25 +113,9 @@ def saved(chain: Chain, marked: Mark) -> Iterator[bytes]:
     Call it just after appending the seal that follows `marked`. Raises Malformed for a chain without history,
     or one with further blocks.
     """
-    if not (chain.history and chain.state and chain.indexes) or chain.next_seq != marked.size + 1:
-        raise Malformed("a replay can only be saved just after the seal for which it was marked")
-    erasures = chain.erasures
-    head = _Head(
-        _VERSION,
-        chain.ledger,
-        chain.name,
-        marked,
-        chain.history.tables,
-        erasures.erased,
-        erasures.awaited_claims(),
-        chain.approvals.tables,
-        chain.approvals.unsigned_releases,
-        chain.approvals.keep_days,
-        erasures.newest_put_at,
-        chain.indexes.saved(),
-        chain.approvals.opened_holds,
-        chain.lifetimes.unkept_contexts,
-    )
+    head = head_of(chain, marked, with_keys=True)
+    if chain.history is None or chain.state is None:
+        raise Malformed("a chain without history cannot be saved")
     digest = hashlib.sha256()
     puts, ended = iter(chain.history.replaced), iter(chain.approvals.ended_retentions)
     lifetimes = chain.lifetimes.saved()
@@ -141,7 +125,41 @@ def saved(chain: Chain, marked: Mark) -> Iterator[bytes]:
     yield digest.digest()
 
 
-def _frames(head: _Head, *sections: Iterator[object]) -> Iterator[bytes]:
+def head_of(chain: Chain, marked: Mark, *, with_keys: bool = False) -> Head:
+    """The state that the chain's store lacks. Call it when `saved` may be called."""
+    if not (chain.history and chain.state and chain.indexes) or chain.next_seq != marked.size + 1:
+        raise Malformed("a replay can only be saved just after the seal for which it was marked")
+    erasures = chain.erasures
+    return Head(
+        _VERSION,
+        chain.ledger,
+        chain.name,
+        marked,
+        chain.history.tables,
+        erasures.erased,
+        erasures.awaited_claims() if with_keys else [],
+        chain.approvals.tables,
+        chain.approvals.unsigned_releases,
+        chain.approvals.keep_days,
+        dict(erasures.newest_put_at) if with_keys else {},
+        chain.indexes.saved(with_keys=with_keys),
+        chain.approvals.opened_holds,
+        chain.lifetimes.unkept_contexts,
+    )
+
+
+def mark_in(frames: Iterable[bytes]) -> Mark | None:
+    """The mark of saved frames; None if they are damaged or of another version."""
+    digest, first, last = hashlib.sha256(), b"", b""
+    for frame in frames:
+        digest.update(last)
+        first, last = first or frame, frame
+    if last != digest.digest() or _decode_version(first).stele_saved != _VERSION:
+        return None
+    return _decode_head(first).mark
+
+
+def _frames(head: Head, *sections: Iterator[object]) -> Iterator[bytes]:
     yield _encode(head)
     for rows in sections:
         while some := list(islice(rows, SAVED_ROWS_PER_FRAME_MAX)):
@@ -182,7 +200,6 @@ def restored(
         head = _decode_head(first)
         if (head.ledger, head.name) != (ledger, name):
             raise Mismatch("journal of the replay that was kept", expected=ledger, found=head.ledger)
-        history.restore(head.tables)
         for key in _section(following, _decode_keys):
             history.restore_key(*key)
         for bucket in _section(following, _decode_buckets):
@@ -197,7 +214,7 @@ def restored(
         raise Malformed(f"the replay that was kept cannot be read: {error}") from None
     if next(waiting, b"") != digest.digest():
         raise Mismatch("digest of the replay that was kept")
-    _take_up(chain, head)
+    take_up(chain, head)
     _compare(chain)
     return chain, head.mark
 
@@ -207,7 +224,10 @@ def _section(following: Callable[[], bytes], decode: Callable[[bytes], list[_Row
         yield from rows
 
 
-def _take_up(chain: Chain, head: _Head) -> None:
+def take_up(chain: Chain, head: Head) -> None:
+    """Continue before the seal of `head`, with a new chain that has the keys of that time."""
+    if chain.history is not None:
+        chain.history.restore(head.tables)
     at = head.mark
     tree = TreeBuilder.restored(at.size, at.subtrees)
     chain.restore(tree, at.previous, at.first_at, at.last_at, at.corrections)
@@ -217,7 +237,7 @@ def _take_up(chain: Chain, head: _Head) -> None:
     chain.approvals.unsigned_releases = head.unsigned_releases
     chain.approvals.opened_holds = head.opened_holds
     chain.lifetimes.unkept_contexts = head.unkept_contexts
-    chain.erasures.newest_put_at = head.newest_put_at
+    chain.erasures.newest_put_at.update(head.newest_put_at)
     if chain.indexes is not None:
         chain.indexes.restore(head.roots, head.catalogue.values(), at.size)
 

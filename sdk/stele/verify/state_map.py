@@ -13,11 +13,13 @@ from functools import lru_cache
 from hashlib import sha256
 from typing import Final, NamedTuple
 
+import msgspec
 from msgspec import UnsetType
 
 from stele.verify import shape
 from stele.verify.errors import InvalidProof, Malformed
 from stele.verify.limits import BUCKET_DEPTH_MAX, BUCKET_ROWS_MAX, TABLES_CACHED_MAX
+from stele.verify.store import Store
 
 _ROW_SIZE_BYTES: Final = 80
 _HASH_SIZE_BYTES: Final = 32
@@ -158,113 +160,120 @@ def _check_root(node: bytes, path: int, siblings: bytes, state_root: bytes) -> N
         raise InvalidProof("state proof: root", expected=state_root, found=node)
 
 
-class _Node:
-    """A node of the replayed tree: a bucket with sorted rows, or four children.
+_Subtree = bytes | int
+"""The sorted rows of a bucket, or the page with the hashes and subtrees of four children."""
 
-    Its hash is None after a change below it.
-    """
+_encode = msgspec.msgpack.Encoder().encode
+_decode_node = msgspec.msgpack.Decoder(tuple[list[bytes], list[_Subtree]]).decode
+_decode_top = msgspec.msgpack.Decoder(tuple[bytes, _Subtree]).decode
 
-    __slots__ = ("children", "hashed", "rows")
 
-    def __init__(self, rows: list[bytes]) -> None:
-        self.rows = rows
-        self.children: list[_Node] = []
-        self.hashed: bytes | None = None
+def _split(rows: bytes) -> list[bytes]:
+    return [rows[start : start + _ROW_SIZE_BYTES] for start in range(0, len(rows), _ROW_SIZE_BYTES)]
 
-    def put(self, row: bytes, depth: int) -> None:
-        """Insert a row, replacing an older one of the same key."""
-        node = self
-        node.hashed = None
-        while node.children:
-            node = node.children[row[depth >> 3] >> (6 - depth % 8) & 3]
-            node.hashed = None
-            depth += 2
-        place, rows = row[:_HASH_SIZE_BYTES], node.rows
-        at = bisect_left(rows, place)
-        if at < len(rows) and rows[at].startswith(place):
-            rows[at] = row
+
+def _merged(bucket: bytes, rows: list[bytes]) -> list[bytes]:
+    """The rows of a bucket, with sorted newer ones."""
+    if not bucket:
+        return rows
+    merged = _split(bucket)
+    for row in rows:
+        place = row[:_HASH_SIZE_BYTES]
+        at = bisect_left(merged, place)
+        if at < len(merged) and merged[at].startswith(place):
+            merged[at] = row
         else:
-            rows.insert(at, row)
-            node.divide(depth)
-
-    def divide(self, depth: int) -> None:
-        if len(self.rows) <= BUCKET_ROWS_MAX:
-            return
-        quarters: list[list[bytes]] = [[], [], [], []]
-        for row in self.rows:
-            path = int.from_bytes(row[:_HASH_SIZE_BYTES], "big")
-            quarters[path >> (_HASH_BITS - 2 - depth) & 3].append(row)
-        self.rows = []
-        self.children = [_Node(rows) for rows in quarters]
-        for child in self.children:
-            child.divide(depth + 2)
-
-    def root(self, depth: int) -> bytes:
-        if self.hashed is None:
-            if self.children:
-                below = b"".join([child.hashed or child.root(depth + 2) for child in self.children])
-                self.hashed = sha256(b"\x03" + below).digest()
-            else:
-                self.hashed = _bucket(b"".join(self.rows), depth)
-        return self.hashed
-
-    def buckets(self) -> Iterator[list[bytes]]:
-        if self.rows:
-            yield self.rows
-        for child in self.children:
-            yield from child.buckets()
+            merged.insert(at, row)
+    return merged
 
 
 class StateReplay:
     """The whole map, rebuilt from a journal to recompute the root of every seal.
 
-    Memory: about 200 bytes per key.
+    Call `root` before reading rows: until then, the newest ones may be missing.
     """
 
-    def __init__(self, ledger_id: str) -> None:
+    def __init__(self, ledger_id: str, store: Store | None = None) -> None:
         self._ledger_id = ledger_id
-        self._top = _Node([])
+        self._store = store or Store()
+        pages = self._store.extents["state"].pages
+        if not pages:
+            pages.append(self._store.add(_encode((_EMPTY, b""))))
+        self._top_page = pages[0]
         self._changed: dict[bytes, bytes] = {}
+        self._changed_max = self._store.budget_bytes // 4096  # They take a tenth of the budget.
 
     def put(self, table_id: str, key: str, row: StateRow) -> None:
         """Insert the row of a revision. Raises Malformed."""
         packed = row.version.to_bytes(8, "big") + row.seq.to_bytes(8, "big") + row.leaf_hash
         self._changed[place_of(self._ledger_id, table_id, key)] = packed
+        if len(self._changed) > self._changed_max:
+            self.root()
 
     def row(self, table_id: str, key: str) -> StateRow | None:
         """The row of a key as of the last `root`. Raises Malformed."""
         place = place_of(self._ledger_id, table_id, key)
-        path, node, depth = int.from_bytes(place, "big"), self._top, 0
-        while node.children:
-            node = node.children[path >> (_HASH_BITS - 2 - depth) & 3]
+        (_, tree), depth = self._top(), 0
+        while isinstance(tree, int):
+            _, children = _decode_node(self._store.read(tree))
+            tree = children[place[depth >> 3] >> (6 - depth % 8) & 3]
             depth += 2
-        at = bisect_left(node.rows, place)
-        if at == len(node.rows) or not node.rows[at].startswith(place):
-            return None
-        return _parsed(node.rows[at])
+        return next((_parsed(row) for row in _split(tree) if row.startswith(place)), None)
 
     def buckets(self) -> Iterator[bytes]:
         """The rows of every non-empty bucket, in order, as of the last `root`."""
-        return (b"".join(rows) for rows in self._top.buckets())
+        return self._buckets(self._top()[1])
 
     @property
     def rows(self) -> int:
         """The number of keys in the map, as of the last `root`."""
-        return sum(len(rows) for rows in self._top.buckets())
+        return sum(map(len, self.buckets())) // _ROW_SIZE_BYTES
 
     def restore(self, rows: bytes) -> None:
-        """Insert rows of a map replayed before; the next `root` hashes them.
+        """Insert rows of a map replayed before.
 
         Raises Malformed.
         """
         if len(rows) % _ROW_SIZE_BYTES:
             raise Malformed("rows of a replayed state map", found=f"{len(rows)} bytes")
-        for start in range(0, len(rows), _ROW_SIZE_BYTES):
-            self._top.put(rows[start : start + _ROW_SIZE_BYTES], 0)
+        self._changed.update((row[:_HASH_SIZE_BYTES], row[_HASH_SIZE_BYTES:]) for row in _split(rows))
+        self.root()
 
     def root(self) -> bytes:
         """The state root over all rows inserted so far."""
-        for place, row in self._changed.items():
-            self._top.put(place + row, 0)
-        self._changed = {}
-        return self._top.root(0)
+        hashed, tree = self._top()
+        if self._changed:
+            rows = sorted(place + row for place, row in self._changed.items())
+            self._changed = {}
+            hashed, tree = self._insert(tree, rows, 0)
+            self._store.write(self._top_page, _encode((hashed, tree)))
+        return hashed
+
+    def _top(self) -> tuple[bytes, _Subtree]:
+        return _decode_top(self._store.read(self._top_page))
+
+    def _insert(self, tree: _Subtree, rows: list[bytes], depth: int) -> tuple[bytes, _Subtree]:
+        """Insert sorted rows. Returns the new hash and subtree."""
+        if isinstance(tree, int):
+            hashes, children = _decode_node(self._store.read(tree))
+        else:
+            rows = _merged(tree, rows)
+            if len(rows) <= BUCKET_ROWS_MAX:
+                bucket = b"".join(rows)
+                return _bucket(bucket, depth), bucket
+            tree, hashes, children = self._store.add(b""), [_EMPTY] * 4, [b"", b"", b"", b""]
+        quarters: dict[int, list[bytes]] = {}
+        byte, shift = depth >> 3, 6 - depth % 8
+        for row in rows:
+            quarters.setdefault(row[byte] >> shift & 3, []).append(row)
+        for at, quarter in quarters.items():
+            hashes[at], children[at] = self._insert(children[at], quarter, depth + 2)
+        self._store.write(tree, _encode((hashes, children)))
+        return sha256(b"\x03" + b"".join(hashes)).digest(), tree
+
+    def _buckets(self, tree: _Subtree) -> Iterator[bytes]:
+        if isinstance(tree, int):
+            for child in _decode_node(self._store.read(tree))[1]:
+                yield from self._buckets(child)
+        elif tree:
+            yield tree

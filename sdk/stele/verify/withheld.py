@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from array import array
 from collections.abc import Iterator
 from typing import NamedTuple
 
 from stele.format.names import table_name
+from stele.verify.store import Pairs, Store
 
 
 class LateErasure(NamedTuple):
@@ -24,17 +24,20 @@ class WithheldPlaces:
     They are packed, because all revisions are withheld from an auditor.
     """
 
-    def __init__(self) -> None:
-        self._tables: dict[str, array[int]] = {}
+    def __init__(self, store: Store | None = None) -> None:
+        self._store = store or Store()
 
     def add(self, table_id: str, seq: int, index: int) -> None:
-        self._tables.setdefault(table_name(table_id), array("Q")).extend((seq, index))
+        Pairs(self._store, f"withheld/{table_name(table_id)}").add(seq, index)
+
+    def clear(self) -> None:
+        for table in self.tables:
+            del self._store.extents[f"withheld/{table}"]
 
     @property
     def tables(self) -> list[str]:
-        return list(self._tables)
+        return self._store.names("withheld/")
 
     def of(self, table: str) -> Iterator[tuple[int, int]]:
         """(block, index) of a table's withheld revisions, in order."""
-        numbers = iter(self._tables[table])
-        return zip(numbers, numbers, strict=True)
+        return iter(Pairs(self._store, f"withheld/{table}"))
