@@ -1,33 +1,47 @@
-"""The page of a ledger's changes, newest first."""
+"""The page of a ledger's changes and other acts, newest first, and its download."""
 
 from __future__ import annotations
 
-from dataclasses import replace
+from collections.abc import Sequence
 from functools import partial
-from typing import Annotated
+from typing import Annotated, TypeVar
 
 import msgspec
 from aiohttp import web
 from msgspec import UNSET, UnsetType
 
 from node import limits
+from node.api.edge.answers import begin_stream
 from node.api.edge.parameters import Query, Seq
-from node.api.edge.route import Call, Routes
+from node.api.edge.route import Call, Content, Routes
 from node.background import on_thread
+from node.config import Config
+from node.console.activity_search import Search
 from node.console.authors import Commit
+from node.console.chart import chart_of
 from node.console.contents import Changes, compare_briefly
+from node.console.csv_files import CSV, header_line
 from node.console.own_api import OwnApi, Refused
-from node.console.pages import HTML, ROOT, page, show_of_ledger
-from node.console.statements import Answer, ask, explained
+from node.console.pages import HTML, ROOT, download_headers, page, show_of_ledger
+from node.console.statements import explained
+from node.problems import Problem
 from stele.client.errors import Invalid
-from stele.client.queries.changes import ChangeFilter, bound_of
-from stele.wire.problem_rules import is_answer_too_large
+from stele.client.queries.changes import ACT_COLUMNS, ChangeFilter, bound_of
+from stele.common.cells import csv_line
+from stele.wire.acts import Act
 
-CONSOLE_LARGE_CHANGES_PER_PAGE = 2
-"""Changes on a page if a full page exceeds the size of an answer."""
+CONSOLE_SEARCH_S = 3.0
+"""After this time, a page shows how far its search has come."""
+
+CONSOLE_CHART_S = 0.5
+CONSOLE_CHART_CHANGES_MAX = 5_000
+CONSOLE_CSV_PART_CHANGES = 2_000
 
 ROUTES = Routes("console", ROOT)
 
+_NULL = msgspec.Raw(b"null")
+
+_Row = TypeVar("_Row", bound=Commit)
 _Text = Annotated[str, msgspec.Meta(max_length=512)]
 
 
@@ -58,36 +72,86 @@ class _Change(Commit):
     def context_text(self) -> str:
         return "" if _content(self.context) is None else bytes(self.context).decode()
 
+    @property
+    def context_user(self) -> str | None:
+        user = msgspec.json.decode(self.context_text or "{}", type=dict[str, object]).get("user")
+        return user if isinstance(user, str) else None
+
     def compared(self) -> Changes | None:
         """The differences. If the former content is erased, they would pass for those of an insert."""
         return None if self.erased else compare_briefly(_content(self.before), _content(self.after))
 
 
+class _WholeChange(_Change):
+    ordinal: int
+    tx: str | None
+    changed: list[str] | None
+
+
 @ROUTES("GET", "/ledgers/{ledger}/activity", "A page.", permission="public", content=HTML)
 @page
 async def show_activity(call: Call, query: ActivityQuery, api: OwnApi) -> web.Response:
-    """List the changes in the tables that the reader may read, newest first."""
+    """List the changes and acts that the reader may see, newest first."""
     filters = {name: getattr(query, name) for name in ("since", "until", "table", "key", "by")}
     show = partial(show_of_ledger, call, api, "activity.html", filters=filters, rows=[], next=None, notes=())
-    show = partial(show, is_first=query.last is UNSET, mistake=None)
+    show = partial(show, is_first=query.last is UNSET, mistake=None, search=None, chart=None)
     try:
-        found, count = await _changes(call, api, query)
+        search = await _search(call, api, query, _Change)
+        found = await search.take(limits.CONSOLE_PAGE_ROWS, CONSOLE_SEARCH_S)
+        charted: Sequence[Commit | Act] = found
+        is_whole = not search.left
+        if search.has_more and query.last is UNSET:
+            wider = Search(call, api, Commit, search.wanted, search.head_seq)
+            charted = await wider.take(CONSOLE_CHART_CHANGES_MAX, CONSOLE_CHART_S)
+            is_whole = not wider.left
     except Invalid as error:
         return await show(status=400, mistake=f"Since or until is not valid: {error}.")
     except Refused as refused:
         return await show(status=refused.status, mistake=explained(refused, "Choose a shorter period"))
-    shown, following = found.rows[:count], None
-    if len(found.rows) > count:
-        last = found.rows[count].block
-        skip = sum(each.block == last for each in shown) + (query.skip if last == query.last else 0)
-        following = {"last": last, "skip": skip}
-    rows = await on_thread(lambda: [(each, each.compared()) for each in shown])
+    if len(charted) > 1 and query.last is UNSET:
+        chart = await on_thread(lambda: chart_of([each.time for each in charted]))
+        show = partial(show, chart=chart, charted=charted, is_whole=is_whole)
+    rows = await on_thread(
+        lambda: [(each, None if isinstance(each, Act) else each.compared()) for each in found]
+    )
+    following = {"last": search.left.start, "skip": search.skip} if search.left else None
     sees_blocks = (await api.principal(call)).may("audit", call.names[0])
-    return await show(rows=rows, next=following, notes=found.notes, sees_blocks=sees_blocks)
+    return await show(rows=rows, next=following, search=search, notes=search.notes, sees_blocks=sees_blocks)
 
 
-async def _changes(call: Call, api: OwnApi, query: ActivityQuery) -> tuple[Answer[_Change], int]:
-    """The changes of a page and one more, and how many the page shows. Raises Invalid, Refused."""
+@ROUTES(
+    "GET",
+    "/ledgers/{ledger}/activity/csv",
+    "The file.",
+    permission="public",
+    content=Content("text/csv"),
+    streams=True,
+)
+@page
+async def get_activity_csv(
+    call: Call, query: ActivityQuery, api: OwnApi, config: Config
+) -> web.StreamResponse:
+    """Download all matching changes and acts, or fail. The last lines say what the file covers."""
+    try:
+        search = await _search(call, api, query, _WholeChange)
+    except Invalid as error:
+        raise Problem("invalid-parameter", f"since or until is not valid: {error}") from error
+    found = await search.take(CONSOLE_CSV_PART_CHANGES, 0)
+    headers = download_headers(f"{call.names[0]}-activity-block-{search.head_seq}.csv")
+    response = await begin_stream(call, config.node_id, CSV, headers)
+    await response.write(header_line(ACT_COLUMNS).encode() + await on_thread(partial(_lines, found)))
+    while search.left:
+        found = await search.take(CONSOLE_CSV_PART_CHANGES, 0)
+        await response.write(await on_thread(partial(_lines, found)))
+    filters = [f"only {name} {value!r}" for name in ("table", "key", "by") if (value := getattr(query, name))]
+    for note in (search.covered, *filters, *search.notes):
+        await response.write(csv_line(map({"operation": "note", "act": note}.get, ACT_COLUMNS)).encode())
+    await response.write_eof()
+    return response
+
+
+async def _search(call: Call, api: OwnApi, query: ActivityQuery, kind: type[_Row]) -> Search[_Row]:
+    """Raises Invalid, Refused."""
     wanted = ChangeFilter(
         since=bound_of(query.since.strip() or None),
         until=bound_of(query.until.strip() or None, is_end=True),
@@ -97,18 +161,15 @@ async def _changes(call: Call, api: OwnApi, query: ActivityQuery) -> tuple[Answe
         by=query.by.strip() or None,
         newest=True,
     )
+    described = await api.get(call, "ledgers", call.names[0])
+    return Search(call, api, kind, wanted, described["size"] - 1, query.skip)
 
-    async def first(count: int) -> tuple[Answer[_Change], int]:
-        text, parameters = replace(wanted, limit=count + 1).statement()
-        return await ask(call, api, _Change, f"{text} OFFSET ?", [*parameters, query.skip]), count
 
-    try:
-        return await first(limits.CONSOLE_PAGE_ROWS)
-    except Refused as refused:
-        if not is_answer_too_large(refused.problem):
-            raise
-        return await first(CONSOLE_LARGE_CHANGES_PER_PAGE)
+def _lines(found: Sequence[_WholeChange | Act]) -> bytes:
+    items = ({"recorded": each.time} | msgspec.structs.asdict(each) for each in found)
+    rows = (map(item.get, ACT_COLUMNS) for item in items)
+    return "".join(csv_line(None if cell == _NULL else cell for cell in row) for row in rows).encode()
 
 
 def _content(value: msgspec.Raw) -> msgspec.Raw | None:
-    return None if value == msgspec.Raw(b"null") else value
+    return None if value == _NULL else value

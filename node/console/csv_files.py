@@ -28,7 +28,7 @@ CONSOLE_CSV_COLUMNS_MAX = 1_000
 
 ROUTES = Routes("console", ROOT)
 
-_CSV = "text/csv; charset=utf-8"
+CSV = "text/csv; charset=utf-8"
 _BYTE_ORDER_MARK = "\ufeff"
 """Without it, Excel reads a file in the encoding of the locale."""
 
@@ -73,8 +73,8 @@ async def get_table_csv(call: Call, query: CsvQuery, api: OwnApi, config: Config
             block = str(found.read_seq)
             _add_columns(columns, (each.data for each in found.documents))
     headers = download_headers(f"{ledger}-{table}-block-{block}.csv")
-    response = await begin_stream(call, config.node_id, _CSV, headers)
-    await response.write(_header(["_key", "_version", "_written_at", *columns]).encode())
+    response = await begin_stream(call, config.node_id, CSV, headers)
+    await response.write(header_line(["_key", "_version", "_written_at", *columns]).encode())
     async for found in _pages(call, api, query.prefix, block):
         await response.write(await on_thread(partial(_lines, found, columns)))
     await response.write_eof()
@@ -84,7 +84,7 @@ async def get_table_csv(call: Call, query: CsvQuery, api: OwnApi, config: Config
 async def query_csv(ledger: str, answered: bytes) -> web.Response:
     """The file for the API's answer to a query, which has all rows. Raises Problem."""
     body = await on_thread(partial(_of_rows, answered))
-    return web.Response(body=body, headers={**download_headers(f"{ledger}-query.csv"), "Content-Type": _CSV})
+    return web.Response(body=body, headers={**download_headers(f"{ledger}-query.csv"), "Content-Type": CSV})
 
 
 async def _pages(call: Call, api: OwnApi, prefix: str, block: str) -> AsyncIterator[_Documents]:
@@ -118,10 +118,10 @@ def _of_rows(answered: bytes) -> bytes:
     rows = [row if isinstance(row, dict) else {"_1": row} for row in rows_of(answer, typed=True)]
     columns: dict[str, None] = {}
     _add_columns(columns, rows)
-    return (_header(columns) + "".join(csv_line(map(row.get, columns)) for row in rows)).encode()
+    return (header_line(columns) + "".join(csv_line(map(row.get, columns)) for row in rows)).encode()
 
 
-def _header(columns: Iterable[str]) -> str:
+def header_line(columns: Iterable[str]) -> str:
     return _BYTE_ORDER_MARK + csv_line(columns)
 
 

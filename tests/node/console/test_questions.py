@@ -1,6 +1,8 @@
 """An auditor's questions: sorted and filtered tables, totals, the activity, and former values in blocks."""
 
+import csv
 import html
+import io
 import json
 import re
 from decimal import Decimal
@@ -8,6 +10,7 @@ from urllib.parse import urlencode
 
 import pytest
 
+from node.console.chart import CONSOLE_BARS_MAX, chart_of
 from tests.node.guarded import Guarded
 
 API = "/v1/ledgers/firm"
@@ -134,6 +137,50 @@ def test_the_activity_is_paged_and_shows_only_what_its_reader_may_read(node, mon
     found = followed(node, CHANGES, activity, node.clerk, since="7d")
     assert found[:4] == ["lost?version=0", "private?version=1", "private?version=0", "k00?version=1"]
     assert sorted(found[4:]) == [f"{key}?version=0" for key in AMOUNTS]
+
+
+def downloaded(node, ledger, token=None, **query):
+    return [*csv.DictReader(io.StringIO(get(node, f"{ledger}/activity/csv", token, **query)[1:]))]
+
+
+@pytest.mark.parametrize("role", ["reader", "auditor"])
+def test_small_parts_and_pages_lose_no_act(node, monkeypatch, role):
+    token, activity = node.token(f"a-{role}", role, ledger="firm"), f"{LEDGER}/activity"
+    entry = r'data-(?:act|key href)="[^<]*'
+    whole, file = followed(node, entry, activity, token), downloaded(node, LEDGER, token)
+    assert [sum(word in each for each in whole) for word in ('"erasure"', "k00")] == [2, 2]
+    assert len([row for row in file if row["operation"] != "note"]) == len(whole)
+    assert (str(AMOUNTS["k00"]) in str(file)) == (role == "reader")
+    monkeypatch.setattr("node.limits.CONSOLE_PAGE_ROWS", 5)
+    monkeypatch.setattr("node.api.v1.acts.PAGE_BLOCKS_MAX", 3)
+    monkeypatch.setattr("node.console.activity_page.CONSOLE_SEARCH_S", 0)
+    monkeypatch.setattr("node.console.activity_page.CONSOLE_CSV_PART_CHANGES", 5)
+    assert followed(node, entry, activity, token) == whole
+    assert downloaded(node, LEDGER, token)[: len(whole)] == file[: len(whole)]
+    assert re.search('(?s)http-equiv="refresh".*<progress', get(node, activity, token, by="ada"))
+    assert len(followed(node, entry, activity, token, by="ada")) == 1
+
+
+def test_a_download_has_no_formulas_and_no_hidden_tables(node):
+    assert not re.search("salaries|boss|forget me|asked for", str(downloaded(node, LEDGER, node.clerk)))
+    assert [row["operation"] for row in downloaded(node, LEDGER, since=2026)] == ["note"]
+    get(node, f"{LEDGER}/activity/csv", status=400, since="last week")
+    for path in ("", "/tables/t"):
+        node.send(node.admin, "PUT", f"/v1/ledgers/sheet{path}")
+    context = {"Stele-Context": '{"user":"u-4"}'}
+    node.send(node.admin, "PUT", "/v1/ledgers/sheet/tables/t/documents/=A1", {"n": -1}, **context)
+    row = downloaded(node, "/console/ledgers/sheet", by="u-4")[0]
+    assert (row["key"], row["before"], row["after"]) == ("'=A1", "", '{"n":-1}')
+    assert "claimed user" in get(node, "/console/ledgers/sheet/activity", by="u-4")
+
+
+@pytest.mark.parametrize("first", ["0001-01-01T00:00", "9998-01-01T00:00", "9999-12-31T23:58"])
+def test_each_change_lies_in_one_bar(first):
+    times = [f"{first}:00.000000Z", "9999-12-31T23:59:00.000000Z", "9999-12-31T23:59:59.999999Z"]
+    bars = chart_of(times).bars
+    assert len(bars) <= CONSOLE_BARS_MAX
+    assert sum(bar.changes for bar in bars) == len(times)
+    assert all(bar.changes == sum(bar.since <= each <= bar.until for each in times) for bar in bars)
 
 
 def test_a_block_shows_former_values_only_to_readers(node):

@@ -182,7 +182,7 @@ async def test_each_verifier_says_what_changes_leaves_open(
 ):
     inputs, keys = vectors["answer with two of three"].inputs, (answers.N0, answers.N1)
     checkpoint = json.loads(inputs["text"])["proof"]["checkpoint"]
-    signed = answers.CLAIM | {"statement": f"SELECT * FROM {source}", "warnings": []}
+    signed = answers.CLAIM | {"statement": f"SELECT * FROM {source}", "warnings": []}  # noqa: S608
     result = canonicalize({"columns": [], "rows": []})
     text = answer_text(checkpoint.partition("\n\n")[0] + "\n", signed, result)
     lines = "".join(sign_answer(each, text) for each in keys)
@@ -194,7 +194,7 @@ async def test_each_verifier_says_what_changes_leaves_open(
     for said in (
         (await verdict(checker, file.read_text(), inputs["policy"]))[1],
         stele("verify", file, "--policy", policy).out,
-        subprocess.check_output(
+        subprocess.check_output(  # noqa: ASYNC221
             [sys.executable, "examples/verify_receipt.py", file, "--policy", policy], text=True
         ),
         verify_query_receipt(file.read_bytes(), TrustPolicy.parse(inputs["policy"])).caveat or "",

@@ -1,0 +1,100 @@
+"""Search a ledger's changes and other acts in parts, newest first."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass, field, replace
+from typing import Generic, TypeVar
+
+from node.api.edge.route import Call
+from node.console.authors import Commit
+from node.console.own_api import OwnApi, Refused
+from node.console.statements import ask
+from stele.client.queries.changes import ChangeFilter, coverage, quoted
+from stele.wire.acts import Act, ActPage
+from stele.wire.problem_rules import is_answer_too_large
+
+CONSOLE_PART_BLOCKS_MAX = 100_000
+
+_OLD_NODE = "erasures, files and changes of tables are not shown, because the leader has an older version"
+_OF_GRANTS = "changes() lists only the tables"
+"""The omissions of the acts say the same, and are also right for an auditor."""
+
+_Row = TypeVar("_Row", bound=Commit)
+
+
+@dataclass
+class Search(Generic[_Row]):
+    """A search that has the blocks `left` to go, and has passed `skip` entries of the first one.
+
+    The fields of `kind` are the columns to read. In a block, the acts precede the changes.
+    """
+
+    call: Call
+    api: OwnApi
+    kind: type[_Row]
+    wanted: ChangeFilter
+    head_seq: int
+    skip: int = 0
+    covered: str = ""
+    notes: dict[str, None] = field(default_factory=dict)
+    has_more: bool = False
+    """Whether a further entry is known to exist."""
+
+    def __post_init__(self) -> None:
+        self.left = self.wanted.blocks(self.head_seq)
+        self._part_blocks = CONSOLE_PART_BLOCKS_MAX
+
+    async def take(self, count: int, duration_s: float) -> list[_Row | Act]:
+        """Up to `count` further entries. No part begins after `duration_s`. Raises Refused, Problem."""
+        found: list[_Row | Act] = []
+        deadline = time.monotonic() + duration_s
+        while True:
+            try:
+                found += await self._part(count - len(found))
+            except Refused as refused:
+                if is_answer_too_large(refused.problem) and count > 1:
+                    if found:
+                        return found
+                    count = max(1, count // 16)
+                elif refused.slug == "query-too-large" and self._part_blocks > 1:
+                    self._part_blocks = max(1, min(self._part_blocks, len(self.left)) // 16)
+                else:
+                    raise
+            else:
+                if self.has_more or not self.left or time.monotonic() >= deadline:
+                    return found
+
+    async def _part(self, count: int) -> list[_Row | Act]:
+        acts, part = await self._acts()
+        if not part:
+            return []
+        passed = min(self.skip, sum(each.block == part.start for each in acts))
+        text, parameters = replace(self.wanted.within(part), limit=count + 1).statement()
+        columns = ", ".join(f"c.{quoted(name)}" for name in self.kind.__struct_fields__)
+        text = f"SELECT {columns}{text[text.index(' FROM ') :]} OFFSET ?"  # noqa: S608
+        answer = await ask(self.call, self.api, self.kind, text, [*parameters, self.skip - passed])
+        self.notes |= dict.fromkeys(each for each in answer.notes if not each.startswith(_OF_GRANTS))
+        found: list[_Row | Act] = [*acts[passed:], *answer.rows]
+        found.sort(key=lambda each: -each.block)
+        self.has_more = len(found) > count
+        seq = found[count].block if self.has_more else part.stop
+        self.skip = sum(each.block == seq for each in found[:count]) + (self.skip if seq == part.start else 0)
+        self.left = range(seq, self.left.stop, -1)
+        return found[:count]
+
+    async def _acts(self) -> tuple[list[Act], range]:
+        """All acts of the next part, and its blocks."""
+        part, query = self.left[: self._part_blocks], self.wanted.within(self.left).acts_query()
+        try:
+            page = await self.api.get(self.call, "ledgers", self.call.names[0], "acts", kind=ActPage, **query)
+        except Refused as refused:
+            if refused.slug != "route-unknown":
+                raise
+            self.covered, self.notes[_OLD_NODE] = coverage(self.wanted, self.head_seq), None
+            return [], part
+        self.covered = self.covered or coverage(self.wanted, self.head_seq, page)
+        self.notes |= dict.fromkeys(page.omissions)
+        if page.next is not None:
+            part = part[: part.start - page.next]
+        return [each for each in page.acts if each.block in part], part
