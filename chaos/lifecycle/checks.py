@@ -297,6 +297,29 @@ def proofs(world: World, copy: Copy) -> None:
             world.violated(f"a genuine {name} fails only with its likely cause", repr(error))
 
 
+def acts(world: World, copy: Copy) -> None:
+    """`stele changes --all` has every step of a principal. A restricted reader learns nothing new."""
+    if not hasattr(copy.ledger, "acts"):
+        return
+    from stele.client.queries.changes import ChangeFilter  # Early releases lack it.
+
+    taken = {each["header"]["seq"] for each in copy.ledger.blocks(verify=False) if _is_step(each)}
+    shown = json.loads(copy.node.stele("changes", LEDGER, "--all", "-o", "json"))
+    world.expect("every step is listed", "blocks", taken - {each["block"] for each in shown}, set())
+    allowed = {(OPEN_TABLE, "file", True, None), (OPEN_TABLE, "erasure", False, None)}
+    found = copy.restricted("reader").acts(ChangeFilter()).acts
+    seen = {(each.table_name, each.operation, bool(each.principal), each.reason) for each in found}
+    world.expect("acts disclose nothing", "a reader", seen - allowed, set())
+    world.expect("acts disclose nothing", "a writer", copy.restricted("writer").acts(ChangeFilter()).acts, [])
+
+
+def _is_step(block: dict[str, Any]) -> bool:
+    """Whether a principal wrote a block, other than to prepare a write or an upload."""
+    leaves = [each["leaf"] for each in block["revisions"]]
+    is_own = [each["table"].startswith("_stele") or each["key"].startswith("_") for each in leaves]
+    return block["info"]["by"] != "stele" and (block["header"]["kind"] == "erasure" or not all(is_own))
+
+
 def journal(_: World, copy: Copy) -> None:
     """The whole journal verifies."""
     verify_journal(copy.ledger)
@@ -317,4 +340,4 @@ CHECKS: tuple[Check, ...] = (
 )
 """After each round."""
 
-FINAL_CHECKS: tuple[Check, ...] = (roles, journal)
+FINAL_CHECKS: tuple[Check, ...] = (roles, acts, journal)

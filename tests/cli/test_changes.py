@@ -6,7 +6,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from stele.client import Invalid
+from stele.cli import change_search
+from stele.client import BlockingLedger, Invalid, Rows
 from stele.client.queries.changes import COLUMNS, ChangeFilter, bound_of
 from tests.commands import stele
 from tests.node.guarded import Guarded
@@ -34,10 +35,12 @@ def node(tmp_path_factory):
     for role in ("reader", "writer"):
         must("grant", "add", "ada", role, "--ledger", "shop", "--table", "orders")
     put = "document", "put", "shop"
+    run.eve = must("token", "create", "eve").out.strip()
+    must("grant", "add", "eve", "auditor")
     must(*put, "orders", "1", '{"total":5,"note":"new","same":1}')
     must(*put, "orders", "1", '{"total":7,"same":1}', "--context", f"reason={HOSTILE}", token=run.ada)
     must(*put, "people", "=mia", '{"name":"secret"}')
-    must(*put, "people", "=mia", '{"name":"anonymous"}')
+    must(*put, "people", "=mia", '{"name":"anonymous"}', "--context", "user=u-4")
     must("document", "delete", "shop", "orders", "1")
     must("erasure", "create", "shop", "people", "=mia", "--versions", 0, "--reason", "asked")
     yield run
@@ -55,7 +58,9 @@ ALL = [("orders", 0), ("orders", 1), ("people", 0), ("people", 1), ("orders", 2)
 
 def test_the_list_shows_old_and_new_values_and_nothing_erased_or_harmful(node):
     done = node("changes", "shop")
-    first, second, erased, after_erased, deleted = (each.splitlines() for each in done.out.split("\n\n"))
+    blocks = [each.splitlines() for each in done.out.split("\n\n")]
+    first, second, erased, after_erased, deleted, erasure = blocks[3:]
+    assert "asked" in erasure[1]
     assert first[1:] == ['  insert orders 1  note: "new", same: 1, total: 5']
     assert second[1:] == ['  update orders 1  note: "new" → (absent), total: 5 → 7']
     assert "by ada" in second[0]
@@ -93,6 +98,54 @@ def test_an_unknown_or_unreadable_table_is_an_error(node):
     )
     assert node("changes", "shop", "--table", "people", token=node.ada).code == 7
     assert node("changes", "shop", "--table", "order").code == 3
+
+
+def operations(node, *options, **how):
+    done = node("changes", "shop", "--all", *options, "-o", "json", **how)
+    assert done.code == 0, done.err
+    return [each["operation"] for each in done.json]
+
+
+def test_other_acts_are_listed_or_counted(node):
+    writes = ["insert", "update", "insert", "update", "delete"]
+    assert operations(node) == ["ledger", "table", "table", *writes, "erasure"]
+    assert operations(node, "--newest", "--limit", 2) == ["erasure", "delete"]
+    assert operations(node, "--until", "7d") == []
+    assert operations(node, token=node.ada) == writes[2:]
+    assert ": 4;" in node("changes", "shop", "-o", "csv").err
+    assert "beyond" in node("changes", "shop", "--since", 2026).err
+
+
+def test_an_auditor_sees_keys_and_principals_but_no_contents_or_claims(node):
+    row = "--table", "people", "--key", "=mia"
+    assert operations(node, *row, token=node.eve) == ["table", "put", "put", "erasure"]
+    assert operations(node, "--by", "ada", token=node.eve) == ["put"]
+    assert operations(node, "--by", "u-4", token=node.eve) == []
+    assert "total" not in node("changes", "shop", token=node.eve).out
+    assert "claimed user u-4" in node("changes", "shop", "--by", "u-4").out
+
+
+def test_a_search_in_parts_has_the_same_rows(node, monkeypatch):
+    monkeypatch.setattr(change_search, "PART_BLOCKS", 2)
+    assert listed(node) == ALL
+    assert listed(node, "--newest", "--limit", 4) == ALL[:0:-1]
+
+
+def test_a_part_that_exceeds_a_limit_continues_after_its_last_row(node, monkeypatch):
+    class TooLarge(Invalid):
+        slug = "query-too-large"
+
+    whole, failures = BlockingLedger.rows_together, [TooLarge("too slow")]
+
+    def breaking(*arguments, **options):
+        rows = [row for part in whole(*arguments, **options) for row in part]
+        yield Rows(rows[:2] if failures else rows)
+        if failures:
+            raise failures.pop()
+
+    monkeypatch.setattr(BlockingLedger, "rows_together", breaking)
+    assert listed(node, "--limit", 4) == ALL[:4]
+    assert not failures
 
 
 def test_a_rows_history_is_a_cosigned_receipt(node, tmp_path):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from node.api.edge.route import Route
 from node.api.v1 import (
     access,
+    acts,
     approval_rules,
     approvals,
     attachments,
@@ -56,6 +57,7 @@ ROUTES: tuple[Route, ...] = (
     *inventory.ROUTES,
     *bulk.ROUTES,
     *journal.ROUTES,
+    *acts.ROUTES,
     *streams.ROUTES,
     *tiles.ROUTES,
     *timestamps.ROUTES,

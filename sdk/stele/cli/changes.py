@@ -4,33 +4,39 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from itertools import groupby
 from pathlib import Path
 from typing import Annotated
 
 from cyclopts import Parameter, validators
 
-from stele.cli.connection import SESSION, Flag, Session, Unverified, read_policy
+from stele.cli.change_search import ChangeSearch
+from stele.cli.connection import SESSION, Flag, Session, Unverified
 from stele.cli.exits import UsageError, complain
 from stele.cli.key_hints import key_hint
 from stele.cli.output import Item, Printer, escaped
 from stele.cli.queries import (
     QueryTimeout,
-    StreamedRows,
     check_cosigned,
     report_cosigned,
     showing_warnings,
 )
 from stele.cli.query_progress import QueryProgress
-from stele.client import BlockingLedger, verify_query_receipt
-from stele.client.queries.changes import COLUMNS, ChangeFilter, bound_of, quoted
+from stele.client import BlockingLedger
+from stele.client.journal.blocks import has_role
+from stele.client.queries.changes import ACT_COLUMNS, COLUMNS, ChangeFilter, bound_of, quoted
 from stele.common.cells import cell_text
 from stele.common.files import write_whole
+from stele.format.names import OWN_LEDGERS
 from stele.rules.contexts import SOURCE_TABLE
 from stele.rules.system import SYSTEM_TABLES
 
 _TIME_MARKS = {"source": "PostgreSQL's commit", "origin": "stated by a replication origin"}
+_NOT_COSIGNED = (
+    "signatures and receipts cover only the revisions in tables that you may read: not erasures, files, "
+    "changes of tables and rules, or times in which a source did not follow a table"
+)
 
 
 def changes(
@@ -44,13 +50,14 @@ def changes(
     by: str | None = None,
     limit: Annotated[int, Parameter(validator=validators.Number(gte=1))] | None = None,
     newest: Flag = False,
+    all_acts: Annotated[Flag, Parameter(name="--all")] = False,
     cosigned: Flag = False,
     receipt: Path | None = None,
     unverified: Unverified = False,
     query_timeout_s: QueryTimeout = None,
     session: Session = SESSION,
 ) -> None:
-    """Show what changed, when, and who changed it, in all tables that you may read.
+    """Show what changed, when, and who changed it, as far as you may see it.
 
     Parameters
     ----------
@@ -63,74 +70,82 @@ def changes(
     key
         Only changes of documents with this key.
     by
-        Only changes by this principal, or by this user as claimed in PostgreSQL.
+        Only changes by this principal, or by this user as claimed in a context or in PostgreSQL.
     limit
         Maximum number of changes.
     newest
         Begin with the newest change.
+    all_acts
+        Also in JSON and CSV, list erasures, files, changes of tables, and writes that you may not read.
     cosigned
         Have the replicas of --policy each list the changes, and check their signatures.
     receipt
         As --cosigned, and save the signed answer in this file, for `stele verify`.
     """
-    if cosigned or receipt is not None:
+    is_signed = cosigned or receipt is not None
+    if is_signed:
         check_cosigned(session, is_excluded=unverified)
     elif session.trusts and not unverified:
         raise UsageError("a policy or key asks for proofs: give --cosigned, or --unverified to do without")
     start, end = bound_of(since), bound_of(until, is_end=True)
     with session.open() as client, showing_warnings():
         found = client.ledger(ledger)
-        name = None if table is None else _readable_name(found, table)
+        name = None
+        if table is not None:
+            # Signatures cover no keys of unreadable tables, so they would confirm an empty list.
+            sees_keys = not is_signed and has_role(client.whoami(), ("auditor", "eraser"), ledger)
+            name = _readable_name(found, table, sees_keys=sees_keys)
         wanted = ChangeFilter(since=start, until=end, table=name, key=key, by=by, limit=limit, newest=newest)
-        text, values = wanted.statement()
-        if cosigned or receipt is not None:
+        shows_acts = all_acts or session.format == "table"
+        columns = ACT_COLUMNS if all_acts else COLUMNS
+        if is_signed:
+            text, values = wanted.statement()
             with QueryProgress():
-                if receipt is None or session.policy is None:
-                    answer = found.query(text, *values, cosigned=True, timeout_s=query_timeout_s)
-                else:
-                    signed = found.query_receipt(text, *values, cosigned=True, timeout_s=query_timeout_s)
-                    write_whole(receipt, signed)
-                    answer = verify_query_receipt(signed, read_policy(session.policy), typed=False).rows
-            _print(answer, session)
+                answer, signed = found.query_with_receipt(text, *values, timeout_s=query_timeout_s)
+            if receipt is not None:
+                write_whole(receipt, signed)
+            search = ChangeSearch(found, wanted, answer.read_seq or 0, shows_acts=shows_acts)
+            _print(search.with_acts(answer), session, columns, act_mark="  (not cosigned)")
             report_cosigned(answer)
+            complain(_NOT_COSIGNED)
         else:
+            search = ChangeSearch(found, wanted, found.info().size - 1, shows_acts=shows_acts)
             with QueryProgress() as progress:
-                parts = found.rows_together(
-                    text, *values, timeout_s=query_timeout_s, on_progress=progress.on_progress
-                )
-                rows = StreamedRows(progress.before(parts))
-                _print(rows, session)
-            if rows.last.erased:
-                sys.stdout.flush()
-                complain(
-                    f"erased contents and contexts in these blocks, before any filter: {rows.last.erased}"
-                )
+                items = search.with_acts(search.rows(progress, query_timeout_s))
+                _print(progress.before(items), session, columns)
+        sys.stdout.flush()
+        for note in search.notes():
+            complain(note)
+        if table is None and key is None and ledger not in OWN_LEDGERS:
+            complain("for grants and tokens, see `stele changes '$access'`")
         if name is not None and key is not None and (hint := key_hint(client, ledger, name, key)):
             complain(hint)
 
 
-def _readable_name(ledger: BlockingLedger, table: str) -> str:
+def _readable_name(ledger: BlockingLedger, table: str, *, sees_keys: bool) -> str:
     """The table's name. Raises UsageError, NotFound or Forbidden where a filter would find nothing."""
     if table == SOURCE_TABLE or table in SYSTEM_TABLES:
         raise UsageError(f"Stele itself writes the table {table}: query history({table}) for its changes")
     name = ledger.table(table).name
-    ledger.query(f"SELECT 1 FROM history({quoted(name)}) LIMIT 0")  # noqa: S608
+    if not sees_keys:
+        ledger.query(f"SELECT 1 FROM history({quoted(name)}) LIMIT 0")  # noqa: S608
     return name
 
 
-def _print(rows: Iterable[Item], session: Session) -> None:
+def _print(rows: Iterable[Item], session: Session, columns: Sequence[str], act_mark: str = "") -> None:
     if session.format != "table":
-        Printer(session.format).items(rows, COLUMNS)
+        Printer(session.format).items(rows, columns)
         return
     separator = ""
     for _, block in groupby(rows, lambda row: row["block"]):
         for place, row in enumerate(block):
             if place == 0:
                 sys.stdout.write(f"{separator}{escaped(_heading(row))}\n")
-            sys.stdout.write(f"  {escaped(_line(row))}\n")
+            line = _act_line(row) + act_mark if "act" in row else _line(row)
+            sys.stdout.write(f"  {escaped(line)}\n")
         separator = "\n"
     if not separator:
-        complain("no changes found")
+        complain("found nothing in what was searched")
 
 
 def _heading(row: Item) -> str:
@@ -142,9 +157,16 @@ def _heading(row: Item) -> str:
         parts.append(f"by {_name(row['principal'])}")
     if row["claimed_user"] is not None:
         parts.append(f"claimed user {_name(row['claimed_user'])}")
+    elif isinstance(row["context"], dict) and isinstance(user := row["context"].get("user"), str):
+        parts.append(f"claimed user {_name(user)}")
     if row["context"] is not None:
         parts.append(f"context {_value(row['context'])}")
     return "  ".join(parts)
+
+
+def _act_line(act: Item) -> str:
+    reason = f"  reason {_value(act['reason'])}" if act["reason"] else ""
+    return f"{act['act']}{reason}"
 
 
 def _line(row: Item) -> str:

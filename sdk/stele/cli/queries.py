@@ -240,9 +240,9 @@ def showing_warnings() -> Iterator[None]:
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", QueryWarning)
         yield
-    for each in caught:
-        option = " (--as-of-source-time)" if str(each.message).endswith("AS OF SOURCE TIME") else ""
-        complain(f"warning: {each.message}{option}")
+    for message in dict.fromkeys(str(each.message) for each in caught):
+        option = " (--as-of-source-time)" if message.endswith("AS OF SOURCE TIME") else ""
+        complain(f"warning: {message}{option}")
 
 
 def warn_of_unproved_rows(statement: str) -> None:

@@ -9,9 +9,9 @@ import threading
 from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack
 from time import monotonic
-from typing import Self
+from typing import Self, TypeVar
 
-from stele.client import Rows
+T = TypeVar("T")
 
 REDRAW_S = 1.0
 
@@ -23,7 +23,7 @@ class QueryProgress:
 
     def __init__(self) -> None:
         self._is_shown = sys.stderr.isatty()
-        self._documents_read = 0
+        self._done = ""
         self._closing = ExitStack()
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._draw, daemon=True)
@@ -42,22 +42,29 @@ class QueryProgress:
         """The client's argument of this name."""
         return self._note if self._is_shown else None
 
-    def before(self, parts: Iterator[Rows]) -> Iterator[Rows]:
+    def note_blocks(self, searched: int, total: int) -> None:
+        self._done = f", {searched:,} of {total:,} blocks searched"
+
+    def closing(self, parts: Iterator[T]) -> Iterator[T]:
+        """The same parts, whose query the end of the context cancels."""
+        if isinstance(parts, Generator):
+            self._closing.callback(parts.close)
+        return parts
+
+    def before(self, parts: Iterator[T]) -> Iterator[T]:
         """The parts of an answer. The line is cleared first, unless they go to a file.
 
         The end of the context cancels their query, as after Ctrl-C.
         """
-        if isinstance(parts, Generator):
-            self._closing.callback(parts.close)
         is_file = self._is_shown and stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode)
-        for part in parts:
+        for part in self.closing(parts):
             if not is_file:
                 self._end()
             yield part
         self._end()
 
     def _note(self, documents_read: int) -> None:
-        self._documents_read = documents_read
+        self._done = f", {documents_read:,} documents read" if documents_read else ""
 
     def _end(self) -> None:
         self._ended.set()
@@ -67,8 +74,7 @@ class QueryProgress:
     def _draw(self) -> None:
         began_s, is_drawn = monotonic(), False
         while not self._ended.wait(REDRAW_S):
-            read = f", {self._documents_read:,} documents read" if self._documents_read else ""
-            _write(f"{_CLEAR_LINE}running for {monotonic() - began_s:.0f} s{read}")
+            _write(f"{_CLEAR_LINE}running for {monotonic() - began_s:.0f} s{self._done}")
             is_drawn = True
         if is_drawn:
             _write(_CLEAR_LINE)

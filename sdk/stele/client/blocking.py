@@ -196,11 +196,13 @@ class BlockingLedger(Bridged):
     proved_table = blocking(Ledger.proved_table)
 
     receipt = blocking(Ledger.receipt)
+    query_with_receipt = blocking(Ledger.query_with_receipt, stepwise=True)
     query_receipt = blocking(Ledger.query_receipt, stepwise=True)
     block_receipt = blocking(Ledger.block_receipt)
     timestamped = blocking(Ledger.timestamped)
 
     block = blocking(Ledger.block)
+    acts = blocking(Ledger.acts)
     blocks = blocking_iterator(Ledger.blocks)
     checkpoint = blocking(Ledger.checkpoint)
     checkpoints = blocking_iterator(Ledger.checkpoints)

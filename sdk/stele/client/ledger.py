@@ -146,6 +146,7 @@ class Ledger:
     # Receipts and proofs
     receipt = delegate(Receipts.receipt)
     block_receipt = delegate(Receipts.block_receipt)
+    query_with_receipt = delegate(Queries.query_with_receipt)
     query_receipt = delegate(Queries.query_receipt)
     attachment_receipt = delegate(Attachments.attachment_receipt)
     timestamps = delegate(Receipts.timestamps)
@@ -157,6 +158,7 @@ class Ledger:
     # The journal
     changes = delegate(Changes.changes)
     block = delegate(Journal.block)
+    acts = delegate(Journal.acts)
     blocks = delegate(Journal.blocks)
     transaction = delegate(Journal.transaction)
     checkpoint = delegate(Journal.checkpoint)

@@ -16,6 +16,7 @@ from stele.query.syntax.declarations import definitions_of
 from stele.rules.changes import check_concealed
 from stele.rules.declaration import Declaration
 from stele.rules.holds import replaced_id
+from stele.rules.system import CONTEXTS_TABLE
 from stele.rules.table import Retention, Table, TableEntry
 from stele.verify import shape
 from stele.verify.catalogue import parse_table
@@ -110,15 +111,19 @@ class Changes:
         leaf, data = revision.leaf, revision.data
         if leaf.table == CATALOGUE and isinstance(data, msgspec.Raw):
             table = parse_table(leaf.key, parse_object(bytes(data))[1], seq, leaf.prev_seq)
-            if table.entry.system:
-                self.system_tables[table.id] = table.entry.name
-            changes = self._of_table(self._with_terms(table, seq, info))
-            # The cluster creates its own tables once. Any later change of them is worth a line.
-            is_routine = table.entry.is_creation if table.entry.system else self._is_own and leaf.version == 0
-            return [] if is_routine else changes
+            changes = self.describe_table(table, seq, info)
+            return [] if self._is_own and leaf.version == 0 else changes
         document = data if isinstance(data, msgspec.Raw) else None
         what = self._of_own(seq, leaf, document) if self._is_own else None
         return [] if what is None else [Change(what)]
+
+    def describe_table(self, table: Table, seq: int, info: shape.Information | None) -> list[Change]:
+        """As `describe`, for an entry of the catalogue."""
+        if table.entry.system:
+            self.system_tables[table.id] = table.entry.name
+        changes = self._of_table(self._with_terms(table, seq, info))
+        # The cluster creates its own tables once. Any later change of them is worth a line.
+        return [] if table.entry.system and table.entry.is_creation else changes
 
     def _with_terms(self, table: Table, seq: int, info: shape.Information | None) -> Table:
         """A table whose concealed holds are opened."""
@@ -248,6 +253,15 @@ def named_blocks(blocks: Sequence[int]) -> str:
 def listed(keys: Iterable[str]) -> str:
     """Verifier keys in full: anybody can make a key with the same name, and with the same id of 32 bits."""
     return ", ".join(keys)
+
+
+def describe_erasure(erased: shape.Erasure, named_table: str, system_table: str | None) -> str:
+    """What an erasure removes."""
+    if system_table == CONTEXTS_TABLE:
+        return f"the context of transaction {erased.key}"
+    versions = ", ".join(str(a) if a == b else f"{a} to {b}" for a, b in erased.versions)
+    word = "version" if versions.isdecimal() else "versions"
+    return f"{word} {versions} of {erased.key!r} in {named_table}"
 
 
 def describe_rules(before: Sequence[ApprovalRule], now: Sequence[ApprovalRule]) -> str:

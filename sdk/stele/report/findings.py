@@ -10,14 +10,14 @@ from typing import Literal
 import msgspec
 
 from stele.format.signed_write import Signed
-from stele.journal.spilled_puts import SpilledPuts
 from stele.journal.spilled_rows import SpilledRows
+from stele.journal.spilled_store import spilled_store
 from stele.qldb.block_origin import imported_block_hash
-from stele.report.changes import Changes, listed
+from stele.report.changes import Changes, describe_erasure, listed
 from stele.report.in_force import InForce, Place, Rule
 from stele.report.timestamps import Coverage, Timestamps
 from stele.report.writes import TableChanges, Writes
-from stele.rules.system import ATTACHMENTS_TABLE, CONTEXTS_TABLE, is_counters_name, is_roots_name
+from stele.rules.system import ATTACHMENTS_TABLE, is_counters_name, is_roots_name
 from stele.verify import shape
 from stele.verify.contents import rereading
 from stele.verify.corrections import Corrections
@@ -277,7 +277,7 @@ def examine(
     found = JournalReport(ledger=ledger, log_key=str(log))
     line = b""
     reread = None if export is None else rereading(export)
-    verifier = ExportVerifier(log, replaced=SpilledPuts(), reread=reread, new_rows=SpilledRows)
+    verifier = ExportVerifier(log, store=spilled_store(), reread=reread, new_rows=SpilledRows)
     writers: Counter[str] = Counter()
     written: Counter[str] = Counter()
     signers: Counter[str] = Counter()
@@ -438,15 +438,11 @@ def _note_erasure(
     header, info = block.header, block.info
     if isinstance(info.erasure, shape.Erasure):
         erased = info.erasure
-        versions = ", ".join(str(a) if a == b else f"{a} to {b}" for a, b in erased.versions)
-        word = "version" if versions.isdecimal() else "versions"
-        what = f"{word} {versions} of {erased.key!r} in {changes.named(erased.table)}"
         system_table = changes.system_tables.get(erased.table)
         if system_table is None and (erased.table, erased.key) not in changes.erased:
             changes.erased.add((erased.table, erased.key))
             found.erased_documents[erased.table] = found.erased_documents.get(erased.table, 0) + 1
-        if system_table == CONTEXTS_TABLE:
-            what = f"the context of transaction {erased.key}"
+        what = describe_erasure(erased, changes.named(erased.table), system_table)
         named = sum(last - first + 1 for first, last in erased.versions)
         if shown is not None and shown < named:
             what += f"; but the server shows only {shown} of these {named} as erased by this block"

@@ -16,6 +16,7 @@ from stele.client.journal.export import ExportHead, export_lines
 from stele.client.limits import PAGE_SIZE_MAX
 from stele.client.models import BlockPage
 from stele.client.proofs.receipts import Receipts
+from stele.client.queries.changes import ChangeFilter
 from stele.client.session import LedgerSession
 from stele.client.transport.http import LEDGER_ID, Request, path_segment
 from stele.client.transport.response import following_page
@@ -31,6 +32,7 @@ from stele.verify.note import open_note, split_note
 from stele.verify.shape import Information
 from stele.verify.withheld import LateErasure, WithheldPlaces
 from stele.wire.access import Whoami
+from stele.wire.acts import ActPage
 from stele.wire.journal import CheckpointPage, Inclusion, KeptCheckpoint
 from stele.wire.ledgers import Imported, LedgerInfo, MoveStep, QldbImported
 from stele.wire.transactions import TransactionStatus
@@ -56,6 +58,13 @@ class Journal:
             [(erased, leaf["table"], leaf["key"], [leaf["version"]]) for erased, leaf in leaves]
         )
         return block
+
+    async def acts(self, wanted: ChangeFilter) -> ActPage:
+        """A page of the acts that `changes()` omits, without proofs.
+
+        Continue with `wanted.resumed(page.next)`. Raises NotFound if the node has an older version.
+        """
+        return await self._session.get("/acts", ActPage, wanted.acts_query())
 
     async def check_withheld(self, places: WithheldPlaces, size: int) -> list[LateErasure]:
         """Demand an erasure for each content that the first `size` blocks lack and this principal may read.

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 
 from stele.client.errors import Invalid
 from stele.client.times import time_text
+from stele.format.limits import INTEGER_MAX
+from stele.wire.acts import ActPage
 
 COLUMNS = (
     *("block", "ordinal", "tx", "time", "time_from", "recorded", "principal", "claimed_user", "context"),
     *("table_name", "key", "version", "operation", "before", "after", "changed", "erased"),
 )
+
+ACT_COLUMNS = (*COLUMNS, "act", "reason")
 
 _UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days", "w": "weeks"}
 
@@ -21,11 +25,13 @@ _UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days", "w": "weeks
 class ChangeFilter:
     """Which changes to list. `since` and `until` are inclusive, and come from `bound_of`.
 
-    `by` is a principal or a claimed user. `newest` reverses the order. `last_block` is for paging.
+    `by` is a principal or a claimed user. `newest` reverses the order. `first_block` and `last_block`
+    select a part of the period.
     """
 
     since: int | str | None = None
     until: int | str | None = None
+    first_block: int | None = None
     last_block: int | None = None
     table: str | None = None
     key: str | None = None
@@ -36,10 +42,11 @@ class ChangeFilter:
     def statement(self) -> tuple[str, list[object]]:
         """The statement in PartiQL, and its parameters. No value becomes part of the text."""
         filters = {
+            "c.block >= ?": self.first_block,
             "c.block <= ?": self.last_block,
             "c.table_name = ?": self.table,
             'c."key" = ?': self.key,
-            "? IN (c.principal, c.claimed_user)": self.by,
+            '? IN (c.principal, c.claimed_user, c.context."user")': self.by,
         }
         conditions = {text: value for text, value in filters.items() if value is not None}
         columns = ", ".join(f'c."{name}"' for name in COLUMNS)
@@ -53,6 +60,42 @@ class ChangeFilter:
             text += " LIMIT ?"
             parameters.append(self.limit)
         return text, parameters
+
+    def blocks(self, head_seq: int) -> range:
+        """The blocks to search, in their order. Only the node can narrow them by times."""
+        first = max(each for each in (0, self.since, self.first_block) if isinstance(each, int))
+        last = min(each for each in (head_seq, self.until, self.last_block) if isinstance(each, int))
+        return range(first, last + 1)[:: -1 if self.newest else 1]
+
+    def within(self, part: range) -> ChangeFilter:
+        """The same search in a slice of `blocks`."""
+        if not part:
+            return self
+        return replace(self, first_block=min(part[0], part[-1]), last_block=max(part[0], part[-1]))
+
+    def resumed(self, seq: int) -> ChangeFilter:
+        """The rest of the search, from a block on."""
+        return replace(self, last_block=seq) if self.newest else replace(self, first_block=seq)
+
+    def acts_query(self) -> dict[str, str]:
+        """The parameters of the route that lists the other acts."""
+        texts = {name: getattr(self, name) for name in ("since", "until", "table", "key", "by")}
+        query = {name: text for name, text in texts.items() if isinstance(text, str)}
+        blocks = replace(self, newest=False).blocks(INTEGER_MAX)
+        query |= {"first_seq": str(blocks.start), "last_seq": str(blocks.stop - 1)}
+        return query | {"newest": "true"} if self.newest else query
+
+
+def coverage(wanted: ChangeFilter, head_seq: int, page: ActPage | None = None) -> str:
+    """Say which blocks a search covers, given its first page of acts."""
+    blocks = replace(wanted, newest=False).blocks(head_seq)
+    if blocks.start > head_seq:
+        return f"block {blocks.start} is beyond the journal, which ends with block {head_seq}"
+    if page is not None:
+        blocks = range(page.first_seq, page.last_seq + 1)
+    if not blocks:
+        return "no block was recorded in this period"
+    return f"the period {'lies within' if page is None else 'has'} blocks {blocks[0]} to {blocks[-1]}"
 
 
 def quoted(name: str) -> str:

@@ -194,6 +194,16 @@ class Queries:
             raise OutcomeUnknown(detail, problem=error.problem, retryable=False) from error
         self._session.note_written(found.read_seq)
 
+    async def query_with_receipt(
+        self, statement: str, *parameters: object, timeout_s: float | None = None
+    ) -> tuple[Rows, bytes]:
+        """The rows of a cosigned `query`, and their receipt as from `query_receipt`."""
+        from stele.client.queries.cosigned import CosignedQuery, cosigned_rows
+
+        query = CosignedQuery(statement, parameters, None, timeout_s=timeout_s)
+        text, answer = await query.ask(self._session, self._reads)
+        return cosigned_rows(answer.whole(), typed=self._session.typed), text
+
     async def query_receipt(
         self,
         statement: str,

@@ -1,0 +1,72 @@
+"""The acts in a journal that `changes()` does not list."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import UNSET, Meta, UnsetType
+
+from node.api.edge.answers import WholeAnswer, answer_struct
+from node.api.edge.parameters import NUMBER_MAX, LedgerQuery, Seq
+from node.api.edge.route import Call, Routes
+from node.problems import Problem
+from node.service.journal_acts import JournalActs
+from node.service.views import Views
+from stele.format.errors import InvalidTime
+from stele.format.times import parse_time
+from stele.wire.acts import Act, ActPage
+
+PAGE_BLOCKS_MAX = 10_000
+PAGE_ACTS = 1_000
+"""A page ends with the block of this act. Hidden acts have no effect on its end."""
+
+ROUTES = Routes("journal", "/v1/ledgers/{ledger}")
+
+_Time = Annotated[str, Meta(description="An inclusive bound of the blocks' times (RFC 3339).")]
+
+
+class ActsQuery(LedgerQuery, kw_only=True, frozen=True):
+    first_seq: Seq = 0
+    last_seq: Seq = NUMBER_MAX
+    since: _Time | UnsetType = UNSET
+    until: _Time | UnsetType = UNSET
+    table: Annotated[str, Meta(description="Only acts on tables with this name.")] | UnsetType = UNSET
+    key: Annotated[str, Meta(description="Only acts on documents with this key.")] | UnsetType = UNSET
+    by: Annotated[str, Meta(description="Only acts of this principal or claimed user.")] | UnsetType = UNSET
+    newest: Annotated[bool, Meta(description="Begin with the last block.")] = False
+
+
+@ROUTES("GET", "/acts", "A page; pass `next` as `first_seq`, or `last_seq` if `newest`.", permission="verify")
+async def list_acts(call: Call, query: ActsQuery, views: Views) -> WholeAnswer[ActPage]:
+    """List erasures, files, changes of tables, and writes whose contents the sender may not read.
+
+    Without `audit` on the ledger, it lists only the files and erasures of readable tables. A page can be
+    empty without being the last one.
+    """
+    journal = await views.journal(call.reading(query))
+    first_seq, last_seq = query.first_seq, min(query.last_seq, journal.size - 1)
+    if query.since is not UNSET:
+        before = journal.seq_at(_time_us(query.since, "since") - 1)
+        first_seq = max(first_seq, 0 if before is None else before + 1)
+    if query.until is not UNSET:
+        end = journal.seq_at(_time_us(query.until, "until"))
+        last_seq = min(last_seq, -1 if end is None else end)
+    filters = (None if each is UNSET else each for each in (query.table, query.key, query.by))
+    search = JournalActs(journal, call.names[0], call.principal, call.read_notes, *filters)
+    seqs = range(first_seq, last_seq + 1)[:: -1 if query.newest else 1]
+    acts, left = list[Act](), seqs[:PAGE_BLOCKS_MAX]
+    while left and len(acts) < PAGE_ACTS:
+        async with views.reads.turn():
+            found, left = search.turn(left)
+        acts += found
+    count = PAGE_BLOCKS_MAX if len(acts) < PAGE_ACTS else seqs.index(acts[PAGE_ACTS - 1].block) + 1
+    acts = [each for each in acts if each.block in seqs[:count]]
+    following = seqs[count] if count < len(seqs) else None
+    return answer_struct(ActPage(acts, first_seq, last_seq, following, search.omissions()))
+
+
+def _time_us(text: str, field: str) -> int:
+    try:
+        return parse_time(text)
+    except InvalidTime as error:
+        raise Problem("invalid-parameter", f"{field}: {error}", field=field) from None

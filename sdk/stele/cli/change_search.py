@@ -1,0 +1,103 @@
+"""Searches a journal in parts for `stele changes`, and notes what the search covers."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from itertools import islice
+
+from msgspec.structs import asdict
+
+from stele.cli.output import Item
+from stele.cli.queries import StreamedRows
+from stele.cli.query_progress import QueryProgress
+from stele.client import BlockingLedger, NotFound, SteleError
+from stele.client.queries.changes import COLUMNS, ChangeFilter, coverage
+
+PART_BLOCKS = 100_000
+COUNTED_ACTS_MAX = 10_000
+
+_OLD_NODE = (
+    "not searched, because the node has an older version: erasures, files, changes of tables and rules, "
+    "and tables that you may not read. `stele report` lists erasures and changes of tables"
+)
+
+
+class ChangeSearch:
+    """The changes and acts up to block `head_seq`. Without `shows_acts`, it only counts the acts."""
+
+    def __init__(
+        self, ledger: BlockingLedger, wanted: ChangeFilter, head_seq: int, *, shows_acts: bool
+    ) -> None:
+        self._ledger, self._wanted = ledger, replace(wanted, last_block=head_seq)
+        self._head_seq, self._shows_acts = head_seq, shows_acts
+        self._notes: list[str] = []
+        self._act_count = self._erased = 0
+
+    def rows(self, progress: QueryProgress, timeout_s: float | None) -> Iterator[Item]:
+        """The rows of `changes()`. After a part that exceeds a limit, it continues with smaller parts."""
+        left, limit = self._wanted.blocks(self._head_seq), self._wanted.limit
+        size, total, seen = PART_BLOCKS, len(left), 0
+        while True:
+            part = left[:size]
+            progress.note_blocks(total - len(left), total)
+            text, values = replace(self._wanted.within(part), limit=limit and limit + seen).statement()
+            answer = self._ledger.rows_together(text, *values, timeout_s=timeout_s)
+            rows = StreamedRows(progress.closing(answer))
+            try:
+                for row in islice(rows, seen, None):
+                    # `seen` counts the rows of the first block that is left.
+                    seen = seen + 1 if row["block"] == left.start else 1
+                    left, limit = range(row["block"], left.stop, left.step), limit and limit - 1
+                    yield row
+            except SteleError as error:
+                if error.slug != "query-too-large" or len(part) <= 1:
+                    raise
+                size = max(1, len(part) // 4)
+            else:
+                left, seen, self._erased = range(part.stop, left.stop, left.step), 0, rows.last.erased or 0
+            if not left or limit == 0:
+                return
+
+    def with_acts(self, rows: Iterable[Item]) -> Iterator[Item]:
+        """The rows and the acts in the order of their blocks, up to the limit."""
+        rows, count = iter(rows), 0
+        acts = self._acts()
+        for item in heapq.merge(rows, acts, key=lambda each: each["block"], reverse=self._wanted.newest):
+            self._act_count += "act" in item
+            if "operation" in item and (self._shows_acts or "act" not in item):
+                yield item
+                count += 1
+                if count == self._wanted.limit:
+                    self._notes.append(f"--limit ended the list in block {item['block']}")
+                    for _ in rows:  # The warnings follow the last row.
+                        pass
+                    return
+
+    def _acts(self) -> Iterator[Item]:
+        wanted = self._wanted
+        while self._shows_acts or self._act_count < COUNTED_ACTS_MAX:
+            try:
+                page = self._ledger.acts(wanted)
+            except NotFound as error:
+                if error.slug != "route-unknown":
+                    raise
+                self._notes += [coverage(self._wanted, self._head_seq), _OLD_NODE]
+                return
+            self._notes = self._notes or [coverage(wanted, self._head_seq, page), *page.omissions]
+            for act in page.acts:
+                yield dict.fromkeys(COLUMNS) | asdict(act) | {"recorded": act.time}
+            if page.next is None:
+                return
+            yield {"block": page.next}  # Lets the rows before this block pass without a further page.
+            wanted = wanted.resumed(page.next)
+
+    def notes(self) -> Iterator[str]:
+        """What the finished search has covered and left out."""
+        yield from self._notes
+        if self._act_count and not self._shows_acts:
+            count = f"{'at least ' * (self._act_count >= COUNTED_ACTS_MAX)}{self._act_count:,}"
+            yield f"other acts, such as erasures and changes of tables: {count}; --all lists them"
+        if self._erased:
+            yield f"erased contents and contexts in these blocks, before any filter: {self._erased}"

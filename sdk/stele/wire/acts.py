@@ -1,0 +1,32 @@
+"""The acts in a journal that `changes()` does not list."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta
+
+from stele.wire.members import Response
+
+
+class Act(Response, frozen=True, kw_only=True):
+    """An act. Its members are named as in `changes()`, and null if the sender may not see them."""
+
+    block: int
+    time: str
+    principal: str | None
+    operation: Annotated[str, Meta(description="ledger, table, erasure, file, put or delete.")]
+    table_name: str | None = None
+    key: str | None = None
+    act: Annotated[str, Meta(description="A description for people. Its wording may change.")]
+    reason: str | None = None
+
+
+class ActPage(Response, frozen=True):
+    """The acts of some whole blocks. The period has the blocks `first_seq` to `last_seq`."""
+
+    acts: list[Act]
+    first_seq: int
+    last_seq: int
+    next: int | None
+    omissions: Annotated[list[str], Meta(description="What the sender's grants leave out.")]
