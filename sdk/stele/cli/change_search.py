@@ -12,7 +12,7 @@ from msgspec.structs import asdict
 from stele.cli.output import Item
 from stele.cli.queries import StreamedRows
 from stele.cli.query_progress import QueryProgress
-from stele.client import BlockingLedger, NotFound, SteleError
+from stele.client import BlockingLedger, SteleError
 from stele.client.queries.changes import COLUMNS, ChangeFilter, coverage
 
 PART_BLOCKS = 100_000
@@ -80,7 +80,7 @@ class ChangeSearch:
         while self._shows_acts or self._act_count < COUNTED_ACTS_MAX:
             try:
                 page = self._ledger.acts(wanted)
-            except NotFound as error:
+            except SteleError as error:
                 if error.slug != "route-unknown":
                     raise
                 self._notes += [coverage(self._wanted, self._head_seq), _OLD_NODE]

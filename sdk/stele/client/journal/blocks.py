@@ -62,7 +62,7 @@ class Journal:
     async def acts(self, wanted: ChangeFilter) -> ActPage:
         """A page of the acts that `changes()` omits, without proofs.
 
-        Continue with `wanted.resumed(page.next)`. Raises NotFound if the node has an older version.
+        Continue with `wanted.resumed(page.next)`. An older node answers route-unknown.
         """
         return await self._session.get("/acts", ActPage, wanted.acts_query())
 
