@@ -171,7 +171,7 @@ class Auditor:
             return None
         if not summary.incoming_bytes and summary.stamp != self._copy.stamp:
             at = summary.head.mark
-            if self._copy.size_bytes <= at.offset_bytes:
+            if self._copy.size_bytes < at.offset_bytes:
                 return None  # The checkpoint decides whether blocks are missing.
             _compare_digest(at, reduce(_chained, islice(self._copy.blocks(), at.size), b""))
         return summary
