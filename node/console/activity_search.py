@@ -10,13 +10,16 @@ from node.api.edge.route import Call
 from node.console.authors import Commit
 from node.console.own_api import OwnApi, Refused
 from node.console.statements import ask
+from node.query.changes import LEFT_OUT
 from stele.client.queries.changes import ChangeFilter, coverage, quoted
 from stele.wire.acts import Act, ActPage
 from stele.wire.problem_rules import is_answer_too_large
 
 CONSOLE_PART_BLOCKS_MAX = 100_000
 
-_OLD_NODE = "erasures, files and changes of tables are not shown, because the leader has an older version"
+_OLD_NODE = (
+    "not shown while the leader has an older version: erasures, files, changes of tables, unreadable tables"
+)
 _OF_GRANTS = "changes() lists only the tables"
 """The omissions of the acts say the same, and are also right for an auditor."""
 
@@ -44,6 +47,11 @@ class Search(Generic[_Row]):
     def __post_init__(self) -> None:
         self.left = self.wanted.blocks(self.head_seq)
         self._part_blocks = CONSOLE_PART_BLOCKS_MAX
+
+    @property
+    def has_left_out(self) -> bool:
+        """Whether a note concerns only the searched blocks, so that the next page would lack it."""
+        return any(each.startswith(LEFT_OUT) for each in self.notes)
 
     async def take(self, count: int, duration_s: float) -> list[_Row | Act]:
         """Up to `count` further entries. No part begins after `duration_s`. Raises Refused, Problem."""

@@ -122,7 +122,8 @@ def test_a_query_as_csv(node):
 def test_an_attachment_is_a_download_whatever_its_type(node, size_bytes):
     content = (b"<svg/>" * size_bytes)[:size_bytes]
     path = attach(node, f"k{size_bytes}", content)
-    assert path.encode() in get(node, path.partition("/attachments")[0]).body
+    files, _, history = get(node, path.partition("/attachments")[0]).body.decode().partition('id="history"')
+    assert (path in files, path in history) == (True, True)
     found = get(node, path)
     assert (found.body, found.headers["Content-Type"]) == (content, "application/octet-stream")
     assert found.headers["Content-Disposition"].startswith("attachment;")
