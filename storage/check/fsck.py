@@ -10,8 +10,9 @@ from __future__ import annotations
 
 import fcntl
 from collections.abc import Callable, Container, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
+from tempfile import SpooledTemporaryFile
 
 import msgspec
 
@@ -28,6 +29,7 @@ from storage.check.fsck_indexes import check_indexes
 from storage.check.fsck_journal import JournalCheck, check_journal
 from storage.check.fsck_records import check_records
 from storage.check.fsck_revisions import check_revisions
+from storage.check.fsck_sorted import SortedRevisions
 from storage.check.fsck_state import ReplayedState
 from storage.engine import Engine, RaftRows, linked
 from storage.errors import FormatUnknown, NotAStore, StorageFailed, StoreInUse
@@ -44,6 +46,9 @@ __all__ = [
     "check_store",
     "is_store",
 ]
+
+_BUCKETS_IN_MEMORY_SIZE_BYTES_MAX = 32 << 20
+_BUCKETS_BUFFER_SIZE_BYTES = 256
 
 
 def is_store(path: Path) -> bool:
@@ -158,9 +163,15 @@ def _check_ledger(
     engine: Engine, report: FsckReport, progress: Progress, name: str, row: rows.LedgerRow
 ) -> None:
     try:
-        check_ledger(
-            JournalCheck(engine, report, name, row, ReplayedState(engine, report, name, row)), progress
-        )
+        with (
+            closing(SortedRevisions(engine, row.number)) as revisions,
+            SpooledTemporaryFile(
+                _BUCKETS_IN_MEMORY_SIZE_BYTES_MAX, buffering=_BUCKETS_BUFFER_SIZE_BYTES
+            ) as file,
+        ):
+            blocks = JournalCheck(engine, report, name, row, ReplayedState(engine, report, name, row, file))
+            blocks.sorted_revisions = revisions
+            check_ledger(blocks, progress)
     except StorageFailed as error:
         report.add(f"ledger {name!r}", str(error))
 
@@ -235,11 +246,12 @@ def _check_strays(found: Iterator[tuple[bytes, bytes]], report: FsckReport, numb
         keys.REQUIRED_VERSION,
         keys.WAS_FORMAT_6,
     }
+    ledger_kinds = {bytes([one]) for one in keys.PER_LEDGER_KINDS}
     for key, _ in found:
         report.rows += 1
         kind = key[:1]
         if kind in (keys.LEDGERS, keys.DROPPED_LEDGERS, keys.DELETIONS) or key in known_meta:
             continue
         listed = len(key) >= 5 and int.from_bytes(key[1:5], "big") in numbers
-        if kind not in {bytes([one]) for one in keys.PER_LEDGER_KINDS} or not listed:
+        if kind not in ledger_kinds or not listed:
             report.add(f"row {key[:64].hex()}", "no ledger has such a row")

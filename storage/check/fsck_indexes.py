@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hashlib
+import os
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
@@ -13,7 +15,7 @@ from storage.apply.index_writes import entries_of
 from storage.check.findings import FsckReport, Progress
 from storage.check.fsck_trees import check_trees
 from storage.engine import Engine
-from storage.errors import InvariantBroken
+from storage.errors import InvariantBroken, StorageFailed
 from storage.index import change_log
 from storage.index.definition import Index, decode_progress
 from storage.index.step import entry_row, values_size_bytes
@@ -80,6 +82,8 @@ class _Table:
     def check(self) -> None:
         indexes = list(self._table.indexes.values())
         ready = [each for each in indexes if each.progress.state == "ready"]
+        if ready and self._are_sound(ready):
+            indexes, ready = [each for each in indexes if each not in ready], []
         documents = self._check_documents(ready) if ready else 0
         for index in indexes:
             if index.progress.state == "building" and index.progress.after:
@@ -88,6 +92,34 @@ class _Table:
             # A ready index has one entry per document. With the right count, none can be wrong.
             if index not in ready or stored != documents:
                 self._check_entries(index)
+
+    def _are_sound(self, indexes: Sequence[Index]) -> bool:
+        """Compares sums of hashes, to read both sides in order. The secret keeps faults from cancelling."""
+        secret, prefix = os.urandom(32), self._table.current_prefix
+
+        def hashed(key: bytes, value: bytes) -> int:
+            return int.from_bytes(hashlib.blake2b(b"%b%d %b%b" % (secret, len(key), key, value)).digest())
+
+        balance = count = 0
+        try:
+            for key, value in self._engine.scan(prefix, prefix + keys.BEHIND_ALL):
+                document = key[len(prefix) :]
+                expected = self._entries(indexes, document, value)
+                if expected is None:
+                    continue
+                for index, values in zip(indexes, expected, strict=True):
+                    balance += hashed(index.prefix + values + document, entry_row(values))
+                count += 1
+                if count % PROGRESS_EVERY_DOCUMENTS == 0:
+                    self._progress(f"{self._name}: indexes of {self._table.name}", count, count)
+            for index in indexes:
+                balance -= sum(
+                    hashed(*row) for row in self._engine.scan(index.prefix, keys.end_of(index.prefix))
+                )
+        except (_Unreadable, StorageFailed):
+            return False  # The comparison of single entries meets the fault again.
+        self._progress(f"{self._name}: indexes of {self._table.name}", count, count)
+        return balance == 0
 
     def _check_documents(self, indexes: Sequence[Index], before: bytes = keys.BEHIND_ALL) -> int:
         """Checks that every document before that key has its entries; returns how many there are."""

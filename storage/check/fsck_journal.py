@@ -17,6 +17,7 @@ from stele.format.names import table_number
 from stele.format.times import parse_time
 from storage import keys, rows
 from storage.check.findings import FsckReport, Progress
+from storage.check.fsck_sorted import SortedRevisions, revision_digest
 from storage.engine import Engine
 from storage.journal.blocks import decode_leaf
 from storage.journal.tree import JournalTree
@@ -71,6 +72,7 @@ class JournalCheck:
         tiles: dict[tuple[int, int], bytes] = {}
         self.tiles = tiles
         self.first_seq = 0
+        self.sorted_revisions: SortedRevisions | None = None
         self.result = CheckedJournal(JournalTree(lambda level, index: tiles[level, index]))
 
     def continue_after(self, known: CheckedJournal, state: LedgerState) -> None:
@@ -254,7 +256,29 @@ class JournalCheck:
         self.state.put(leaf.table, leaf.key, leaf.version, header.seq, leaf_hash(encoded))
         where = f"{where} (document {leaf.key!r} of {leaf.table!r}, version {leaf.version})"
         stem = keys.revisions_of_table(self.row.number, number) + leaf.key.encode() + b"\0"
-        stored = self.engine.get(stem + keys.revision_suffix(header.seq, index))
+        suffix = keys.revision_suffix(header.seq, index)
+        op = rows.OP_NUMBERS.get(leaf.op, 0xFF)
+        tx = bytes.fromhex(header.tx)
+        if self.sorted_revisions is not None and not self.report.findings:
+            # After a finding, the leaf's numbers may not fit into a row.
+            blank = rows.encode_revision(
+                leaf.version,
+                index,
+                op,
+                at,
+                leaf.prev_seq,
+                tx,
+                bytes(32),
+                b"",
+                is_signed=leaf.signed is not None,
+            )
+            digest = revision_digest(stem + suffix, blank[:-32], leaf.commitment)
+            size_bytes = self.sorted_revisions.payload_size_bytes(suffix, digest)
+            if size_bytes is not None:
+                use = self.result.uses[number]
+                self.result.uses[number] = use._replace(size_bytes=use.size_bytes + size_bytes)
+                return
+        stored = self.engine.get(stem + suffix)
         if stored is None:
             self.report.add(where, "its row is missing")
             return
@@ -272,8 +296,6 @@ class JournalCheck:
             self.report.add(where, "salt and payload are not what its leaf commits to")
         elif not (is_json_object(revision.payload) if leaf.op == "put" else not revision.payload):
             self.report.add(where, "the content of a put is a JSON object, and a delete has none")
-        op = rows.OP_NUMBERS.get(leaf.op, 0xFF)
-        tx = bytes.fromhex(header.tx)
         salt = revision.salt.rjust(32, b"\0")
         expected = rows.encode_revision(
             leaf.version,

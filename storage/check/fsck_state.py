@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
-from typing import Final
+from typing import IO, Final
 
 from stele.format.block import Header
 from stele.format.state_map import BUCKET_HEAD_SIZE_BYTES, EMPTY, key_hash, pack_row
 from storage import keys, rows
 from storage.check.findings import FsckReport
+from storage.check.fsck_buckets import FiledBuckets
 from storage.engine import Engine
 from storage.errors import InvariantBroken
 from storage.statemap.buckets import WriteBack
 from storage.statemap.state_map import StateMap
-from storage.statemap.tree import first_of
+from storage.statemap.tree import NUMBERS_END, first_of
 
 _NOTHING: Final = b""
 """Stands for a missing bucket."""
@@ -33,13 +34,15 @@ class _Blank:
 class ReplayedState:
     """The state map as recomputed from the journal.
 
-    Memory: about 240 bytes a key, and up to 45 MB for the tree. A stored bucket may be as of any seal after
+    The buckets are in `file`, and the tree takes up to 45 MB. A stored bucket may be as of any seal after
     `keys.state_written`: `_stored` has the hashes that each bucket had before those seals, and after each
     that changed it. All stored buckets together, with later changes from the journal, must give the newest
     root, as at a start (storage/apply/recovery.py).
     """
 
-    def __init__(self, engine: Engine, report: FsckReport, name: str, row: rows.LedgerRow) -> None:
+    def __init__(
+        self, engine: Engine, report: FsckReport, name: str, row: rows.LedgerRow, file: IO[bytes]
+    ) -> None:
         self._engine = engine
         self._report = report
         self._name = name
@@ -47,7 +50,8 @@ class ReplayedState:
         self._unsealed: dict[bytes, bytes] = {}
         self._map = StateMap(_Blank(), row.number, WriteBack())
         self._written = self._written_size()
-        self._buckets: dict[int, bytes] = {}
+        self._buckets = FiledBuckets(file)
+        self._map.buckets = self._buckets
         self._stored: dict[int, set[bytes]] = {}
         self._since_written: dict[bytes, bytes] = {}
         self.newest: rows.Sealed | None = None
@@ -71,9 +75,10 @@ class ReplayedState:
         if size > self._written:
             self._since_written |= self._unsealed
             for first, bucket in changed.items():
-                before = self._buckets.get(first, _NOTHING)
+                before = self._buckets.numbered(first)
                 self._stored.setdefault(first, {_digest(before)}).add(_digest(_shown(bucket)))
-        self._buckets |= {first: _shown(bucket) for first, bucket in changed.items()}
+        for first, bucket in changed.items():
+            self._buckets.put(first, bucket)
         self._unsealed.clear()
         if header.state_root != self._map.root.hex():
             self._report.add(
@@ -110,18 +115,19 @@ class ReplayedState:
         """Checks each stored bucket; returns whether all are right."""
         before = self._report.findings_total
         prefix = keys.of_ledger(b"S", self._row.number)
-        missing = {first for first, bucket in self._buckets.items() if bucket}
+        seen = bytearray(NUMBERS_END)
         for key, stored in self._engine.scan(prefix, keys.end_of(prefix)):
             number = int.from_bytes(key[len(prefix) :], "big")
-            missing.discard(number)
+            if number < NUMBERS_END:
+                seen[number] = True
             self._check_bucket(f"{where} state bucket {number}", number, stored)
-        for number in sorted(missing):
-            if _digest(_NOTHING) not in self._stored.get(number, ()):
+        for number in self._buckets.numbers():
+            if not seen[number] and _digest(_NOTHING) not in self._stored.get(number, ()):
                 self._report.add(f"{where} state bucket {number}", "the row is missing")
         return self._report.findings_total == before
 
     def _check_bucket(self, where: str, number: int, stored: bytes) -> None:
-        expected = self._buckets.get(number, _NOTHING)
+        expected = self._buckets.numbered(number)
         earlier = self._stored.get(number)
         if earlier is not None and _digest(stored) in earlier:
             return

@@ -1,0 +1,57 @@
+"""Keeps the buckets of a recomputed state map in a file, with a table of fixed size in memory."""
+
+import re
+from array import array
+from collections.abc import Iterable
+from typing import IO
+
+from stele.format.state_map import BUCKET_HEAD_SIZE_BYTES
+from storage.statemap.buckets import StateBuckets
+from storage.statemap.tree import NUMBERS_END, first_of
+
+
+class FiledBuckets(StateBuckets):
+    """Each seal writes its buckets at once, so none is ever outdated. Raises OSError."""
+
+    def __init__(self, file: IO[bytes]) -> None:
+        self.kept = {}
+        self._file = file
+        self._offsets = array("Q", [0]) * NUMBERS_END
+        self._sizes_bytes = array("I", [0]) * NUMBERS_END
+        self._has_rows = bytearray(NUMBERS_END)
+        self._end = 0
+
+    def numbers(self) -> Iterable[int]:
+        """Of the buckets with rows, in order."""
+        return (found.start() for found in re.finditer(b"\x01", self._has_rows))
+
+    def numbered(self, number: int) -> bytes:
+        """Empty for a bucket without rows."""
+        if number >= NUMBERS_END or not self._sizes_bytes[number]:
+            return b""
+        self._file.seek(self._offsets[number])
+        return self._file.read(self._sizes_bytes[number])
+
+    def put(self, number: int, bucket: bytes) -> None:
+        """A bucket's room is a power of two, so it seldom moves."""
+        size_bytes = len(bucket) if len(bucket) > BUCKET_HEAD_SIZE_BYTES else 0
+        if size_bytes.bit_length() > self._sizes_bytes[number].bit_length():
+            self._offsets[number] = self._end
+            self._end += 1 << size_bytes.bit_length()
+        self._sizes_bytes[number] = size_bytes
+        self._has_rows[number] = size_bytes > 0
+        if size_bytes:
+            self._file.seek(self._offsets[number])
+            self._file.write(bucket)
+
+    def at(self, node: int) -> bytes | None:
+        return self.numbered(first_of(node)) or None
+
+    def outdate(self, changed: Iterable[int]) -> None:
+        """Nothing is written back later."""
+
+    def divided(self, node: int, into: Iterable[int]) -> None:
+        """The first part takes the number of the whole."""
+
+    def change(self, changed: dict[int, bytes], divided: Iterable[int], size: int, rows: int) -> None:
+        """The caller of the seal reads the former buckets, and then calls `put`."""

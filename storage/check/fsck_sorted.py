@@ -1,0 +1,64 @@
+"""Reads revisions in key order, and sorts their digests into the journal's order in a temporary file."""
+
+import hashlib
+import logging
+import sqlite3
+from collections.abc import Generator, Iterator
+from contextlib import closing
+
+from stele.format.canonical import is_json_object
+from storage import keys, rows
+from storage.engine import Engine
+from storage.errors import StorageFailed
+
+_Summary = tuple[bytes, bytes, int]
+"""The suffix of a revision's key, its digest, and the size of its payload."""
+
+
+def revision_digest(key: bytes, head: bytes, commitment: str) -> bytes:
+    """`head` is the row up to its salt."""
+    return hashlib.sha256(b"%d %d %b%b%b" % (len(key), len(head), key, head, commitment.encode())).digest()
+
+
+class SortedRevisions:
+    """Confirms sound revisions. The caller reads all others, and reports what is wrong with them."""
+
+    def __init__(self, engine: Engine, number: int) -> None:
+        self._summaries = _in_journal_order(engine, number)
+        self._next = next(self._summaries, None)
+
+    def payload_size_bytes(self, suffix: bytes, digest: bytes) -> int | None:
+        """None unless a row has this digest. Call in the journal's order, in which suffixes descend."""
+        while self._next is not None and self._next[0] >= suffix:
+            _, found, size_bytes = self._next
+            self._next = next(self._summaries, None)
+            if found == digest:
+                return size_bytes
+        return None
+
+    def close(self) -> None:
+        self._summaries.close()
+
+
+def _in_journal_order(engine: Engine, number: int) -> Generator[_Summary, None, None]:
+    try:
+        with closing(sqlite3.connect("")) as database:
+            database.execute("CREATE TABLE summaries (suffix, digest, size_bytes)")
+            database.executemany("INSERT INTO summaries VALUES (?, ?, ?)", _in_key_order(engine, number))
+            yield from database.execute("SELECT * FROM summaries ORDER BY suffix DESC")
+    except (sqlite3.Error, StorageFailed) as error:
+        logging.getLogger(__name__).warning("cannot sort the revisions, so each is read alone: %s", error)
+
+
+def _in_key_order(engine: Engine, number: int) -> Iterator[_Summary]:
+    prefix = keys.of_ledger(b"D", number)
+    for key, stored in engine.scan(prefix, keys.end_of(prefix)):
+        try:
+            revision = rows.decode_revision(stored)
+        except ValueError:
+            continue  # Reported by the pass over revisions.
+        payload, is_put = revision.payload, revision.current_op == rows.OP_NUMBERS["put"]
+        if revision.erased_by is None and (is_json_object(payload) if is_put else not payload):
+            content = revision.salt + payload
+            digest = revision_digest(key, stored.removesuffix(content), hashlib.sha256(content).hexdigest())
+            yield key[-keys.REVISION_SUFFIX_SIZE_BYTES :], digest, len(payload)
