@@ -180,7 +180,8 @@ def large_ledger_command(
     """Measure scans, erasure, expiry and a cluster on a large log of events, beside PostgreSQL if installed.
 
     The steps are load; the queries sum, filter, like, largest, range, newest, history, as-of and dialect;
-    erase, index, preview, check, backup, restart, verify and expiry; and on three nodes, puts and replace.
+    erase, index, preview, check, backup, restart, verify, changes, fsck, audit and expiry;
+    and on three nodes, puts and replace.
 
     Parameters
     ----------

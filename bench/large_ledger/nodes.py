@@ -46,6 +46,8 @@ class Node:
         self.http, self.raft = (Address(_HOST, each.getsockname()[1]) for each in self._ports)
         self._process: subprocess.Popen[bytes] | None = None
         self._memory_bytes = 0
+        self.command_memory_bytes = 0
+        """The highest resident memory of the last command, without its workers."""
         folder.mkdir(exist_ok=True)
 
     def __enter__(self) -> Self:
@@ -110,18 +112,31 @@ class Node:
 
     async def stele(self, *arguments: object) -> str:
         """The output of a command. Raises CommandFailed, and TimeoutError."""
+        options = ("--endpoints", self.http.url, "--timeout-s", limits.LARGE_LEDGER_WAIT_S)
+        return await self.command("stele.cli", *arguments, *options)
+
+    async def _watch_memory(self, process: asyncio.subprocess.Process) -> None:
+        self.command_memory_bytes = 0
+        while process.returncode is None:
+            with suppress(OSError, KeyError):  # It has just ended.
+                self.command_memory_bytes = processes.memory_bytes(process.pid)[1]
+            await asyncio.sleep(0.02)
+
+    async def command(self, module: str, *arguments: object) -> str:
+        """Like `stele`, for any program of the node's commit."""
         process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-P", "-m", "stele.cli", *map(str, arguments)),
-            *("--endpoints", self.http.url, "--timeout-s", str(limits.LARGE_LEDGER_WAIT_S)),
+            *(sys.executable, "-P", "-m", module, *map(str, arguments)),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             env=self._environment(),
         )
+        watching = asyncio.create_task(self._watch_memory(process))
         try:
             async with asyncio.timeout(limits.LARGE_LEDGER_WAIT_S):
                 output, errors = await process.communicate()
         finally:
+            watching.cancel()
             if process.returncode is None:
                 process.kill()
                 await process.wait()

@@ -19,7 +19,7 @@ from bench.large_ledger.stores import Load, Store
 from chaos.lab import builds
 
 STEPS = ("load", *queries.QUERIES, *upkeep.STEPS, "expiry", *cluster.STEPS)
-_OPTIONAL = ("backup", "restart", "verify")
+_OPTIONAL = ("backup", "restart", "verify", "changes", "fsck", "audit")
 _GROUPS = {
     "queries": tuple(queries.QUERIES),
     "usual": tuple(each for each in STEPS if each not in _OPTIONAL),

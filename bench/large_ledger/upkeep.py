@@ -9,6 +9,7 @@ from itertools import islice
 from time import perf_counter
 
 from bench import limits, processes
+from bench.large_ledger import auditing
 from bench.large_ledger import figures as cases
 from bench.large_ledger.events import ACTOR, LEDGER, TABLE, Answers, events
 from bench.large_ledger.figures import Figures
@@ -73,11 +74,6 @@ async def _restart(node: Node, answers: Answers, figures: Figures) -> None:
     figures.add(node.code.name, "start after a kill, s", perf_counter() - began_s)
 
 
-async def _verify(node: Node, answers: Answers, figures: Figures) -> None:
-    with timed(figures, node, "stele verify, s"):
-        await node.stele("verify", LEDGER)
-
-
 STEPS: dict[str, Callable[[Node, Answers, Figures], Awaitable[None]]] = {
     "erase": _erase,
     "index": _build_index,
@@ -85,6 +81,9 @@ STEPS: dict[str, Callable[[Node, Answers, Figures], Awaitable[None]]] = {
     "check": _add_check,
     "backup": _back_up,
     "restart": _restart,
-    "verify": _verify,
+    "verify": auditing.verify,
+    "changes": auditing.changes,
+    "fsck": auditing.fsck,
+    "audit": auditing.audit,
 }
 """In their order. The erasure comes first, so that it always meets the store as it was loaded."""
