@@ -221,6 +221,19 @@ _keep_replaced("queries", "queries,puts")
 _keep_replaced("large-table", "load,sum,verify")
 
 
+@app.command(name="changes-by")
+def changes_by_command(*, against: str, blocks: Documents = 227_000, data: Path | None = None) -> None:
+    """Measure `stele changes --by` on a ledger of small blocks.
+
+    Parameters
+    ----------
+    against: the commit to compare with, which also writes the ledger
+    blocks: number of blocks, each with three revisions
+    data: folder for the node's data; by default a temporary one under var/
+    """
+    _with_folder(lambda folder: uvloop.run(changes.run_by(folder.resolve(), blocks, against, _show)), data)
+
+
 @app.command(name="changes")
 def changes_command(
     *,
