@@ -95,19 +95,15 @@ class _Table:
 
     def _are_sound(self, indexes: Sequence[Index]) -> bool:
         """Compares sums of hashes, to read both sides in order. The secret keeps faults from cancelling."""
-        secret, prefix = os.urandom(32), self._table.current_prefix
+        secret = os.urandom(32)
 
         def hashed(key: bytes, value: bytes) -> int:
             return int.from_bytes(hashlib.blake2b(b"%b%d %b%b" % (secret, len(key), key, value)).digest())
 
         balance = count = 0
         try:
-            for key, value in self._engine.scan(prefix, prefix + keys.BEHIND_ALL):
-                document = key[len(prefix) :]
-                expected = self._entries(indexes, document, value)
-                if expected is None:
-                    continue
-                for index, values in zip(indexes, expected, strict=True):
+            for document, revision in self._newest_puts():
+                for index, values in zip(indexes, entries_of(indexes, revision), strict=True):
                     balance += hashed(index.prefix + values + document, entry_row(values))
                 count += 1
                 if count % PROGRESS_EVERY_DOCUMENTS == 0:
@@ -116,10 +112,19 @@ class _Table:
                 balance -= sum(
                     hashed(*row) for row in self._engine.scan(index.prefix, keys.end_of(index.prefix))
                 )
-        except (_Unreadable, StorageFailed):
+        except (msgspec.MsgspecError, ValueError, StorageFailed):
             return False  # The comparison of single entries meets the fault again.
         self._progress(f"{self._name}: indexes of {self._table.name}", count, count)
         return balance == 0
+
+    def _newest_puts(self) -> Iterator[tuple[bytes, bytes]]:
+        """The key and the newest revision of each present document. Raises ValueError."""
+        prefix, previous = self._table.revisions_prefix, None
+        for key, revision in self._engine.scan(prefix, keys.end_of(prefix)):
+            document = key[len(prefix) : -keys.REVISION_SUFFIX_SIZE_BYTES - 1]
+            if document != previous and rows.decode_revision(revision).current_op == rows.OP_NUMBERS["put"]:
+                yield document, revision
+            previous = document
 
     def _check_documents(self, indexes: Sequence[Index], before: bytes = keys.BEHIND_ALL) -> int:
         """Checks that every document before that key has its entries; returns how many there are."""

@@ -34,6 +34,19 @@ class _Documents:
         self._awaited: tuple[int, int | None] | None = None
         # A block of a bulk load is the newest of hundreds of documents.
         self._leaves_of = lru_cache(BLOCKS_KNOWN_MAX)(self._count_leaves)
+        prefix = keys.of_ledger(b"C", number)
+        self._current_rows = engine.scan(prefix, keys.end_of(prefix))
+        self._current_count = 0
+
+    def _current_row(self, key: bytes) -> bytes | None:
+        """In a sound store, it is the next row in key order."""
+        row = next(self._current_rows, None)
+        self._current_count += row is not None
+        return row[1] if row is not None and row[0] == key else self.engine.get(key)
+
+    def count_current_rows(self) -> int:
+        """Call it once, after the last document."""
+        return self._current_count + sum(1 for _ in self._current_rows)
 
     def _count_leaves(self, seq: int) -> int:
         return len(stored_block(self.engine, self.number, seq).leaf_ends)
@@ -89,7 +102,7 @@ class _Documents:
             )
             return
         expected = rows.encode_current(newest.version, seq, leaf_index, newest.current_op)
-        self.report.compare(where, self.engine.get(current_key), expected)
+        self.report.compare(where, self._current_row(current_key), expected)
 
 
 def check_revisions(
@@ -110,8 +123,7 @@ def check_revisions(
         report.add(
             f"ledger {name!r} revisions", f"{count} rows are stored, but the journal has {journal.revisions}"
         )
-    current = keys.of_ledger(b"C", number)
-    current_count = sum(1 for _ in engine.scan(current, keys.end_of(current)))
+    current_count = documents.count_current_rows()
     if current_count != documents.documents:
         report.add(
             f"ledger {name!r} current rows",

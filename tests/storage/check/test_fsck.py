@@ -60,6 +60,14 @@ def stopped(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return driver.path
 
 
+def test_a_sound_store_is_read_in_order_also_with_buckets_on_disk(stopped, monkeypatch):
+    kinds, get = [], Engine.get
+    monkeypatch.setattr(fsck, "_BUCKETS_IN_MEMORY_SIZE_BYTES_MAX", 1)
+    monkeypatch.setattr(Engine, "get", lambda engine, key: kinds.append(key[:1]) or get(engine, key))
+    assert fsck.check(stopped).findings == []
+    assert sum(map(kinds.count, (b"C", b"D", b"P"))) < BLOCKS // 10
+
+
 def rows_of(path: Path, kind: bytes) -> list[tuple[bytes, bytes]]:
     engine = Engine(path / directory.STORE, read_only=True)
     found = list(engine.scan(kind, keys.end_of(kind)))
