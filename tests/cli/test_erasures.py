@@ -50,6 +50,7 @@ def test_an_erasure_is_made_watched_and_shown(stele: Stele, ledger: str) -> None
     assert "asked for" in table
     assert table.splitlines()[-1].startswith("n0  true")
     assert stele("document", "get", ledger, "t", "who").code == 3
+    assert stele("erasure", "create", ledger, "t", "who", "--version", 1, "--reason", "slip").code == 2
     assert stele("document", "get", ledger, "t", "who", "--version", 1).code == 0
 
     again = stele("erasure", "create", ledger, "t", "who", "--versions", "2", "--reason", "again")

@@ -117,6 +117,10 @@ def run(arguments: Sequence[str]) -> int:
     """Run one command and return its exit code. Raises KeyboardInterrupt."""
     try:
         app = build_app(lists_commands=not arguments or arguments[0] in HELP_FLAGS)
+        if "--version" in arguments[1:-1]:
+            # With a value, it means a document's version, and must not skip the command.
+            for each in app.parse_commands(arguments)[1]:
+                each.version_flags = ()
         return exit_code_of(lambda: app(arguments))
     except CycloptsError as error:
         complain(describe_usage(error))
