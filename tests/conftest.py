@@ -12,6 +12,8 @@ import structlog
 from hypothesis import HealthCheck, settings
 
 from consensus import limits as consensus_limits
+from stele.journal.spilled_store import BUDGET_VARIABLE, spilled_store
+from stele.verify import chain
 from tests.clock import VirtualLoop
 
 # Every run has the same examples. No time counts, because the machine is shared.
@@ -37,6 +39,10 @@ consensus_limits.CONNECT_TIMEOUT_S = consensus_limits.HANDSHAKE_TIMEOUT_S = 60.0
 
 # Many tests start a bare majority. Earlier releases ignore the variable, but would refuse the setting.
 os.environ["STELED_START_WAIT_S"] = "0.2"
+
+# With a budget of 0, replays that were given no store spill too. See tests/verify/test_spilled.py.
+if os.environ.get(BUDGET_VARIABLE) == "0":
+    chain.Store = spilled_store
 
 # No test speaks to the internet: spare each process that imports aiohttp from reading all public authorities.
 os.environ["SSL_CERT_FILE"] = os.environ["SSL_CERT_DIR"] = os.devnull

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+import signal
 import sqlite3
+import sys
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -17,6 +20,7 @@ from stele.audit.auditor import Auditor, AuditReport
 from stele.audit.journal_copy import CopyHead, JournalCopy
 from stele.client import Client, Ledger, Rollback, TrustPolicy, Unavailable, VerificationFailed
 from stele.format.note import SigningKey
+from stele.journal.spilled_store import SpilledStore
 from tests.client.log import Log
 from tests.client.served import Handler, serving
 
@@ -197,3 +201,54 @@ async def test_an_interrupted_first_run_resumes(tmp_path, monkeypatch, is_lost):
     read.clear()
     assert (await audited(served(log), tmp_path)).root == log.journal.root()
     assert len(read) == 1
+
+
+KILLED_AUDIT = """
+import asyncio, pathlib, signal, sys
+from tests.audit.test_auditor import audited, auditor_module, filled, served
+from stele.audit.state_file import StateFile
+
+auditor_module._SAVE_EVERY_S, commit = 0, StateFile.commit
+
+def killed(file, summary):
+    if summary.head.mark.size == 8:
+        file.write([(10**6, bytes(5_000_000))])  # Forces the uncommitted pages into the file.
+        signal.raise_signal(signal.SIGKILL)
+    commit(file, summary)
+
+StateFile.commit = killed
+asyncio.run(audited(served(filled(5)), pathlib.Path(sys.argv[1])))
+"""
+
+
+async def test_an_audit_that_is_killed_while_saving_resumes(tmp_path):
+    process = await asyncio.create_subprocess_exec(
+        sys.executable, "-c", KILLED_AUDIT, tmp_path, cwd=Path(__file__).parents[2]
+    )
+    assert await process.wait() == -signal.SIGKILL
+    assert (tmp_path / "state.sqlite-journal").exists()
+    log = filled(5)
+    report = await audited(served(log), tmp_path)
+    assert (report.root, report.keys, report.new_blocks) == (log.journal.root(), 6, 6)
+
+
+@pytest.mark.parametrize("part", ["nothing", "bucket", "node"])
+async def test_saved_pages_are_checked_against_the_state_root(tmp_path, monkeypatch, part):
+    log, saved, warnings = filled(40), SpilledStore.saved, []
+
+    def altered(store):
+        _, number = msgspec.msgpack.decode(store.read(store.extents["state"].pages[0]))
+        hashes, children = msgspec.msgpack.decode(store.read(number))
+        page = hashes[::-1] if part == "node" else hashes, [b""] * 4 if part == "bucket" else children
+        store.write(number, msgspec.msgpack.encode(page))
+        return saved(store)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(SpilledStore, "saved", altered)
+        patch.setattr(auditor_module, "monotonic", lambda: 0)
+        await audited(served(log), tmp_path)
+    monkeypatch.setattr(auditor_module, "log_warning", warnings.append)
+    for key in ("k0", "new", "k0"):
+        log.put(key, {})
+    assert (await audited(served(log), tmp_path)).root == log.journal.root()
+    assert len(warnings) == (part != "nothing")

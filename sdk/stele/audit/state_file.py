@@ -10,9 +10,9 @@ from pathlib import Path
 
 import msgspec
 
-from stele.journal.spilled_store import SCHEMA, SpilledPages
+from stele.journal.spilled_store import SCHEMA, SavedStore, SpilledPages
 from stele.verify.saved_chain import Head
-from stele.verify.store import SavedStore, StateDamaged
+from stele.verify.store import StateDamaged
 
 _SUMMARY_PAGE, _DIGEST_PAGE = -1, -2
 

@@ -4,20 +4,26 @@ from __future__ import annotations
 
 import os
 import sqlite3
+from array import array
+from collections import OrderedDict
 from contextlib import AbstractContextManager
 from functools import cached_property
+from zlib import crc32
 
 from stele.common.errors import InputError
 from stele.common.temporary_database import file_errors, temporary_database
-from stele.verify.store import Store
+from stele.verify.store import Extent, StateDamaged, Store
 
 BUDGET_VARIABLE = "STELE_VERIFY_MEMORY_MB"
 _BUDGET_MB = 200
+_OVERHEAD_BYTES = 200
+"""What Python needs to keep one more page."""
+
 SCHEMA = "CREATE TABLE IF NOT EXISTS pages (number INTEGER PRIMARY KEY, page)"
 
 
 class SpilledPages:
-    """A `stele.verify.store.PageFile` without a name, which ends with the process."""
+    """A file of pages without a name, which ends with the process."""
 
     @cached_property
     def _database(self) -> sqlite3.Connection:
@@ -39,15 +45,85 @@ class SpilledPages:
         return None if found is None else found[0]
 
     def write(self, pages: list[tuple[int, bytes]]) -> None:
+        query = "INSERT INTO pages VALUES (?, ?) ON CONFLICT (number) DO UPDATE SET page = excluded.page"
         with self._errors():
-            self._database.executemany("INSERT OR REPLACE INTO pages VALUES (?, ?)", pages)
+            self._database.executemany(query, pages)
 
 
-def spilled_store(file: SpilledPages | None = None) -> Store:
+SavedStore = tuple[bytes, dict[str, tuple[bytes, int]]]
+
+
+class SpilledStore(Store):
+    """Keeps the pages that exceed its budget in a file. Its methods raise OSError.
+
+    The checksums are kept apart from the pages, so that a missing or outdated page is noticed too.
+    """
+
+    def __init__(self, file: SpilledPages, budget_bytes: int, scratch: Store | None = None) -> None:
+        super().__init__(budget_bytes, scratch)
+        self._file = file
+        self._free_bytes = budget_bytes - self.unpaged_bytes
+        self._cached: OrderedDict[int, bytes] = OrderedDict()
+        self._dirty: set[int] = set()
+        self._checksums = array("I")
+
+    def add(self, page: bytes) -> int:
+        """Add a page, and return its number."""
+        number = len(self._checksums)
+        self._checksums.append(0)
+        self.write(number, page)
+        return number
+
+    def read(self, number: int) -> bytes:
+        page = self._cached.get(number)
+        if page is None:
+            page = self._file.read(number)
+            if page is None or crc32(page) != self._checksums[number]:
+                raise StateDamaged("the verifier's working file is damaged: check this machine's disk")
+            self._cache(number, page)
+        return page
+
+    def write(self, number: int, page: bytes) -> None:
+        if (before := self._cached.pop(number, None)) is not None:
+            self._free_bytes += len(before) + _OVERHEAD_BYTES
+        self._dirty.add(number)
+        self._cache(number, page)
+
+    def saved(self) -> SavedStore:
+        """Write all pages, and return what `restore` needs. `unpaged_bytes` must have been 0 throughout."""
+        self._flush([(number, self._cached[number]) for number in self._dirty])
+        extents = {name: (bytes(at.pages), at.count) for name, at in self.extents.items()}
+        return bytes(self._checksums), extents
+
+    def restore(self, saved: SavedStore) -> None:
+        checksums, extents = saved
+        self._checksums = array("I", checksums)
+        for name, (pages, count) in extents.items():
+            self.extents[name] = Extent(array("I", pages), count)
+
+    def _cache(self, number: int, page: bytes) -> None:
+        self._cached[number] = page
+        self._free_bytes -= len(page) + _OVERHEAD_BYTES
+        if self._free_bytes >= 0:
+            return
+        evicted = []
+        while self._cached and self._free_bytes < self.budget_bytes // 16:
+            evicted.append(self._cached.popitem(last=False))
+            self._free_bytes += len(evicted[-1][1]) + _OVERHEAD_BYTES
+        self._flush([each for each in evicted if each[0] in self._dirty])
+
+    def _flush(self, pages: list[tuple[int, bytes]]) -> None:
+        for number, page in pages:
+            self._checksums[number] = crc32(page)
+            self._dirty.remove(number)
+        self._file.write(sorted(pages))
+
+
+def spilled_store(file: SpilledPages | None = None) -> SpilledStore:
     """A store for one replay, with the budget that the environment sets. Raises InputError."""
     text = os.environ.get(BUDGET_VARIABLE) or str(_BUDGET_MB)
     if not text.isdecimal():
         raise InputError(f"{BUDGET_VARIABLE} must be a whole number of megabytes, not {text!r}")
     budget_bytes = int(text) * 1_000_000
-    scratch = Store(SpilledPages(), budget_bytes // 16)
-    return Store(file or SpilledPages(), budget_bytes - scratch.budget_bytes, scratch)
+    scratch = SpilledStore(SpilledPages(), budget_bytes // 16)
+    return SpilledStore(file or SpilledPages(), budget_bytes - scratch.budget_bytes, scratch)

@@ -12,6 +12,7 @@ from stele.format.canonical import parse_object
 from stele.format.hold import Hold
 from stele.format.names import OWN_LEDGERS, table_name
 from stele.format.signed_write import ApprovalRule
+from stele.journal.spilled_store import spilled_store
 from stele.query.syntax.declarations import definitions_of
 from stele.rules.changes import check_concealed
 from stele.rules.declaration import Declaration
@@ -23,6 +24,7 @@ from stele.verify.catalogue import parse_table
 from stele.verify.errors import VerificationError
 from stele.verify.history import CATALOGUE
 from stele.verify.key_history import KeyHistory, KeyStatement
+from stele.verify.store import Map
 
 _NAMED_BLOCKS_MAX = 20
 
@@ -67,7 +69,7 @@ class Changes:
         self._opened: dict[int, Hold] = {}
         self._copies: dict[int, int] = {}
         """For each plain hold that was concealed, the id of its copy."""
-        self.erased: set[tuple[str, str]] = set()
+        self.erased = Map(spilled_store().scratch, None, tuple[str, str], bool)
         """Table id and key of the documents that the report counts as erased."""
         self.system_tables: dict[str, str] = {}
         """By id, the names of the tables that only the cluster writes."""

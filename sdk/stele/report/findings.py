@@ -27,6 +27,7 @@ from stele.verify.history import CATALOGUE
 from stele.verify.limits import CLOCKS_DIFFER_MAX
 from stele.verify.note import VerifierKey
 from stele.verify.origin import Origin
+from stele.verify.store import Map
 from stele.verify.withheld import LateErasure, WithheldPlaces
 
 LISTED_MAX = 10_000
@@ -277,13 +278,14 @@ def examine(
     found = JournalReport(ledger=ledger, log_key=str(log))
     line = b""
     reread = None if export is None else rereading(export)
-    verifier = ExportVerifier(log, store=spilled_store(), reread=reread, new_rows=SpilledRows)
+    store = spilled_store()
+    verifier = ExportVerifier(log, store=store, reread=reread, new_rows=SpilledRows)
     writers: Counter[str] = Counter()
     written: Counter[str] = Counter()
     signers: Counter[str] = Counter()
     writes, in_force = Writes(), InForce(LISTED_MAX)
-    shown_erased: Counter[int] = Counter()
-    erasing_period: set[int] = set()
+    shown_erased = Map(store.scratch, None, int, int)
+    erasing_period = Map(store.scratch, None, int, bool)
     changes = Changes(ledger)
     latest = now(CLOCKS_DIFFER_MAX)
     try:
@@ -307,9 +309,9 @@ def examine(
             revisions, is_of_roots = 0, _is_of_roots(block, changes)
             for revision in block.revisions:
                 if isinstance(revision.erased, int):
-                    shown_erased[revision.erased] += 1
+                    shown_erased[revision.erased] = shown_erased.get(revision.erased, 0) + 1
                     if is_of_period:
-                        erasing_period.add(revision.erased)
+                        erasing_period[revision.erased] = True
                 described = changes.describe(revision, block.header.seq, block.info)
                 for change in described if is_of_period else ():
                     place = block.header.seq, block.header.at, block.info.by
@@ -439,8 +441,7 @@ def _note_erasure(
     if isinstance(info.erasure, shape.Erasure):
         erased = info.erasure
         system_table = changes.system_tables.get(erased.table)
-        if system_table is None and (erased.table, erased.key) not in changes.erased:
-            changes.erased.add((erased.table, erased.key))
+        if system_table is None and not changes.erased.swap((erased.table, erased.key), True):
             found.erased_documents[erased.table] = found.erased_documents.get(erased.table, 0) + 1
         what = describe_erasure(erased, changes.named(erased.table), system_table)
         named = sum(last - first + 1 for first, last in erased.versions)

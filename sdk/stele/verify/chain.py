@@ -257,6 +257,8 @@ class Chain:
             if self.history is not None:
                 self.history.append(revision.leaf, seq, at_us)
             if self.state is not None:
+                if self.state.is_resumed:
+                    self.state.expect(revision.leaf)
                 row = StateRow(revision.leaf.version, seq, hashes[-1])
                 self.state.put(revision.leaf.table, revision.leaf.key, row)
             # One for leaf, one for data.

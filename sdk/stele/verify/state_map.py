@@ -7,7 +7,6 @@ other does.
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections.abc import Iterator
 from functools import lru_cache
 from hashlib import sha256
@@ -19,7 +18,7 @@ from msgspec import UnsetType
 from stele.verify import shape
 from stele.verify.errors import InvalidProof, Malformed
 from stele.verify.limits import BUCKET_DEPTH_MAX, BUCKET_ROWS_MAX, TABLES_CACHED_MAX
-from stele.verify.store import Store
+from stele.verify.store import StateDamaged, Store
 
 _ROW_SIZE_BYTES: Final = 80
 _HASH_SIZE_BYTES: Final = 32
@@ -172,19 +171,29 @@ def _split(rows: bytes) -> list[bytes]:
     return [rows[start : start + _ROW_SIZE_BYTES] for start in range(0, len(rows), _ROW_SIZE_BYTES)]
 
 
-def _merged(bucket: bytes, rows: list[bytes]) -> list[bytes]:
-    """The rows of a bucket, with sorted newer ones."""
+def _merged(bucket: bytes, rows: list[bytes]) -> bytes:
+    """A bucket with sorted newer rows."""
     if not bucket:
-        return rows
-    merged = _split(bucket)
+        return b"".join(rows)
+    parts, start, at, end = [], 0, 0, len(bucket)
     for row in rows:
         place = row[:_HASH_SIZE_BYTES]
-        at = bisect_left(merged, place)
-        if at < len(merged) and merged[at].startswith(place):
-            merged[at] = row
-        else:
-            merged.insert(at, row)
-    return merged
+        while at < end and bucket[at : at + _HASH_SIZE_BYTES] < place:
+            at += _ROW_SIZE_BYTES
+        parts += [bucket[start:at], row]
+        if bucket.startswith(place, at):
+            at += _ROW_SIZE_BYTES
+        start = at
+    return b"".join(parts) + bucket[start:]
+
+
+def _quarters(rows: list[bytes], depth: int) -> dict[int, list[bytes]]:
+    """Rows by the child that they belong to."""
+    quarters: dict[int, list[bytes]] = {}
+    byte, shift = depth >> 3, 6 - depth % 8
+    for row in rows:
+        quarters.setdefault(row[byte] >> shift & 3, []).append(row)
+    return quarters
 
 
 class StateReplay:
@@ -197,11 +206,19 @@ class StateReplay:
         self._ledger_id = ledger_id
         self._store = store or Store()
         pages = self._store.extents["state"].pages
+        self.is_resumed = bool(pages)
+        """Whether an earlier run wrote pages. They are then checked against the root before they change."""
+        self._expected: dict[bytes, tuple[int, int] | None] = {}
         if not pages:
             pages.append(self._store.add(_encode((_EMPTY, b""))))
         self._top_page = pages[0]
         self._changed: dict[bytes, bytes] = {}
         self._changed_max = self._store.budget_bytes // 4096  # They take a tenth of the budget.
+
+    def expect(self, leaf: shape.Leaf) -> None:
+        """Before `put`: have `root` raise StateDamaged unless the map has the revision before this one."""
+        before = None if leaf.prev_seq is None else (leaf.version - 1, leaf.prev_seq)
+        self._expected.setdefault(place_of(self._ledger_id, leaf.table, leaf.key), before)
 
     def put(self, table_id: str, key: str, row: StateRow) -> None:
         """Insert the row of a revision. Raises Malformed."""
@@ -245,6 +262,8 @@ class StateReplay:
         if self._changed:
             rows = sorted(place + row for place, row in self._changed.items())
             self._changed = {}
+            if self.is_resumed:
+                self._check(hashed, tree, rows, 0)
             hashed, tree = self._insert(tree, rows, 0)
             self._store.write(self._top_page, _encode((hashed, tree)))
         return hashed
@@ -252,21 +271,34 @@ class StateReplay:
     def _top(self) -> tuple[bytes, _Subtree]:
         return _decode_top(self._store.read(self._top_page))
 
+    def _check(self, hashed: bytes, tree: _Subtree, rows: list[bytes], depth: int) -> None:
+        """Check the saved paths to these rows against `hashed`, and their buckets against `expect`."""
+        if isinstance(tree, int):
+            hashes, children = _decode_node(self._store.read(tree))
+            if sha256(b"\x03" + b"".join(hashes)).digest() != hashed:
+                raise StateDamaged("a saved node contradicts the state root")
+            for at, quarter in _quarters(rows, depth).items():
+                self._check(hashes[at], children[at], quarter, depth + 2)
+            return
+        if _bucket(tree, depth) != hashed:
+            raise StateDamaged("a saved bucket contradicts the state root")
+        saved = {row[:_HASH_SIZE_BYTES]: row for row in _split(tree)}
+        for place in (row[:_HASH_SIZE_BYTES] for row in rows):
+            found = _parsed(saved[place])[:2] if place in saved else None
+            if self._expected.pop(place, found) != found:
+                raise StateDamaged("a key's saved version contradicts the state root")
+
     def _insert(self, tree: _Subtree, rows: list[bytes], depth: int) -> tuple[bytes, _Subtree]:
         """Insert sorted rows. Returns the new hash and subtree."""
         if isinstance(tree, int):
             hashes, children = _decode_node(self._store.read(tree))
         else:
-            rows = _merged(tree, rows)
-            if len(rows) <= BUCKET_ROWS_MAX:
-                bucket = b"".join(rows)
+            bucket = _merged(tree, rows)
+            if len(bucket) <= BUCKET_ROWS_MAX * _ROW_SIZE_BYTES:
                 return _bucket(bucket, depth), bucket
+            rows = _split(bucket)
             tree, hashes, children = self._store.add(b""), [_EMPTY] * 4, [b"", b"", b"", b""]
-        quarters: dict[int, list[bytes]] = {}
-        byte, shift = depth >> 3, 6 - depth % 8
-        for row in rows:
-            quarters.setdefault(row[byte] >> shift & 3, []).append(row)
-        for at, quarter in quarters.items():
+        for at, quarter in _quarters(rows, depth).items():
             hashes[at], children[at] = self._insert(children[at], quarter, depth + 2)
         self._store.write(tree, _encode((hashes, children)))
         return sha256(b"\x03" + b"".join(hashes)).digest(), tree
