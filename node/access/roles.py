@@ -156,6 +156,8 @@ def is_provided(name: str) -> bool:
 
 def role_with(permission: Permission) -> Role:
     """The narrowest role that has the permission."""
+    if permission in ROLES["auditor"]:  # It neither reads contents nor changes anything.
+        return "auditor"
     return min((role for role in ROLES if permission in ROLES[role]), key=lambda role: len(ROLES[role]))
 
 

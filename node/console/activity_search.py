@@ -11,8 +11,8 @@ from node.console.authors import Commit
 from node.console.own_api import OwnApi, Refused
 from node.console.statements import ask
 from node.query.changes import LEFT_OUT
-from stele.client.queries.changes import ChangeFilter, coverage, quoted
-from stele.wire.acts import Act, ActPage
+from stele.client.queries.changes import ChangeFilter, coverage
+from stele.wire.acts import FILES_UNMATCHED, ONLY_READABLE, Act, ActPage
 from stele.wire.problem_rules import is_answer_too_large
 
 CONSOLE_PART_BLOCKS_MAX = 100_000
@@ -20,8 +20,6 @@ CONSOLE_PART_BLOCKS_MAX = 100_000
 _OLD_NODE = (
     "not shown while the leader has an older version: erasures, files, changes of tables, unreadable tables"
 )
-_OF_GRANTS = "changes() lists only the tables"
-"""The omissions of the acts say the same, and are also right for an auditor."""
 
 _Row = TypeVar("_Row", bound=Commit)
 
@@ -51,7 +49,7 @@ class Search(Generic[_Row]):
     @property
     def has_left_out(self) -> bool:
         """Whether a note concerns only the searched blocks, so that the next page would lack it."""
-        return any(each.startswith(LEFT_OUT) for each in self.notes)
+        return any(each.startswith((LEFT_OUT, FILES_UNMATCHED)) for each in self.notes)
 
     async def take(self, count: int, duration_s: float) -> list[_Row | Act]:
         """Up to `count` further entries. No part begins after `duration_s`. Raises Refused, Problem."""
@@ -78,11 +76,10 @@ class Search(Generic[_Row]):
         if not part:
             return []
         passed = min(self.skip, sum(each.block == part.start for each in acts))
-        text, parameters = replace(self.wanted.within(part), limit=count + 1).statement()
-        columns = ", ".join(f"c.{quoted(name)}" for name in self.kind.__struct_fields__)
-        text = f"SELECT {columns}{text[text.index(' FROM ') :]} OFFSET ?"  # noqa: S608
-        answer = await ask(self.call, self.api, self.kind, text, [*parameters, self.skip - passed])
-        self.notes |= dict.fromkeys(each for each in answer.notes if not each.startswith(_OF_GRANTS))
+        wanted = replace(self.wanted.within(part), limit=count + 1)
+        text, parameters = wanted.statement(self.kind.__struct_fields__, offset=self.skip - passed)
+        answer = await ask(self.call, self.api, self.kind, text, parameters)
+        self.notes |= dict.fromkeys(each for each in answer.notes if not each.startswith(ONLY_READABLE))
         found: list[_Row | Act] = [*acts[passed:], *answer.rows]
         found.sort(key=lambda each: -each.block)
         self.has_more = len(found) > count

@@ -26,7 +26,7 @@ from stele.rules.system import ATTACHMENTS_TABLE, CONTEXTS_TABLE
 from stele.verify import shape
 from stele.verify.catalogue import parse_table
 from stele.verify.history import CATALOGUE
-from stele.wire.acts import Act
+from stele.wire.acts import FILES_UNMATCHED, Act
 from storage.journal.blocks import Journal, Leaf, decode_leaf
 from storage.rows import StoredBlock
 
@@ -63,6 +63,7 @@ class JournalActs:
     table: str | None
     key: str | None
     by: str | None
+    _has_unmatched_files: bool = False
 
     @cached_property
     def _may_audit(self) -> bool:
@@ -71,16 +72,23 @@ class JournalActs:
     def _may_read(self, table: str | None) -> bool:
         return self.principal.may("read", self.ledger, table and table_name(table))
 
-    def omissions(self) -> list[str]:
-        """They depend only on the grants, and so disclose nothing about the ledger."""
+    def omissions(self, has_source: bool) -> list[str]:
+        """Without `audit`, they depend only on the grants, and so disclose nothing about the ledger."""
         if not self._may_audit:
             return [
                 "not shown without the role reader or auditor on the whole ledger: tables that you may not "
-                "read, changes of tables, rules, retention and holds, and the authors of erasures"
+                "read, erased files, changes of tables, rules, retention and holds, "
+                "and the authors of erasures"
             ]
+        found = [FILES_UNMATCHED] if self._has_unmatched_files else []
         if not self._may_read(self.table):
-            return ["tables that you may not read appear without contents, file names and claimed users"]
-        return []
+            found.append("tables that you may not read appear without contents, file names and claimed users")
+            if has_source:
+                found.append(
+                    "without the role reader on a mirrored table, you cannot see when the source did not "
+                    "follow it, and its changes count by their recording times, not by their commit times"
+                )
+        return found
 
     def turn(self, seqs: range) -> tuple[list[Act], range]:
         """The acts of the first blocks, and the remaining blocks."""
@@ -104,6 +112,9 @@ class JournalActs:
         for each in self._of_leaves(seq, block) if block.leaf_ends else self._of_information(seq, info):
             table = each.table and table_name(each.table)
             if self.table not in (None, table) or self.key not in (None, each.key):
+                self._has_unmatched_files |= table == ATTACHMENTS_TABLE or (
+                    each.operation == "file" and not table
+                )
                 continue
             is_file = each.operation == "file" and table is not None
             principal = info.by if self._may_audit or is_file else None
@@ -153,6 +164,8 @@ class JournalActs:
                     yield _Found("table", change, leaf.key, self.key if self.table else None)
             elif name == SOURCE_TABLE or not self._may_read(name):
                 what = f"{leaf.op} {name} {leaf.key!r}, version {leaf.version} (contents not shown)"
+                if (name, leaf.key, leaf.op) == (SOURCE_TABLE, "settings", "put"):
+                    what = f"mirror's settings saved (its tables and their state), version {leaf.version}"
                 yield _Found(leaf.op, Change(what), name, leaf.key)
 
     def _of_file(self, leaf: Leaf, seq: int, index: int) -> Iterator[_Found]:

@@ -24,6 +24,7 @@ from stele.query.values.names import fold
 from stele.rules.contexts import SOURCE_POSITION, SOURCE_TABLE
 from stele.rules.declaration import Declaration
 from stele.rules.system import CONTEXTS_TABLE
+from stele.wire.acts import ONLY_READABLE
 from storage.declarations import Declarations
 from storage.journal.blocks import Journal, Leaf, decode_leaf
 from storage.ledger_state import CATALOGUE_TABLE
@@ -120,7 +121,7 @@ class JournalChanges:
         # Only the grants count, so that the warning does not tell whether other tables exist.
         if not all(map(self._may_read, ["*"] if self.asked_tables is None else self.asked_tables)):
             scope = "your grants do not cover all tables" if self.tables else "you may read none"
-            found.append(f"changes() lists only the tables that you may read, and {scope}")
+            found.append(f"{ONLY_READABLE}, and {scope}")
         if self._left_out:
             first, last = min(self._left_out), max(self._left_out)
             found.append(

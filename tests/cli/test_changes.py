@@ -7,8 +7,9 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from stele.cli import change_search
-from stele.client import BlockingLedger, Invalid, Rows
+from stele.client import BlockingClient, BlockingLedger, Invalid, Rows
 from stele.client.queries.changes import COLUMNS, ChangeFilter, bound_of
+from stele.wire.acts import FILES_UNMATCHED
 from tests.commands import stele
 from tests.node.guarded import Guarded
 
@@ -43,6 +44,7 @@ def node(tmp_path_factory):
     must(*put, "people", "=mia", '{"name":"anonymous"}', "--context", "user=u-4")
     must("document", "delete", "shop", "orders", "1")
     must("erasure", "create", "shop", "people", "=mia", "--versions", 0, "--reason", "asked")
+    run.must, run.served = must, served
     yield run
     served.stop()
 
@@ -109,7 +111,7 @@ def operations(node, *options, **how):
 def test_other_acts_are_listed_or_counted(node):
     writes = ["insert", "update", "insert", "update", "delete"]
     assert operations(node) == ["ledger", "table", "table", *writes, "erasure"]
-    assert operations(node, "--newest", "--limit", 2) == ["erasure", "delete"]
+    assert operations(node, "--newest", "--limit", 2) == ["erasure", "delete", "update"]
     assert operations(node, "--until", "7d") == []
     assert operations(node, token=node.ada) == writes[2:]
     assert ": 4;" in node("changes", "shop", "-o", "csv").err
@@ -158,6 +160,49 @@ def test_a_rows_history_is_a_cosigned_receipt(node, tmp_path):
     verified = node("verify", receipt, "--policy", policy, "-o", "json").json
     assert [each["context"] for each in verified["rows"]] == [None, {"reason": HOSTILE}, None]
     assert "anonymous" not in receipt.read_text()
+
+
+def test_a_limited_list_shows_the_rows_of_its_receipt(node, tmp_path):
+    policy, receipt = tmp_path / "trust.policy", tmp_path / "rows.json"
+    node.must("policy", "make", "shop", "-o", policy)
+    shown = operations(node, "--limit", 2, "--policy", policy, "--receipt", receipt)
+    saved = node("verify", receipt, "--policy", policy, "-o", "json").json["rows"]
+    assert shown == ["ledger", "table", "insert", "update"]
+    assert shown[2:] == [each["operation"] for each in saved]
+    assert len(operations(node, "--limit", 2, token=node.eve)) == 2
+
+
+def test_advice_fits_the_role(node):
+    assert "$access" in node("changes", "shop").err
+    assert "$access" not in node("changes", "shop", token=node.ada).err
+    assert "writer" not in node("changes", "$access", token=node.ada).err
+    assert "changes()" not in node("changes", "shop", token=node.eve).err
+
+
+def test_auditors_and_cosigned_lists_learn_what_is_left_out(node, tmp_path):
+    def backdate(tx):
+        tx.put("_postgres", "position", {"lsn": "0/1"})
+        tx.put("t", "k", {})
+
+    node.must("ledger", "create", "mirror")
+    for table in ("t", "_postgres"):
+        node.must("table", "create", "mirror", table)
+    node.must("document", "put", "mirror", "_postgres", "settings", '{"tables":{"t":{}}}')
+    with BlockingClient([node.served.url], token=node.served.admin) as client:
+        client.ledger("mirror").with_context({"committed_at": "2020-01-01T00:00:00Z"}).transact(backdate)
+    policy = tmp_path / "trust.policy"
+    node.must("policy", "make", "mirror", "-o", policy)
+    signed = node.must("changes", "mirror", "--since", "7d", "--policy", policy, "--cosigned")
+    unsigned = str([each for each in signed.err.splitlines() if "(not cosigned)" in each])
+    assert "--since" in unsigned
+    assert "'t'" in unsigned
+    assert "put _postgres" not in signed.out
+    node.must("attachment", "put", "mirror", "t", "k", policy)
+    page = node.served.send(node.eve, "GET", "/console/ledgers/mirror/activity?table=t")
+    for text in (page.body.decode(), node.must("changes", "mirror", "--key", "k", token=node.eve).err):
+        assert "recording times" in text
+        assert FILES_UNMATCHED in text.lower()
+    assert FILES_UNMATCHED not in node.must("changes", "mirror", "--key", "k").err
 
 
 def test_a_ledger_without_a_source_has_no_source_time_and_no_warning(node):

@@ -232,6 +232,9 @@ async def test_keys_rotate_while_the_cluster_runs(cluster: Cluster, tmp_path: Pa
         for number, policy in enumerate((old_policy, new_policy)):
             fresh = tmp_path / str(number)
             await asyncio.to_thread(run_as_user, leader, fresh, "verify", LEDGER, "--policy", policy)
+            receipt = tmp_path / f"changes-{number}.json"
+            for command in (("changes", LEDGER, "--receipt"), ("verify",)):
+                await asyncio.to_thread(run_as_user, leader, fresh, *command, receipt, "--policy", policy)
             await asyncio.to_thread(
                 run_as_user, leader, fresh, "audit", LEDGER, "--copy", fresh / "copy", "--policy", policy
             )

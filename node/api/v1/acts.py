@@ -14,6 +14,7 @@ from node.service.journal_acts import JournalActs
 from node.service.views import Views
 from stele.format.errors import InvalidTime
 from stele.format.times import parse_time
+from stele.rules.contexts import SOURCE_TABLE
 from stele.wire.acts import Act, ActPage
 
 PAGE_BLOCKS_MAX = 10_000
@@ -62,7 +63,8 @@ async def list_acts(call: Call, query: ActsQuery, views: Views) -> WholeAnswer[A
     count = PAGE_BLOCKS_MAX if len(acts) < PAGE_ACTS else seqs.index(acts[PAGE_ACTS - 1].block) + 1
     acts = [each for each in acts if each.block in seqs[:count]]
     following = seqs[count] if count < len(seqs) else None
-    return answer_struct(ActPage(acts, first_seq, last_seq, following, search.omissions()))
+    has_source = views.store.view(call.names[0]).table(SOURCE_TABLE) is not None
+    return answer_struct(ActPage(acts, first_seq, last_seq, following, search.omissions(has_source)))
 
 
 def _time_us(text: str, field: str) -> int:

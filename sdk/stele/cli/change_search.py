@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import heapq
+import warnings
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from itertools import islice
@@ -12,8 +13,9 @@ from msgspec.structs import asdict
 from stele.cli.output import Item
 from stele.cli.queries import StreamedRows
 from stele.cli.query_progress import QueryProgress
-from stele.client import BlockingLedger, SteleError
+from stele.client import BlockingLedger, QueryWarning, SteleError
 from stele.client.queries.changes import COLUMNS, ChangeFilter, coverage
+from stele.wire.acts import ONLY_READABLE
 
 PART_BLOCKS = 100_000
 COUNTED_ACTS_MAX = 10_000
@@ -60,15 +62,25 @@ class ChangeSearch:
             if not left or limit == 0:
                 return
 
+    def note_unsigned_warnings(self, timeout_s: float | None) -> None:
+        """Search again without signatures, because replicas sign only the general warnings."""
+        text, values = self._wanted.statement(("block",))
+        try:
+            with warnings.catch_warnings(action="ignore", category=QueryWarning), QueryProgress():
+                found = [*self._ledger.query(text, *values, timeout_s=timeout_s).warnings]
+        except SteleError as error:
+            found = [f"the search for omitted changes failed: {error}"]
+        self._notes += [f"warning (not cosigned): {each}" for each in found if ONLY_READABLE not in each]
+
     def with_acts(self, rows: Iterable[Item]) -> Iterator[Item]:
-        """The rows and the acts in the order of their blocks, up to the limit."""
+        """The rows and the acts in the order of their blocks. The limit applies to each separately."""
         rows, count = iter(rows), 0
         acts = self._acts()
         for item in heapq.merge(rows, acts, key=lambda each: each["block"], reverse=self._wanted.newest):
             self._act_count += "act" in item
             if "operation" in item and (self._shows_acts or "act" not in item):
                 yield item
-                count += 1
+                count += "act" not in item
                 if count == self._wanted.limit:
                     self._notes.append(f"--limit ended the list in block {item['block']}")
                     for _ in rows:  # The warnings follow the last row.
@@ -85,8 +97,12 @@ class ChangeSearch:
                     raise
                 self._notes += [coverage(self._wanted, self._head_seq), _OLD_NODE]
                 return
-            self._notes = self._notes or [coverage(wanted, self._head_seq, page), *page.omissions]
+            self._notes = self._notes or [coverage(wanted, self._head_seq, page)]
+            self._notes += [each for each in page.omissions if each not in self._notes]
             for act in page.acts:
+                if self._shows_acts and self._act_count == wanted.limit:
+                    self._notes.append(f"--limit leaves out further acts, beginning in block {act.block}")
+                    return
                 yield dict.fromkeys(COLUMNS) | asdict(act) | {"recorded": act.time}
             if page.next is None:
                 return

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
+import warnings
 from collections.abc import Iterable, Sequence
 from itertools import groupby
 from pathlib import Path
@@ -31,6 +32,7 @@ from stele.common.files import write_whole
 from stele.format.names import OWN_LEDGERS
 from stele.rules.contexts import SOURCE_TABLE
 from stele.rules.system import SYSTEM_TABLES
+from stele.wire.acts import ONLY_READABLE
 
 _TIME_MARKS = {"source": "PostgreSQL's commit", "origin": "stated by a replication origin"}
 _NOT_COSIGNED = (
@@ -72,7 +74,7 @@ def changes(
     by
         Only changes by this principal, or by this user as claimed in a context or in PostgreSQL.
     limit
-        Maximum number of changes.
+        Maximum number of changes, and separately of other acts.
     newest
         Begin with the newest change.
     all_acts
@@ -89,11 +91,12 @@ def changes(
         raise UsageError("a policy or key asks for proofs: give --cosigned, or --unverified to do without")
     start, end = bound_of(since), bound_of(until, is_end=True)
     with session.open() as client, showing_warnings():
-        found = client.ledger(ledger)
+        warnings.filterwarnings("ignore", re.escape(ONLY_READABLE))
+        found, who = client.ledger(ledger), client.whoami()
         name = None
         if table is not None:
             # Signatures cover no keys of unreadable tables, so they would confirm an empty list.
-            sees_keys = not is_signed and has_role(client.whoami(), ("auditor", "eraser"), ledger)
+            sees_keys = not is_signed and has_role(who, ("auditor", "eraser"), ledger)
             name = _readable_name(found, table, sees_keys=sees_keys)
         wanted = ChangeFilter(since=start, until=end, table=name, key=key, by=by, limit=limit, newest=newest)
         shows_acts = all_acts or session.format == "table"
@@ -108,6 +111,7 @@ def changes(
             _print(search.with_acts(answer), session, columns, act_mark="  (not cosigned)")
             report_cosigned(answer)
             complain(_NOT_COSIGNED)
+            search.note_unsigned_warnings(query_timeout_s)
         else:
             search = ChangeSearch(found, wanted, found.info().size - 1, shows_acts=shows_acts)
             with QueryProgress() as progress:
@@ -116,7 +120,8 @@ def changes(
         sys.stdout.flush()
         for note in search.notes():
             complain(note)
-        if table is None and key is None and ledger not in OWN_LEDGERS:
+        sees_grants = has_role(who, ("admin", "auditor", "reader", "eraser"), "$access")
+        if sees_grants and table is None and key is None and ledger not in OWN_LEDGERS:
             complain("for grants and tokens, see `stele changes '$access'`")
         if name is not None and key is not None and (hint := key_hint(client, ledger, name, key)):
             complain(hint)

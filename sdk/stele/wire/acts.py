@@ -8,6 +8,11 @@ from msgspec import Meta
 
 from stele.wire.members import Response
 
+ONLY_READABLE = "changes() lists only the tables that you may read"
+"""Begins a warning, which the omissions replace in a list with acts."""
+
+FILES_UNMATCHED = "erased and unreadable files have no known table or key: search without these to list them"
+
 
 class Act(Response, frozen=True, kw_only=True):
     """An act. Its members are named as in `changes()`, and null if the sender may not see them."""

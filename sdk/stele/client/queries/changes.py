@@ -39,7 +39,7 @@ class ChangeFilter:
     limit: int | None = None
     newest: bool = False
 
-    def statement(self) -> tuple[str, list[object]]:
+    def statement(self, columns: tuple[str, ...] = COLUMNS, offset: int = 0) -> tuple[str, list[object]]:
         """The statement in PartiQL, and its parameters. No value becomes part of the text."""
         filters = {
             "c.block >= ?": self.first_block,
@@ -49,8 +49,8 @@ class ChangeFilter:
             '? IN (c.principal, c.claimed_user, c.context."user")': self.by,
         }
         conditions = {text: value for text, value in filters.items() if value is not None}
-        columns = ", ".join(f'c."{name}"' for name in COLUMNS)
-        text = f"SELECT {columns} FROM changes(?, ?) AS c"  # noqa: S608
+        selected = ", ".join(f"c.{quoted(name)}" for name in columns)
+        text = f"SELECT {selected} FROM changes(?, ?) AS c"  # noqa: S608
         parameters: list[object] = [self.since, self.until, *conditions.values()]
         if conditions:
             text += " WHERE " + " AND ".join(conditions)
@@ -59,6 +59,9 @@ class ChangeFilter:
         if self.limit is not None:
             text += " LIMIT ?"
             parameters.append(self.limit)
+        if offset:
+            text += " OFFSET ?"
+            parameters.append(offset)
         return text, parameters
 
     def blocks(self, head_seq: int) -> range:
@@ -94,7 +97,7 @@ def coverage(wanted: ChangeFilter, head_seq: int, page: ActPage | None = None) -
     if page is not None:
         blocks = range(page.first_seq, page.last_seq + 1)
     if not blocks:
-        return "no block was recorded in this period"
+        return "the period has no blocks of its own; mirrored changes count by their commit times"
     return f"the period {'lies within' if page is None else 'has'} blocks {blocks[0]} to {blocks[-1]}"
 
 
