@@ -155,7 +155,7 @@ class JournalActs:
         for index, leaf in enumerate(map(decode_leaf, block.leaves)):
             system, name = self._system(leaf.table), table_name(leaf.table)
             if system == ATTACHMENTS_TABLE:
-                yield from self._of_file(leaf, seq, index)
+                yield from self._of_file(block, leaf, seq, index)
             elif system or not self._may_audit or (name, leaf.key) == (SOURCE_TABLE, SOURCE_POSITION):
                 continue
             elif leaf.table == CATALOGUE:
@@ -168,11 +168,14 @@ class JournalActs:
                     what = f"mirror's settings saved (its tables and their state), version {leaf.version}"
                 yield _Found(leaf.op, Change(what), name, leaf.key)
 
-    def _of_file(self, leaf: Leaf, seq: int, index: int) -> Iterator[_Found]:
+    def _of_file(self, block: StoredBlock, leaf: Leaf, seq: int, index: int) -> Iterator[_Found]:
         file = FileKeys.of(leaf.key)
         if file is None or leaf.key != file.manifest:
             return
         payload = self.journal.with_previous(leaf, seq, index)[0].payload
+        owner = decode_leaf(block.leaves[0])
+        if self.journal.with_previous(owner, seq, 0)[0].erased_by is not None:
+            payload = b""  # The cleanup erases the manifest only later.
         if payload and self._may_read((found := decode_manifest(payload)).table):
             if self.read_notes is not None and self.table in (None, table_name(found.table)):
                 self.read_notes.documents(self.ledger, found.table, [found.key])

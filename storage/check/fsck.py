@@ -8,11 +8,12 @@ answers, the journal's end) must be what the journal says. fsck opens the databa
 
 from __future__ import annotations
 
+import errno
 import fcntl
 from collections.abc import Callable, Container, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
-from tempfile import SpooledTemporaryFile
+from tempfile import SpooledTemporaryFile, gettempdir
 
 import msgspec
 
@@ -174,6 +175,10 @@ def _check_ledger(
             check_ledger(blocks, progress)
     except StorageFailed as error:
         report.add(f"ledger {name!r}", str(error))
+    except OSError as error:
+        if error.errno != errno.ENOSPC:
+            raise
+        raise OSError(f"{gettempdir()} is full: set TMPDIR to a folder with free space") from error
 
 
 def check_ledger(blocks: JournalCheck, progress: Progress) -> None:

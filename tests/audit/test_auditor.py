@@ -21,6 +21,7 @@ from stele.audit.journal_copy import CopyHead, JournalCopy
 from stele.client import Client, Ledger, Rollback, TrustPolicy, Unavailable, VerificationFailed
 from stele.format.note import SigningKey
 from stele.journal.spilled_store import SpilledStore
+from stele.verify.errors import Mismatch
 from tests.client.log import Log
 from tests.client.served import Handler, serving
 
@@ -252,3 +253,29 @@ async def test_saved_pages_are_checked_against_the_state_root(tmp_path, monkeypa
         log.put(key, {})
     assert (await audited(served(log), tmp_path)).root == log.journal.root()
     assert len(warnings) == (part != "nothing")
+
+
+async def test_a_saved_version_is_checked_against_the_state_root(tmp_path, monkeypatch):
+    log, expected = filled(2), []
+    await audited(served(log), tmp_path)
+    monkeypatch.setattr(
+        "stele.verify.state_map.StateReplay.expect", lambda _, leaf: expected.append(leaf.key)
+    )
+    log.put("k0", {})
+    await audited(served(log), tmp_path)
+    assert expected == ["k0"]
+
+
+async def test_a_copy_that_is_altered_during_a_run_fails_the_next(tmp_path, monkeypatch):
+    log, accept, journal = filled(2), JournalCopy.accept, tmp_path / "journal.ndjson"
+    await audited(served(log), tmp_path)
+
+    def altered(*arguments):
+        journal.write_bytes(journal.read_bytes().replace(b'"k0"', b'"k9"'))
+        accept(*arguments)
+
+    monkeypatch.setattr(JournalCopy, "accept", altered)
+    log.put("k2", {})
+    await audited(served(log), tmp_path)
+    with pytest.raises(Mismatch, match="digest"):
+        await audited(served(log), tmp_path)

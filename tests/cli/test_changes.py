@@ -225,3 +225,12 @@ def test_bounds_are_blocks_days_times_or_durations():
     for wrong in ("", "-1", "7y", "2026-02-30", "2026-02-28T01:00:00", "999999999w", "9" * 30):
         with pytest.raises(Invalid):
             bound_of(wrong)
+
+
+def test_a_reader_of_one_table_does_not_learn_who_erased_or_why(node):
+    token = node("token", "create", "bo").out.strip()
+    node("grant", "add", "bo", "reader", "--ledger", "shop", "--table", "people")
+    found = node("changes", "shop", "--all", "-o", "json", token=token).json
+    [erasure] = [each for each in found if each["operation"] == "erasure"]
+    assert (erasure["principal"], erasure["reason"]) == (None, None)
+    assert "erasure" not in operations(node, "--by", "admin", token=token)

@@ -14,7 +14,7 @@ from itertools import chain, islice
 from time import monotonic
 from typing import Literal
 
-from stele.audit.journal_copy import Incoming, JournalCopy
+from stele.audit.journal_copy import CopyDamaged, Incoming, JournalCopy
 from stele.audit.state_file import Summary
 from stele.client import Ledger, Rollback, SignedCheckpoint, VerificationFailed
 from stele.client.errors import NotFound
@@ -140,10 +140,8 @@ class Auditor:
         if summary is None:
             self._copy.state.delete()
         self._begin(summary)
-        if summary is not None and summary.incoming_bytes:
-            self._resume(summary)
-            if self._incoming is not None:
-                return
+        if summary is not None and summary.incoming_bytes and self._resume(summary):
+            return
         note = self._copy.note()
         known = None if note is None else self._opened(note)
         if known is not None and known.size <= self._chain.next_seq:
@@ -176,8 +174,8 @@ class Auditor:
             _compare_digest(at, reduce(_chained, islice(self._copy.blocks(), at.size), b""))
         return summary
 
-    def _resume(self, summary: Summary) -> None:
-        """Take over the blocks that an interrupted run has verified, unless it has added them to the copy."""
+    def _resume(self, summary: Summary) -> bool:
+        """Take over the blocks that an interrupted run has verified. False if they are in the copy."""
         if self._copy.size_bytes == summary.copy_bytes:
             self._incoming = self._copy.incoming(summary.incoming_bytes)
         size = self._chain.next_seq
@@ -187,6 +185,7 @@ class Auditor:
             raise StateDamaged("the blocks of an interrupted run are missing or damaged")
         if self._incoming is not None:
             self._append(seal)
+        return self._incoming is not None
 
     def _reread(self, from_seq: int, to_seq: int) -> Iterator[bytes]:
         incoming = () if self._incoming is None else self._incoming.blocks()
@@ -316,9 +315,12 @@ class Auditor:
                 with suppress(VerificationFailed, NotFound):
                     await self._ledger.block_receipt(self._chain.next_seq)
             note = signed.note or newest.note
-            where = self._copy.refuse(self._incoming, note)
+            try:
+                evidence = f"evidence: {self._copy.refuse(self._incoming, note)}"
+            except CopyDamaged as unsaved:  # A full disk must not hide the verdict.
+                evidence = f"the evidence is incomplete: {unsaved}"
             raise VerificationFailed(
-                f"the journal failed verification: {error} (evidence: {where})",
+                f"the journal failed verification: {error} ({evidence})",
                 remembered=self._copy.note(),
                 seen=note,
             ) from error

@@ -14,6 +14,7 @@ import fcntl
 import hashlib
 import os
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 import msgspec
@@ -184,8 +185,9 @@ class JournalCopy:
         incoming.close()
         number = sum(1 for _ in self.directory.glob("evidence-*.note"))
         evidence = self.directory / f"evidence-{number}.ndjson"
-        os.replace(self._incoming, evidence)
-        write_private(evidence.with_suffix(".note"), note.encode())
+        with _writing(evidence):
+            os.replace(self._incoming, evidence)
+            write_private(evidence.with_suffix(".note"), note.encode())
         return evidence
 
     def _check_head(self, head: CopyHead) -> int:
@@ -216,28 +218,42 @@ class JournalCopy:
 
 
 class Incoming:
-    """New blocks that are not yet part of the copy."""
+    """New blocks that are not yet part of the copy. Its methods raise CopyDamaged."""
 
     def __init__(self, path: Path, kept_bytes: int = 0) -> None:
         self._path = path
-        path.touch(mode=0o600)
-        os.truncate(path, min(kept_bytes, path.stat().st_size))
-        self._file = path.open("ab")
+        with _writing(path):
+            path.touch(mode=0o600)
+            os.truncate(path, min(kept_bytes, path.stat().st_size))
+            self._file = path.open("ab")
 
     def sync(self) -> None:
-        self._file.flush()
-        os.fsync(self._file.fileno())
+        with _writing(self._path):
+            self._file.flush()
+            os.fsync(self._file.fileno())
 
     def add(self, line: bytes) -> None:
-        self._file.write(line + b"\n")
+        with _writing(self._path):
+            self._file.write(line + b"\n")
 
     def blocks(self) -> Iterator[bytes]:
         """The blocks that were added so far."""
-        self._file.flush()
+        with _writing(self._path):
+            self._file.flush()
         return _lines(self._path, 0)
 
     def close(self) -> None:
-        self._file.close()
+        with _writing(self._path):
+            self._file.close()
+
+
+@contextmanager
+def _writing(path: Path) -> Iterator[None]:
+    """Name the path, which the error of a write to an open file lacks."""
+    try:
+        yield
+    except OSError as error:
+        raise CopyDamaged(f"cannot write {path}: {error.strerror or error}") from error
 
 
 def _lines(path: Path, offset_bytes: int) -> Iterator[bytes]:

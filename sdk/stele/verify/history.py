@@ -77,7 +77,7 @@ class History:
 
     def _keys_of(self, table: str) -> Map[str, _Newest]:
         if table not in self._newest:
-            self._newest[table] = Map(self.store, f"keys/{table}", str, _Newest)
+            self._newest[table] = Map(self.store, f"keys/{table}", str, tuple[int, int, int | None])
         return self._newest[table]
 
     def _find(self, table: str, key: str) -> _Newest | None:
