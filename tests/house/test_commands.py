@@ -3,11 +3,18 @@
 A document is run from top to bottom in one shell that stops at the first failure. What cannot run here (it
 never ends, or needs a machine of its own) is fenced with ```console or ```text. The pages of a folder share
 a cluster and a working directory, and run in the manual's order, so a page can continue an earlier one.
+
+Assertions stay out of the reader's commands. They are comments below a block, and each names a line of that
+block that holds a whole command:
+
+    <!-- test: line 2 prints 70.00 -->
+    <!-- test: line 3 exits with 4 -->
 """
 
 import contextlib
 import os
 import re
+import shlex
 import shutil
 import signal
 import subprocess
@@ -25,7 +32,8 @@ from tests.ports import free_port
 from tests.qldb.export.synthetic import write_sample
 from tests.waiting import eventually
 
-BLOCK = re.compile(r"^( *)```sh\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
+BLOCK = re.compile(r"^( *)```sh\n(.*?)^\1```$((?:\s*<!-- test:[^\n]*)*)", re.MULTILINE | re.DOTALL)
+ASSERTION = re.compile(r"<!-- test: line ([1-9]\d*) (?:prints (.+)|exits with (\d+)) -->")
 SHOWN_PORT = 7400
 SHOWN_SERVICE_PORTS = (8080, 4318)
 SHOWN_POSTGRES_PORT = 5432
@@ -87,14 +95,50 @@ def test_commands_of_a_folder_work(
                 follow(document, cluster, tmp_path)
 
 
+def script_of(text: str) -> str:
+    """The commands of a page, with the assertions of its comments."""
+    script: list[str] = []
+    applied = 0
+    for _, commands, comments in BLOCK.findall(text):
+        lines = dedent(commands).split("\n")
+        for number, printed, exit_code in ASSERTION.findall(comments):
+            index = int(number) - 1
+            if printed:
+                lines[index] += f" | grep -F -- {shlex.quote(printed)}"
+            else:
+                lines[index] = f"exited=0; {lines[index]} || exited=$?; test $exited -eq {exit_code}"
+            assert " #" not in lines[index], "a shell comment would hide the assertion"
+            applied += 1
+        script += lines
+    assert applied == text.count("<!-- test:"), "an assertion is malformed, or does not follow a block"
+    return "\n".join(script)
+
+
+@pytest.mark.parametrize(
+    ("command", "assertion", "holds"),
+    [
+        ("echo 70.00", "prints 70.00", True),
+        ("echo 70100", "prints 70.00", False),
+        ("(echo 70.00; exit 1)", "prints 70.00", False),
+        ("(exit 4)", "exits with 4", True),
+        ("true", "exits with 4", False),
+        ("true  # a remark", "prints 70.00", False),
+        ("echo 70.00", "shows 70.00", False),
+    ],
+)
+def test_assertions_in_comments_count(command: str, assertion: str, holds: bool, tmp_path: Path) -> None:
+    page = f"```sh\ntrue\n{command}\ntrue\n```\n\n<!-- test: line 2 {assertion} -->\n"
+    with contextlib.nullcontext() if holds else pytest.raises(AssertionError):
+        run(script_of(page), folder=tmp_path, home=tmp_path, path=os.environ["PATH"])
+
+
 def follow(document: Path, cluster: Cluster, tmp_path: Path) -> None:
     text = document.read_text(encoding="utf-8")
     if document in GUESTS:
         guest, heading = GUESTS[document]
         before, after = text.split(heading)
         text = before + guest.read_text(encoding="utf-8") + after
-    blocks = BLOCK.findall(text)
-    script = "\n".join(dedent(commands) for _, commands in blocks)
+    script = script_of(text)
     for number in range(SHOWN_NODES):
         for offset in (0, RAFT_PORT_OFFSET):
             shown, real = SHOWN_PORT + offset + number, cluster.port + offset + number
