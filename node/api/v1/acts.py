@@ -52,8 +52,8 @@ async def list_acts(call: Call, query: ActsQuery, views: Views) -> WholeAnswer[A
     if query.until is not UNSET:
         end = journal.seq_at(_time_us(query.until, "until"))
         last_seq = min(last_seq, -1 if end is None else end)
-    filters = (None if each is UNSET else each for each in (query.table, query.key, query.by))
-    search = JournalActs(journal, call.names[0], call.principal, call.read_notes, *filters)
+    table, key, by = (None if each is UNSET else each for each in (query.table, query.key, query.by))
+    search = JournalActs(journal, call.names[0], call.principal, call.read_notes, table, key, by)
     seqs = range(first_seq, last_seq + 1)[:: -1 if query.newest else 1]
     acts, left = list[Act](), seqs[:PAGE_BLOCKS_MAX]
     while left and len(acts) < PAGE_ACTS:
