@@ -1,0 +1,93 @@
+"""The holds of a series. Each is a hold on its list, with a copy in every period.
+
+The reason of the hold on the list names the table, and the reason of a copy names the hold on the list.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from stele.client import BlockingClient, BlockingLedger, Hold
+from stele.format.names import table_name
+from stele.period.listing import inventory_of
+from stele.period.names import RECORDS_TABLE, SUMMARIES_TABLE, list_name
+
+
+@dataclass(frozen=True)
+class SeriesHold:
+    """A hold on the list. Without a `table`, it covers all tables of the periods."""
+
+    hold: Hold
+    table: str | None
+    reason: str
+
+    @property
+    def copy_reason(self) -> str:
+        return copy_mark(self.hold.id) + self.reason
+
+    def has_copy(self, found: Hold) -> bool:
+        """Keys are not compared, because a table with a primary key encodes them."""
+        return (
+            found.reason == self.copy_reason
+            and (found.key is None, found.prefix is None) == (self.hold.key is None, self.hold.prefix is None)
+            and (found.release_keys, found.release_quorum) == (self.hold.release_keys, self.hold.release_quorum)
+        )
+
+    def place(self, period: BlockingLedger, table: str, warn: Callable[[str], None] = lambda _: None) -> Hold:
+        """Place a copy. It is usual that a key has no document in most periods."""
+        return period.place_hold(
+            table,
+            reason=self.copy_reason,
+            key=self.hold.key,
+            prefix=self.hold.prefix,
+            release_keys=self.hold.release_keys,
+            release_quorum=self.hold.release_quorum,
+            warn=warn,
+        )
+
+
+def list_reason(table: str, reason: str) -> str:
+    """The reason of the hold on the list."""
+    return f"table {table}: {reason}"
+
+
+def copy_mark(hold_id: int) -> str:
+    """The beginning of the reason of each copy."""
+    return f"series hold {hold_id}: "
+
+
+def series_holds(client: BlockingClient, series: str) -> list[SeriesHold]:
+    """The holds on the list, without proof."""
+    listed, found = client.ledger(list_name(series)), []
+    for table in (RECORDS_TABLE, SUMMARIES_TABLE):
+        for hold in listed.retention(table, verify=False).holds:
+            named = re.fullmatch(r"table (\S+): (.*)", hold.reason, re.DOTALL)
+            found.append(SeriesHold(hold, named[1], named[2]) if named else SeriesHold(hold, None, hold.reason))
+    return found
+
+
+def table_ids(period: BlockingLedger) -> list[str]:
+    """The tables of a period, including dropped tables."""
+    return [table.id for table in inventory_of(period).tables if not table.system]
+
+
+def holds_in(period: BlockingLedger) -> list[Hold]:
+    """All holds of a period, without proof."""
+    names = sorted({table_name(each) for each in table_ids(period)})
+    return [hold for name in names for hold in period.retention(name, verify=False).holds]
+
+
+def missing_holds(period: BlockingLedger, holds: Sequence[SeriesHold]) -> list[tuple[SeriesHold, str]]:
+    """The copies that a period lacks, each with the id of its table."""
+    if not holds:
+        return []
+    present = holds_in(period)
+    return [
+        (hold, table)
+        for table in table_ids(period)
+        for hold in holds
+        if hold.table in (None, table_name(table))
+        and not any(each.table_id == table and hold.has_copy(each) for each in present)
+    ]
