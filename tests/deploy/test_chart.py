@@ -11,7 +11,6 @@ import subprocess
 import tarfile
 import zipfile
 from collections.abc import Iterator
-from contextlib import ExitStack
 from importlib.metadata import files
 from pathlib import Path
 from typing import Any
@@ -23,8 +22,7 @@ from node.api.v1.routes import ROUTES
 from stele.cli import gateways
 from tests.deploy.commands import parsed
 from tests.house.tree import ROOT
-from tests.ports import free_port
-from tests.waiting import eventually
+from tests.kubernetes import ADMIN_TOKEN, control_plane
 
 CHART = ROOT / "deploy" / "helm" / "stele"
 PROMTOOL = shutil.which("promtool")
@@ -74,33 +72,9 @@ def helm(programs: Path) -> Path:
 @pytest.fixture
 def kubectl(programs: Path, tmp_path: Path) -> Iterator[list[str]]:
     """The command, for a control plane without controllers and machines."""
-    state, port, etcd = tmp_path / "state", free_port(), f"http://127.0.0.1:{free_port()}"
-    key, tokens = tmp_path / "key.pem", tmp_path / "tokens.csv"
-    subprocess.run(["openssl", "genrsa", "-out", key, "2048"], check=True, capture_output=True)
-    tokens.write_text("secret,admin,admin,system:masters\n")
-    database = (
-        f"etcd --data-dir {state} --listen-peer-urls http://127.0.0.1:0 "
-        f"--listen-client-urls {etcd} --advertise-client-urls {etcd}"
-    )
-    server = (
-        f"kube-apiserver --etcd-servers {etcd} --bind-address 127.0.0.1 --secure-port {port} "
-        f"--cert-dir {tmp_path} --token-auth-file {tokens} --service-account-issuer test "
-        f"--service-account-key-file {key} --service-account-signing-key-file {key} "
-        "--disable-admission-plugins ServiceAccount"
-    )
-    client = f"--server https://127.0.0.1:{port} --insecure-skip-tls-verify --token secret"
-    with ExitStack() as running, (tmp_path / "log").open("w") as log:
-        for command in (database, server):
-            process = running.enter_context(subprocess.Popen(command.split(), stdout=log, stderr=log))
-            running.callback(process.terminate)
-        found = [str(programs / "kubectl"), *client.split()]
-        ready = [*found, "get", "namespace", "default"]
-        eventually(
-            lambda: subprocess.run(ready, capture_output=True, check=False).returncode == 0,
-            "it serves",
-            within_s=300,
-        )
-        yield found
+    with control_plane(tmp_path) as api:
+        options = f"--server https://127.0.0.1:{api.port} --insecure-skip-tls-verify --token {ADMIN_TOKEN}"
+        yield [str(programs / "kubectl"), *options.split()]
 
 
 def render(helm: Path, *settings: str) -> dict[tuple[str, str], dict[str, Any]]:
@@ -310,9 +284,6 @@ def test_prometheus_reaches_a_node_by_the_name_in_its_certificate(helm: Path, tm
     assert target["labels"]["job"] == "stele/default/bank"
 
 
-@pytest.mark.skipif(
-    not (shutil.which("kube-apiserver") and shutil.which("etcd")), reason="needs kube-apiserver and etcd"
-)
 @pytest.mark.timeout(600)
 def test_kubernetes_takes_the_objects_and_restricted_pods(helm: Path, kubectl: list[str]) -> None:
     found = render(helm, "backup.enabled=true", *SINK, *SOURCE, *COMPARE, *POSTGRES, *RECEIVER, *ROTATION)
