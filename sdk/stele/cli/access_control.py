@@ -12,11 +12,14 @@ from typing import Annotated
 
 from cyclopts import App, Parameter
 
+from stele.cli import series_grants
 from stele.cli.connection import CONNECTION, SESSION, Connection, Session
-from stele.cli.exits import UsageError, complain
+from stele.cli.exits import Exit, UsageError, complain
 from stele.cli.output import item_of
+from stele.cli.series import OfSeries, hinting_at_series, series_hint
 from stele.client import BlockingClient, NotFound, SteleError
 from stele.common.files import token_in, write_private
+from stele.period.names import list_name
 from stele.wire.access import GrantInfo, Role
 
 TOKEN_COLUMNS = ("id", "principal", "expires_at", "revoked")
@@ -112,8 +115,9 @@ def add_grant(
     *,
     ledger: OnLedger = None,
     table: OnTable = None,
+    series: OfSeries = False,
     session: Session = SESSION,
-) -> None:
+) -> int:
     """Grant a role to a principal. Warns of names that the cluster does not know.
 
     Parameters
@@ -122,20 +126,30 @@ def add_grant(
         The owner of API tokens or certificates, or user:NAME or group:NAME of the sign-in provider.
     """
     with session.open() as client:
-        grant = client.add_grant(principal, role, ledger=ledger, table=table)
-        session.printer().item(grant)
+        if series:
+            grants, code = series_grants.add(
+                client, series_grants.series_named(ledger), principal, role, table
+            )
+            session.printer().items(grants, GRANT_COLUMNS)
+        else:
+            grants, code = [client.add_grant(principal, role, ledger=ledger, table=table)], Exit.OK
+            session.printer().item(grants[0])
         try:
-            warnings = [_unknown_principal(client, grant), _unknown_scope(client, grant)]
+            warnings = [
+                _unknown_principal(client, grants),
+                *(_unknown_scope(client, each) for each in grants),
+            ]
         except SteleError as error:
             warnings = [f"its names could not be checked: {error}"]
     for warning in filter(None, warnings):
         complain(f"warning: the role is granted, but {warning}")
+    return code
 
 
-def _unknown_principal(client: BlockingClient, grant: GrantInfo) -> str | None:
-    name = grant.principal
+def _unknown_principal(client: BlockingClient, grants: list[GrantInfo]) -> str | None:
+    name = grants[0].principal
     known = {each.principal for each in client.tokens()}
-    known |= {each.principal for each in client.grants() if each != grant}
+    known |= {each.principal for each in client.grants() if each not in grants}
     if name in known:
         return None
     nearest = _nearest(name, known)
@@ -151,7 +165,10 @@ def _unknown_scope(client: BlockingClient, grant: GrantInfo) -> str | None:
         tables = [each.name for each in client.ledger(grant.ledger).tables()]
     except NotFound:
         ledgers = [each.name for each in client.ledgers()]
-        return f"there is no ledger {grant.ledger}{_nearest(grant.ledger, ledgers)}"
+        return (
+            series_hint(client, grant.ledger)
+            or f"there is no ledger {grant.ledger}{_nearest(grant.ledger, ledgers)}"
+        )
     if grant.table is None or grant.table in tables:
         return None
     return f"{grant.ledger} has no table {grant.table}{_nearest(grant.table, tables)}"
@@ -173,18 +190,36 @@ def remove_grant(
     *,
     ledger: OnLedger = None,
     table: OnTable = None,
+    series: OfSeries = False,
     connection: Connection = CONNECTION,
 ) -> None:
     """Revoke a role, on exactly the scope it was granted on."""
     with connection.open() as client:
-        client.remove_grant(principal, role, ledger=ledger, table=table)
+        if series:
+            series_grants.remove(client, series_grants.series_named(ledger), principal, role, table)
+            return
+        with hinting_at_series(client, ledger or ""):
+            client.remove_grant(principal, role, ledger=ledger, table=table)
+        try:
+            series_grants.warn_of_other_periods(client, ledger, principal, role)
+        except SteleError as error:
+            complain(f"warning: the role is revoked, but other periods could not be checked: {error}")
 
 
 @grant_app.command(name="list")
-def list_grants(*, session: Session = SESSION) -> None:
+def list_grants(*, ledger: OnLedger = None, series: OfSeries = False, session: Session = SESSION) -> None:
     """List the roles of all principals."""
     with session.open() as client:
-        session.printer().items(client.grants(), GRANT_COLUMNS)
+        grants = client.grants()
+        if series:
+            name = series_grants.series_named(ledger)
+            client.ledger(list_name(name)).info()  # A mistyped name must not give an empty list.
+            grants = [each for each in grants if series_grants.series_of(each.ledger) == name]
+        elif ledger is not None:
+            grants = [each for each in grants if each.ledger == ledger]
+            if hint := series_hint(client, ledger):
+                complain(hint)
+    session.printer().items(grants, GRANT_COLUMNS)
 
 
 def whoami(*, session: Session = SESSION) -> None:

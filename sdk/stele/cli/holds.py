@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 from cyclopts import App, Parameter
 
+from stele.cli import series_holds
 from stele.cli.confirmation import is_agreed, read_shown
 from stele.cli.connection import CONNECTION, SESSION, Connection, File, Flag, Session, Unverified
 from stele.cli.exits import Exit, UsageError, complain
 from stele.cli.ledgers import warn_if_importing
+from stele.cli.series import OfSeries, hinting_at_series
 from stele.cli.signing_keys import signing_key
 from stele.client import BlockingLedger, Hold
 from stele.common.files import destination
@@ -36,8 +38,9 @@ def create_hold(
     prefix: str | None = None,
     release_key: Annotated[tuple[str, ...], Parameter(negative="")] = (),
     release_quorum: int | None = None,
+    series: OfSeries = False,
     session: Session = SESSION,
-) -> None:
+) -> int:
     """Place a hold on a table, on one document, or on a key prefix.
 
     Parameters
@@ -54,30 +57,45 @@ def create_hold(
     release_quorum
         How many of them must sign; by default all.
     """
+    terms: dict[str, Any] = {
+        "reason": reason,
+        "key": key,
+        "prefix": prefix,
+        "release_keys": list(release_key),
+        "release_quorum": len(release_key) if release_quorum is None else release_quorum,
+    }
     with session.open() as client:
-        hold = client.ledger(ledger).place_hold(
-            table,
-            reason=reason,
-            key=key,
-            prefix=prefix,
-            release_keys=release_key,
-            release_quorum=len(release_key) if release_quorum is None else release_quorum,
-            warn=lambda text: complain(f"warning: {text}"),
-        )
+        if series:
+            return series_holds.create(client, ledger, table, terms, session.printer())
+        with hinting_at_series(client, ledger):
+            hold = client.ledger(ledger).place_hold(
+                table, **terms, warn=lambda text: complain(f"warning: {text}")
+            )
     session.printer().item(hold)
+    return Exit.OK
 
 
 @hold_app.command(name="list")
 def list_holds(
-    ledger: str, table: str, /, *, unverified: Unverified = False, session: Session = SESSION
-) -> None:
+    ledger: str,
+    table: str,
+    /,
+    *,
+    series: OfSeries = False,
+    unverified: Unverified = False,
+    session: Session = SESSION,
+) -> int:
     """List the holds on a table, by its id, or on all tables that have had a name."""
     name = table_name(table)
     with session.open_unproved("a list of holds", unverified=unverified) as client:
+        if series:
+            return series_holds.show(client, ledger, table, session.printer(), HOLD_COLUMNS)
         reached = client.ledger(ledger)
-        holds = reached.retention(name, verify=False).holds
+        with hinting_at_series(client, ledger):
+            holds = reached.retention(name, verify=False).holds
         warn_if_importing(reached.info())
     session.printer().items([each for each in holds if table in (name, each.table_id)], HOLD_COLUMNS)
+    return Exit.OK
 
 
 @hold_app.command(name="show")
@@ -188,6 +206,7 @@ def release_hold(
     *,
     signed: Annotated[tuple[Path, ...], Parameter(negative="")] = (),
     yes: Flag = False,
+    series: OfSeries = False,
     session: Session = SESSION,
 ) -> int:
     """Release a hold.
@@ -202,17 +221,28 @@ def release_hold(
         Do not ask.
     """
     notes = [read_exact(str(path), _NOTE_SIZE_BYTES_MAX) for path in signed]
-    with session.open() as client:
+    if series:
+        with session.open() as client:
+            return series_holds.release(
+                client, ledger, table, hold, notes, lambda found: yes or _is_release_agreed(found)
+            )
+    with session.open() as client, hinting_at_series(client, ledger):
         reached = client.ledger(ledger)
-        effects = [] if yes else list(_expiry(reached, reached.hold(table, hold)))
-        if effects and not is_agreed(
-            effects, "Release this hold?", otherwise=f"{effects[0]} Give --yes to release the hold"
-        ):
-            complain("the hold stays")
+        if not yes and not _is_release_agreed([(reached, reached.hold(table, hold))]):
             return Exit.ERROR
         left = reached.release_hold(table, hold, notes).holds
     session.printer().items(left, HOLD_COLUMNS)
     return Exit.OK
+
+
+def _is_release_agreed(holds: Sequence[tuple[BlockingLedger, Hold]]) -> bool:
+    effects = [line for ledger, hold in holds for line in _expiry(ledger, hold)]
+    if effects and not is_agreed(
+        effects, "Release this hold?", otherwise=f"{effects[0]} Give --yes to release the hold"
+    ):
+        complain("the hold stays")
+        return False
+    return True
 
 
 def _expiry(ledger: BlockingLedger, hold: Hold) -> Iterator[str]:

@@ -15,12 +15,13 @@ from cyclopts import Parameter
 
 from stele.cli.connection import CONNECTION, Connection, Flag, InputArgument, Unverified
 from stele.cli.context import Context, context_of
-from stele.cli.exits import UsageError, complain
+from stele.cli.exits import Exit, UsageError, complain
 from stele.cli.output import Format, Printer
 from stele.cli.query_progress import QueryProgress
+from stele.cli.series import OfSeries, hinting_at_series
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.cli.source_time import NOW, SourceMoment, tables_in
-from stele.client import QueryWarning, Rows
+from stele.client import BlockingLedger, QueryWarning, Rows
 from stele.client.results.table import ResultTable
 from stele.format.wording import plural
 from stele.load.sources import read_whole
@@ -44,6 +45,7 @@ def query(
     statement: InputArgument,
     /,
     *parameters: str,
+    series: OfSeries = False,
     moment: SourceMoment = NOW,
     strict: Flag = False,
     verify: Flag = False,
@@ -56,7 +58,7 @@ def query(
     author: Author = AUTHOR,
     output: RowFormat = "table",
     session: Connection = CONNECTION,
-) -> None:
+) -> int:
     """Run a PartiQL statement: SELECT … FROM … WHERE …, or UPDATE … SET …
 
     With --verifier-key, --policy or --verify, the query is evaluated here, on proved documents. That no
@@ -92,8 +94,30 @@ def query(
     verify = verify or complete
     text = statement_text(statement)
     values = [*map(value_of, parameters)]
+    if series:
+        from stele.cli.series_queries import check_for_series, print_rows
+
+        check_for_series(text, moment)
+        if output == "parquet":
+            raise UsageError("periods can have different columns: give -o json or csv, or name a period")
+        proves = verify or (session.trusts and not unverified and can_be_proved(text))
+        view = moment.options() | {"strict": strict, "complete": complete, "timeout_s": query_timeout_s}
+        with session.open(first_use=verify) as client:
+
+            def rows_of(period: str) -> Iterator[Any]:
+                if verify:
+                    session.trusted_key(client, period)
+                return _period_rows(
+                    client.ledger(period), text, values, view, proves=proves, cosigned=cosigned
+                )
+
+            return print_rows(client, ledger, rows_of, Printer(output), columns_of(text), proves=proves)
     signer = author.key() if may_change(text) else None
-    with session.open(first_use=verify, typed=output == "parquet") as client, showing_warnings():
+    with (
+        session.open(first_use=verify, typed=output == "parquet") as client,
+        hinting_at_series(client, ledger),
+        showing_warnings(),
+    ):
         found = client.ledger(ledger, signer=signer).with_context(context_of(context))
         proves = verify or (session.trusts and not unverified and can_be_proved(text))
         past = moment.resolved(found, tables_in(text), node_warns=not (cosigned or proves)).options()
@@ -116,7 +140,7 @@ def query(
                 Printer(output).rows(answer, columns_of(text))
             if cosigned:
                 report_cosigned(answer)
-            return
+            return Exit.OK
         if verify:
             session.trusted_key(client, ledger)
         if output == "parquet":
@@ -140,6 +164,32 @@ def query(
             if proves:
                 report_completeness(rows.last)
             report_erased(rows.last)
+    return Exit.OK
+
+
+def _period_rows(
+    period: BlockingLedger,
+    text: str,
+    values: Sequence[object],
+    view: dict[str, Any],
+    *,
+    proves: bool,
+    cosigned: bool,
+) -> Iterator[Any]:
+    with showing_warnings(f"{period.name}: "):
+        if cosigned:
+            answer = period.query(text, *values, cosigned=True, **view)
+            yield from answer
+            complain(f"{period.name}:")
+            report_cosigned(answer)
+            return
+        rows = StreamedRows(period.rows_together(text, *values, verify=proves, **view))
+        yield from rows
+        if proves or rows.last.erased:
+            complain(f"{period.name}:")
+        if proves:
+            report_completeness(rows.last)
+        report_erased(rows.last)
 
 
 def timeout_for(statement: str, query_timeout_s: float | None) -> float | None:
@@ -235,14 +285,14 @@ def _check_parquet() -> None:
 
 
 @contextmanager
-def showing_warnings() -> Iterator[None]:
+def showing_warnings(prefix: str = "") -> Iterator[None]:
     """Print the warnings of the queries in this context, after their rows."""
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", QueryWarning)
         yield
     for message in dict.fromkeys(str(each.message) for each in caught):
         option = " (--as-of-source-time)" if message.endswith("AS OF SOURCE TIME") else ""
-        complain(f"warning: {message}{option}")
+        complain(f"warning: {prefix}{message}{option}")
 
 
 def warn_of_unproved_rows(statement: str) -> None:

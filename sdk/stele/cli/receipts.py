@@ -9,7 +9,7 @@ from cyclopts import App
 from msgspec import UNSET
 
 from stele.cli.connection import CONNECTION, Connection, File, Flag, InputArgument
-from stele.cli.exits import UsageError, complain
+from stele.cli.exits import Exit, UsageError, complain
 from stele.cli.key_hints import hinting_at_key, key_hint
 from stele.cli.offline.checks import OF_EARLIER_VERSION
 from stele.cli.offline.inputs import read_authorities
@@ -20,6 +20,8 @@ from stele.cli.queries import (
     statement_text,
     value_of,
 )
+from stele.cli.series import OfSeries, hinting_at_series
+from stele.cli.series_queries import check_for_series, write_receipt
 from stele.cli.source_time import NOW, SourceMoment, tables_in
 from stele.client.queries.changes import quoted
 from stele.common.files import destination, write_whole
@@ -102,12 +104,13 @@ def get_query_receipt(
     statement: InputArgument,
     /,
     *parameters: str,
+    series: OfSeries = False,
     cosigned: Flag = False,
     query_timeout_s: QueryTimeout = None,
     moment: SourceMoment = NOW,
     file: File = None,
     connection: Connection = CONNECTION,
-) -> None:
+) -> int:
     """Get and check a receipt of a query's complete answer, such as a closing balance.
 
     Without --cosigned, the query needs a provable index, and the receipt discloses more than the answer:
@@ -128,25 +131,36 @@ def get_query_receipt(
     elif (moment.as_of, moment.as_of_seq, moment.as_of_source_time) != (None, None, None):
         raise UsageError("a receipt about the past needs --cosigned: an index proves only the present")
     query = statement_text(statement)
-    with connection.open(first_use=True) as client, showing_warnings():
-        connection.trusted_key(client, ledger)
-        past = moment.resolved(client.ledger(ledger), tables_in(query))
-        text = client.ledger(ledger).query_receipt(
-            query,
-            *map(value_of, parameters),
-            cosigned=cosigned,
-            as_of_seq=past.as_of_seq,
-            as_of=past.as_of,
-            timeout_s=query_timeout_s,
-        )
-    with destination(file) as out:
-        out.write(text)
+    with connection.open(first_use=True) as client:
+
+        def receipt_of(name: str) -> bytes:
+            with showing_warnings(f"{name}: " if series else ""), hinting_at_series(client, name):
+                connection.trusted_key(client, name)
+                past = moment.resolved(client.ledger(name), tables_in(query))
+                return client.ledger(name).query_receipt(
+                    query,
+                    *map(value_of, parameters),
+                    cosigned=cosigned,
+                    as_of_seq=past.as_of_seq,
+                    as_of=past.as_of,
+                    timeout_s=query_timeout_s,
+                )
+
+        if series:
+            check_for_series(query, moment)
+            if code := write_receipt(client, ledger, receipt_of, file):
+                return code
+        else:
+            text = receipt_of(ledger)
+            with destination(file) as out:
+                out.write(text)
     if cosigned:
-        return
+        return Exit.OK
     complain(
         "warning: the receipt also discloses the table's total, subtotals, neighbouring keys and amounts, "
         "and all fields of the documents read. Give it only to readers of the whole table"
     )
+    return Exit.OK
 
 
 @receipt_app.command(name="timestamp")

@@ -17,6 +17,8 @@ from stele.cli.erasures import WAIT_S_DEFAULT, WaitS, erasure_app
 from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.progress import TERMINAL
 from stele.cli.queries import value_of
+from stele.cli.series import OfSeries, Periods, hinting_at_series
+from stele.cli.series_erasures import erase_in_periods
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.cli.verification import policy_of
 from stele.client import BlockingLedger, Conflict, ErasurePlan, Invalid, PlanApproval, PlannedDocument
@@ -76,6 +78,7 @@ def erase_subject(
     shared_contexts: Flag = False,
     keep_newer: Flag = False,
     everything: Flag = False,
+    series: OfSeries = False,
     steps: Steps = STEPS,
     session: Session = SESSION,
 ) -> int:
@@ -98,7 +101,8 @@ def erase_subject(
     table
         A table to search, by name or id. May be repeated; by default all.
     list_file
-        The list to write, or to extend. FILE.pending has the selected keys until all are erased.
+        The list to write, or to extend. FILE.pending has the selected keys until all are erased. With
+        --series, a folder for the lists of the periods.
     shared_contexts
         Also erase the contexts of transactions that wrote other contents, which stay, unless a hold or
         retention keeps those.
@@ -111,9 +115,12 @@ def erase_subject(
         raise UsageError("give --prefix or --where")
     if list_file is None and not steps.preview:
         raise UsageError("give --list-file for the proved list, which a restore will need; or --preview")
-    pending = None if list_file is None else list_file.with_name(f"{list_file.name}.pending")
-    with session.open() as client:
-        reached = client.ledger(ledger)
+    if series and (steps.plan_file or steps.approval):
+        raise UsageError("a plan and its approvals belong to one ledger: name a period instead of --series")
+
+    def erase(name: str, list_file: Path | None, output: Output) -> int:
+        reached = client.ledger(name)
+        pending = None if list_file is None else list_file.with_name(f"{list_file.name}.pending")
 
         def plan(resume: ErasurePlan | None) -> ErasurePlan:
             try:
@@ -146,7 +153,16 @@ def erase_subject(
             show_warnings(first)
             complain("no document matches: nothing was erased")
             return Exit.NOT_FOUND
-        return _carry_out(reached, first, plan, _Files(list_file, pending), steps, session)
+        return _carry_out(reached, first, plan, _Files(list_file, pending), steps, output)
+
+    with session.open() as client:
+        if series:
+            periods = Periods(client, ledger)
+            if list_file is not None and not steps.preview and not list_file.exists():
+                list_file.mkdir()
+            return erase_in_periods(periods, erase, list_file, session)
+        with hinting_at_series(client, ledger):
+            return erase(ledger, list_file, session)
 
 
 @erasure_app.command(name="repeat")

@@ -32,7 +32,8 @@ class SeriesHold:
         return (
             found.reason == self.copy_reason
             and (found.key is None, found.prefix is None) == (self.hold.key is None, self.hold.prefix is None)
-            and (found.release_keys, found.release_quorum) == (self.hold.release_keys, self.hold.release_quorum)
+            and (found.release_keys, found.release_quorum)
+            == (self.hold.release_keys, self.hold.release_quorum)
         )
 
     def place(self, period: BlockingLedger, table: str, warn: Callable[[str], None] = lambda _: None) -> Hold:
@@ -64,7 +65,9 @@ def series_holds(client: BlockingClient, series: str) -> list[SeriesHold]:
     for table in (RECORDS_TABLE, SUMMARIES_TABLE):
         for hold in listed.retention(table, verify=False).holds:
             named = re.fullmatch(r"table (\S+): (.*)", hold.reason, re.DOTALL)
-            found.append(SeriesHold(hold, named[1], named[2]) if named else SeriesHold(hold, None, hold.reason))
+            found.append(
+                SeriesHold(hold, named[1], named[2]) if named else SeriesHold(hold, None, hold.reason)
+            )
     return found
 
 

@@ -66,10 +66,28 @@ class Demands:
 def verify_receipt_file(path: str, policy: TrustPolicy, demands: Demands, output: Format) -> None:
     """Verify a receipt, and print what it proves. Raises InputError and VerificationError."""
     text = read_text(path, ANSWER_RECEIPT_SIZE_BYTES_MAX)
-    item = (_verified_answer if is_cosigned(text) else _verified_proof)(path, text, policy, demands)
-    check_ledger(item["ledger"], demands.ledger, policy)  # Check 10.
+
+    def verified(part: bytes) -> dict[str, Any]:
+        return (_verified_answer if is_cosigned(part) else _verified_proof)(path, part, policy, demands)
+
+    if _is_of_series(text):
+        from stele.cli.offline.series import series_item  # No other receipt needs the rules of a series.
+
+        if demands.timestamp_ca_file is not None:
+            raise InputError(f"{path} is the receipt of a series: it has no timestamp")
+        item = series_item(text, policy, demands.ledger, verified)
+    else:
+        item = verified(text)
+        check_ledger(item["ledger"], demands.ledger, policy)  # Check 10.
     shown = finish_rows(item, demands.csv, is_json=output != "table")
     Printer(output).item(shown, has_paragraphs=False)
+
+
+def _is_of_series(text: bytes) -> bool:
+    try:
+        return bytes(msgspec.json.decode(text, type=dict[str, msgspec.Raw]).get("kind", b"")) == b'"series"'
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return False
 
 
 def _verified_answer(path: str, text: bytes, policy: TrustPolicy, demands: Demands) -> dict[str, Any]:

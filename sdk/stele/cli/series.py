@@ -1,0 +1,85 @@
+"""The option --series: run a command in each period, and account for every period."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Annotated
+
+from cyclopts import Parameter
+
+from stele.cli.exits import Exit, complain
+from stele.cli.failures import FAILURES, describe, exit_of
+from stele.client import BlockingClient, Forbidden, NotFound, SteleError, VerificationFailed
+from stele.period.names import list_name
+
+if TYPE_CHECKING:
+    from stele.period.records import Series
+
+OfSeries = Annotated[
+    bool, Parameter(negative="", help="The ledger's name is that of a series: act on each of its periods.")
+]
+
+
+class Periods:
+    """The remaining periods of a series, oldest first. The failure of one does not stop the others."""
+
+    def __init__(self, client: BlockingClient, name: str, proved: Series | None = None) -> None:
+        from stele.period.listing import SeriesList  # Commands without --series do not load it.
+
+        self.series = proved or SeriesList(client, name).read()
+        if not self.series.periods:
+            raise NotFound(f"series {name!r} has no period: run stele period rotate")
+        self.names: list[str] = []
+        self._failed: dict[str, Exit] = {}
+        for fault in self.series.faults:
+            complain(f"warning: {fault}")
+        ids = {info.name: info.id for info in client.ledgers()}
+        for period in self.series.periods.values():
+            if ids.get(period.name) == period.ledger_id:
+                self.names.append(period.name)
+            elif period.deletion is not None:
+                export = f", nor is its export {period.deletion.export}" if period.deletion.export else ""
+                complain(f"{period.name} was deleted, and is not included{export}")
+            else:
+                with self.attempt(period.name):
+                    if client.ledger(period.name).info().id != period.ledger_id:
+                        raise VerificationFailed("it was replaced: run stele period verify")
+                    self.names.append(period.name)
+
+    @contextmanager
+    def attempt(self, name: str) -> Iterator[None]:
+        """Report a failure, and keep it for `finish`."""
+        try:
+            yield
+        except FAILURES as error:
+            complain(f"{name}: {describe(error, takes_key=False)}")
+            self._failed[name] = exit_of(error)
+
+    def finish(self) -> Exit:
+        """Name the periods that failed, and return the exit code."""
+        if not self._failed:
+            return Exit.OK
+        complain(f"the result is incomplete, because the command failed in {', '.join(self._failed)}")
+        codes = list(self._failed.values())
+        if Exit.VERIFICATION_FAILED in codes:
+            return Exit.VERIFICATION_FAILED
+        # Scripts take NOT_FOUND for "nothing matches".
+        return Exit.ERROR if codes[0] == Exit.NOT_FOUND else codes[0]
+
+
+def series_hint(client: BlockingClient, name: str) -> str | None:
+    """Advice if `name` is a series, and not a ledger."""
+    names = {info.name for info in client.ledgers()}
+    return f"{name} is a series: give --series" if list_name(name) in names and name not in names else None
+
+
+@contextmanager
+def hinting_at_series(client: BlockingClient, name: str) -> Iterator[None]:
+    try:
+        yield
+    except (NotFound, Forbidden):
+        with suppress(SteleError):  # The first error is the one to report.
+            if hint := series_hint(client, name):
+                complain(hint)
+        raise

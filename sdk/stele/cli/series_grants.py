@@ -1,0 +1,71 @@
+"""stele grant … --series. Each period has the grant, and a new period inherits it."""
+
+from __future__ import annotations
+
+import re
+
+from stele.cli.exits import Exit, UsageError, complain
+from stele.cli.series import Periods
+from stele.client import BlockingClient, NotFound
+from stele.period.names import LIST_SUFFIX, RECORDS_TABLE, list_name, periods_among
+from stele.wire.access import GrantInfo, Role
+
+
+def series_named(ledger: str | None) -> str:
+    if ledger is None:
+        raise UsageError("--series needs --ledger with the name of the series")
+    return ledger
+
+
+def series_of(ledger: str | None) -> str | None:
+    """The series of a ledger that is named like a period or a list."""
+    found = re.fullmatch(rf"(.+?)(-[0-9]{{4}}(-[0-9]{{2}}){{0,2}}|{LIST_SUFFIX})", ledger or "")
+    return found[1] if found else None
+
+
+def add(
+    client: BlockingClient, name: str, principal: str, role: Role, table: str | None
+) -> tuple[list[GrantInfo], Exit]:
+    """Grant a role on each period, and let the principal read the list."""
+    periods = Periods(client, name)
+    grants = [client.add_grant(principal, role, ledger=each, table=table) for each in periods.names]
+    # A rotation may have copied the grants to a period that is not in the list yet.
+    for info in periods_among(name, client.ledgers()):
+        if info.name > max(periods.series.periods):
+            grants.append(client.add_grant(principal, role, ledger=info.name, table=table))
+    if role == "auditor":
+        grants.append(client.add_grant(principal, role, ledger=list_name(name)))
+    else:
+        grants.append(client.add_grant(principal, "reader", ledger=list_name(name), table=RECORDS_TABLE))
+    return grants, periods.finish()
+
+
+def remove(client: BlockingClient, name: str, principal: str, role: Role, table: str | None) -> None:
+    """Revoke a role on each period. Access to the list ends with the principal's last role on a period."""
+    removed = 0
+    for _ in range(2):  # The second pass finds what a rotation has copied during the first.
+        own = [
+            each for each in client.grants() if each.principal == principal and series_of(each.ledger) == name
+        ]
+        on_periods = [each for each in own if each.ledger != list_name(name)]
+        if on_periods:
+            found = [each for each in on_periods if (each.role, each.table) == (role, table)]
+        else:
+            added = ("auditor", None) if role == "auditor" else ("reader", RECORDS_TABLE)
+            found = [each for each in own if (each.role, each.table) == added]
+        for each in sorted(found, key=lambda each: each.ledger or "", reverse=True):
+            client.remove_grant(principal, each.role, ledger=each.ledger, table=each.table)
+        removed += len(found)
+    if not removed:
+        raise NotFound(f"{principal} is not {role} with this scope on any period of {name}")
+
+
+def warn_of_other_periods(client: BlockingClient, ledger: str | None, principal: str, role: Role) -> None:
+    name = series_of(ledger)
+    if name is None or list_name(name) not in {info.name for info in client.ledgers()}:
+        return
+    own = {each.ledger for each in client.grants() if (each.principal, each.role) == (principal, role)}
+    if others := sorted(each for each in own - {list_name(name)} if each and series_of(each) == name):
+        complain(
+            f"warning: {principal} is still {role} on {', '.join(others)}: give --ledger {name} --series"
+        )

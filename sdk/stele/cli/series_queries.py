@@ -1,0 +1,88 @@
+"""stele query --series, and stele receipt query --series"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any
+
+import msgspec
+
+from stele.cli.exits import Exit, UsageError, complain
+from stele.cli.output import Printer
+from stele.cli.series import Periods
+from stele.cli.source_time import SourceMoment
+from stele.client import BlockingClient, VerificationFailed
+from stele.client.trust.policy import parse_key
+from stele.common.files import destination
+from stele.period.listing import SeriesList
+from stele.period.names import RECORDS_TABLE, list_name
+from stele.period.receipts import SeriesReceipt, record_key, verify_list, with_period
+from stele.period.records import Series
+from stele.query.syntax.tokens import may_change
+from stele.verify.limits import ANSWER_RECEIPT_SIZE_BYTES_MAX
+from stele.verify.policy import TrustPolicy
+
+_RECORDS_MAX = 100_000
+_SCOPE = "totals, order and limits apply to each period"
+
+
+def check_for_series(statement: str, moment: SourceMoment) -> None:
+    if may_change(statement):
+        raise UsageError("--series is for queries: name a period to change it")
+    if (moment.as_of, moment.as_of_seq, moment.as_of_source_time) != (None, None, None):
+        raise UsageError("--series reads the present: name a period to read its past")
+
+
+def print_rows(
+    client: BlockingClient,
+    name: str,
+    rows_of: Callable[[str], Iterable[Any]],
+    printer: Printer,
+    columns: Sequence[str],
+    *,
+    proves: bool,
+) -> Exit:
+    """Print the rows of all periods as one result."""
+    periods = Periods(client, name, _proved_list(client, name)[0] if proves else None)
+
+    def rows() -> Iterator[dict[str, Any]]:
+        for period in periods.names:
+            with periods.attempt(period):
+                yield from (with_period(period, row) for row in rows_of(period))
+
+    printer.rows(rows(), list(with_period("", dict.fromkeys(columns))) if columns else ())
+    complain(_SCOPE)
+    return periods.finish()
+
+
+def write_receipt(
+    client: BlockingClient, name: str, receipt_of: Callable[[str], bytes], file: str | None
+) -> Exit:
+    """Write the receipt of all periods, or nothing."""
+    series, records = _proved_list(client, name)
+    periods, parts = Periods(client, name, series), {}
+    for period in periods.names:
+        with periods.attempt(period):
+            parts[period] = msgspec.Raw(receipt_of(period))
+    if code := periods.finish():
+        return code
+    text = msgspec.json.encode(SeriesReceipt("series", name, records, parts))
+    if len(text) > ANSWER_RECEIPT_SIZE_BYTES_MAX:
+        raise UsageError("the receipt would be too large to verify: select fewer rows or fields")
+    with destination(file) as out:
+        out.write(text)
+    complain(_SCOPE)
+    return Exit.OK
+
+
+def _proved_list(client: BlockingClient, name: str) -> tuple[Series, list[msgspec.Raw]]:
+    """The client checks each receipt against its own policy."""
+    count = SeriesList(client, name).read().record_count
+    listed, records = client.ledger(list_name(name)), []
+    for number in range(_RECORDS_MAX):
+        records.append(msgspec.Raw(listed.receipt(RECORDS_TABLE, record_key(number))))
+        if msgspec.json.decode(records[-1])["kind"] == "absence":
+            break
+    if len(records) <= count:
+        raise VerificationFailed(f"{listed.name} has records that no rotation wrote: run stele period verify")
+    return verify_list(name, records, TrustPolicy((parse_key(listed.verifier_key()),))), records

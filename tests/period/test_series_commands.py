@@ -1,0 +1,93 @@
+"""The commands that take --series."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from pathlib import Path
+
+import pytest
+
+from stele.cli.offline.main import main as stele_verify
+
+
+@pytest.fixture
+def periods(log):
+    names = []
+    for _ in range(3):
+        names.append(log.rotate(1))
+        for user in ("a", "b"):
+            log.client.ledger(names[-1]).put("events", user, {"who": user})
+    return names
+
+
+@pytest.fixture
+def run(stele, log, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+    def run(line, code=0):
+        result = stele(*shlex.split(line.replace("LOG", log.name)))
+        assert result.code == code, result.err
+        return result
+
+    return run
+
+
+def test_a_missing_period_fails_each_command(log, periods, run):
+    query = "query LOG 'SELECT * FROM events' -o json"
+    assert "--series" in run(query, 3).err
+    assert len(json.loads(run(f"{query} --series --verify").out)) == 6
+    log.client.create_ledger(periods[1], deletion_protection=False)
+    log.client.delete_ledger(periods[1])
+    assert {row["_period"] for row in json.loads(run(f"{query} --series", 1).out)} == {*periods[::2]}
+    run("hold create LOG events --series --reason case", 1)
+    run("erasure subject LOG --series --prefix z --reason asked --preview", 1)
+
+
+def test_a_hold_keeps_all_periods_until_its_release(log, periods, run):
+    create = "hold create LOG events --series --reason case -o json"
+    hold = json.loads(run(create).out)["id"]
+    first = log.client.ledger(periods[0])
+    first.release_hold("events", first.retention("events", verify=False).holds[0].id)
+    run("hold list LOG events --series", 4)
+    assert json.loads(run(create).out)["id"] == hold
+    log.rotate(1)
+    assert len(json.loads(run("hold list LOG events --series -o json").out)) == 5
+    erase = "erasure subject LOG --series --prefix a --reason asked --list-file lists --yes --no-wait -o json"
+    run(erase, 8)
+    run(f"hold release LOG events {hold} --series")
+    assert [row["_period"] for row in json.loads(run(erase).out)] == periods
+    left = json.loads(run("query LOG --series 'SELECT who FROM events' -o json").out)
+    assert left == [{"_period": name, "who": "b"} for name in periods]
+
+
+def test_an_export_needs_every_period_whole(periods, run):
+    run("policy make LOG-periods -o p.policy")
+
+    def receipt(arguments):
+        return json.loads(run(f"receipt query {arguments} --cosigned --policy p.policy").out)
+
+    def verdict(content):
+        Path("r.json").write_text(json.dumps(content))
+        return stele_verify(["r.json", "--policy", "p.policy", "--csv", "r.csv"])
+
+    whole = receipt("LOG --series 'SELECT * FROM events'")
+    parts, records, first = whole["periods"], whole["records"], periods[0]
+    other = receipt(f"{first} 'SELECT * FROM events LIMIT 1'")  # noqa: S608
+    early = receipt(f"{first} 'SELECT * FROM events' --as-of-seq 2")  # noqa: S608
+    assert verdict(whole) == 0
+    assert len(Path("r.csv").read_text().splitlines()) == 7
+    for name in periods:
+        assert verdict(whole | {"periods": {each: parts[each] for each in parts if each != name}}) == 6
+    for part in (other, early, parts[periods[1]], records[0]):
+        assert verdict(whole | {"periods": parts | {first: part}}) == 6
+    for cut in ([], records[:-1], records[:2] + records[-1:]):
+        assert verdict(whole | {"records": cut}) == 6
+
+
+def test_a_grant_reaches_later_periods_and_leaves_all(log, periods, run):
+    run("grant add ann reader --ledger LOG --series")
+    later = log.rotate(1)
+    assert later in run(f"grant remove ann reader --ledger {periods[0]}").err
+    run("grant remove ann reader --ledger LOG --series")
+    assert json.loads(run("grant list --ledger LOG --series -o json").out) == []
