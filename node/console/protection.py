@@ -24,14 +24,16 @@ class Protection(NamedTuple):
         return format_time(min(parse_time(written_at) + self.keep_days * DAY_US, END_OF_TIME_US))
 
 
-async def protection_of(call: Call, api: OwnApi, table: str, key: str | None = None) -> Protection | None:
-    """What protects a table of the ledger in the path, or its document `key`.
+async def protection_of(
+    call: Call, api: OwnApi, table: str, key: str | None = None, *, ledger: str = ""
+) -> Protection | None:
+    """What protects a table, or its document `key`; by default in the ledger in the path.
 
     None if the reader may not see it, or there is no such table. Raises Refused.
     """
     try:
         rules = await api.get(
-            call, "ledgers", call.names[0], "tables", table, "retention", kind=wire.TableRules
+            call, "ledgers", ledger or call.names[0], "tables", table, "retention", kind=wire.TableRules
         )
     except Refused as refused:
         if refused.slug not in ("forbidden", "table-unknown", "table-dropped"):

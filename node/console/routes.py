@@ -14,6 +14,7 @@ from node.console import (
     ledger_pages,
     proofs,
     query_page,
+    series_events_page,
     series_page,
     sign_in,
     static_files,
@@ -24,6 +25,7 @@ from node.console import (
 ROUTES: tuple[Route, ...] = (
     *cluster_page.ROUTES,
     *series_page.ROUTES,
+    *series_events_page.ROUTES,
     *ledger_pages.ROUTES,
     *table_page.ROUTES,
     *events_page.ROUTES,

@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 from datetime import UTC, date, datetime
 from decimal import Decimal
-from typing import Annotated, Literal, NamedTuple
+from typing import Annotated, ClassVar, Literal, NamedTuple
 
 import msgspec
 
@@ -29,7 +29,14 @@ _is_number = re.compile(r"-?[0-9]+(\.[0-9]+)?").fullmatch
 _Text = Annotated[str, msgspec.Meta(max_length=512)]
 
 
-class TableQuery(Query, kw_only=True, frozen=True):
+class FilterQuery(Query, kw_only=True, frozen=True):
+    comparisons: ClassVar = COMPARISONS
+    field: _Text = ""
+    comparison: Literal["is", "is not", "at least", "at most", "contains"] = "is"
+    value: _Text = ""
+
+
+class TableQuery(FilterQuery, kw_only=True, frozen=True):
     prefix: str = ""
     after: str = ""
     as_of: str = ""
@@ -38,9 +45,6 @@ class TableQuery(Query, kw_only=True, frozen=True):
     """The block, if `as_of` is empty. The API validates it."""
     clock: Literal["", "source"] = ""
     """With "source", a time in `as_of` is PostgreSQL's commit time."""
-    field: _Text = ""
-    comparison: Literal["is", "is not", "at least", "at most", "contains"] = "is"
-    value: _Text = ""
     sort: _Text = ""
     order: Literal["", "descending"] = ""
     total: _Text = ""
@@ -113,7 +117,7 @@ class Selection(NamedTuple):
             parameters.append(f"{_escaped(query.prefix)}%")
         if query.field:
             kinds = {**self.types, "_key": "STRING", "_written_at": "TIMESTAMP", "_by": "STRING"}
-            condition, value = _condition(query, kinds.get(query.field))
+            condition, value = condition_of(query, kinds.get(query.field))
             conditions.append(condition.format(_path(query.field)))
             parameters += [value] * condition.count("?")
         return f"{source} WHERE {' AND '.join(conditions)}", parameters
@@ -123,7 +127,7 @@ def _path(field: str) -> str:
     return _METADATA.get(field) or f"r.data.{quoted(field)}"
 
 
-def _condition(query: TableQuery, kind: str | None) -> tuple[str, str]:
+def condition_of(query: FilterQuery, kind: str | None) -> tuple[str, str]:
     """A condition with {0} for the field, and the value of its parameters. Raises Problem."""
     operator, value = COMPARISONS[query.comparison], query.value
     if operator == "LIKE":

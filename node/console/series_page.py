@@ -18,6 +18,7 @@ from node.api.edge.route import Call, Routes
 from node.background import on_thread
 from node.console.own_api import OwnApi, Refused
 from node.console.pages import HTML, ROOT, page, show
+from node.console.protection import protection_of
 from node.problems import Problem
 from stele.period.names import LIST_SUFFIX, RECORDS_TABLE, is_open, list_name, periods_among
 from stele.period.records import Period, Series, series_of
@@ -28,7 +29,8 @@ CONSOLE_RECORD_PAGES_MAX = 50
 
 ROUTES = Routes("console", ROOT)
 
-_EVENTS_TABLE = "events"
+EVENTS_TABLE = "events"
+_TABLES_MAX = 10
 _DATE_SUFFIX = re.compile(r"-[0-9]{4}(-[0-9]{2}){0,2}$")
 
 
@@ -69,13 +71,24 @@ class _Row(NamedTuple):
     has_events: bool
 
 
+class _Keeping(NamedTuple):
+    is_held: bool = False
+    days: int = 0
+    is_known: bool = False
+
+
+def series_named_by(ledger: str) -> str | None:
+    """The series of which a ledger is a period, judging by its name."""
+    return ledger[: date.start()] if (date := _DATE_SUFFIX.search(ledger)) else None
+
+
 def with_series(ledgers: Sequence[LedgerInfo]) -> list[ListedLedger]:
     """The ledgers, with one row for each series. Only names and quotas decide, so this needs no request."""
     rows = {ledger.name: ListedLedger(ledger) for ledger in ledgers}
     dated: dict[str, list[LedgerInfo]] = {}
     for ledger in sorted(ledgers, key=lambda ledger: ledger.name):
-        if date := _DATE_SUFFIX.search(ledger.name):
-            dated.setdefault(ledger.name[: date.start()], []).append(ledger)
+        if series := series_named_by(ledger.name):
+            dated.setdefault(series, []).append(ledger)
         elif ledger.name.endswith(LIST_SUFFIX):
             rows[ledger.name] = ListedLedger(ledger, ledger.name.removesuffix(LIST_SUFFIX))
     for series, periods in dated.items():
@@ -92,6 +105,30 @@ def with_series(ledgers: Sequence[LedgerInfo]) -> list[ListedLedger]:
 async def show_series(call: Call, query: SeriesQuery, api: OwnApi) -> web.Response:
     """List the periods of a series, newest first."""
     (name,) = call.names
+    series, rows, unread = await periods_of(call, api)
+    remaining = [row for row in rows if not query.before or row.name < query.before]
+    shown = remaining[: limits.CONSOLE_PAGE_ROWS]
+    return await show(
+        call,
+        api,
+        "series.html",
+        status=unread.status if unread and not rows else 200,
+        series=series,
+        list_name=list_name(name),
+        unread=unread,
+        faults=[*(f"{row.name} is {row.fault}" for row in rows if row.fault), *series.faults],
+        rows=shown,
+        keeping={row.name: await _keeping(call, api, row.name) for row in shown if row.ledger},
+        is_held=(await _keeping(call, api, list_name(name))).is_held,
+        events_table=EVENTS_TABLE,
+        is_first=not query.before,
+        next=shown[-1].name if len(remaining) > len(shown) else None,
+    )
+
+
+async def periods_of(call: Call, api: OwnApi) -> tuple[Series, list[_Row], Refused | None]:
+    """The series in the path, its periods from the newest, and why its list cannot be read."""
+    (name,) = call.names
     ledgers = await _period_ledgers(call, api, name)
     unread = None
     try:
@@ -105,22 +142,22 @@ async def show_series(call: Call, query: SeriesQuery, api: OwnApi) -> web.Respon
     reader = await api.principal(call)
     names = sorted(series.periods.keys() | ledgers.keys(), reverse=True)
     rows = [_row(period, series, ledgers.get(period), reader) for period in names]
-    remaining = [row for row in rows if not query.before or row.name < query.before]
-    shown = remaining[: limits.CONSOLE_PAGE_ROWS]
-    return await show(
-        call,
-        api,
-        "series.html",
-        status=unread.status if unread and not rows else 200,
-        series=series,
-        list_name=list_name(name),
-        unread=unread,
-        faults=[*(f"{row.name} is {row.fault}" for row in rows if row.fault), *series.faults],
-        rows=shown,
-        events_table=_EVENTS_TABLE,
-        is_first=not query.before,
-        next=shown[-1].name if len(remaining) > len(shown) else None,
-    )
+    return series, rows, unread
+
+
+async def _keeping(call: Call, api: OwnApi, ledger: str) -> _Keeping:
+    """The holds and the longest retention of a ledger's tables. Raises Refused, Problem."""
+    try:
+        names = [each["name"] for each in (await api.get(call, "ledgers", ledger, "tables"))["tables"]]
+        read = [await protection_of(call, api, name, ledger=ledger) for name in names[:_TABLES_MAX]]
+    except Refused as refused:
+        if refused.status not in (403, 404):
+            raise
+        return _Keeping()
+    rules = [each for each in read if each is not None]
+    days = max((each.keep_days for each in rules), default=0)
+    is_known = len(rules) == len(names) and (await api.principal(call)).may("audit", ledger)
+    return _Keeping(any(each.holds for each in rules), days, is_known)
 
 
 async def _period_ledgers(call: Call, api: OwnApi, series: str) -> dict[str, LedgerInfo]:
@@ -157,4 +194,4 @@ def _row(name: str, series: Series, ledger: LedgerInfo | None, reader: Principal
             fault = "replaced"
         elif period.end is not None and ledger.size < period.end.size:
             fault = "shortened"
-    return _Row(name, period, ledger, fault, ledger is not None and reader.may("read", name, _EVENTS_TABLE))
+    return _Row(name, period, ledger, fault, ledger is not None and reader.may("read", name, EVENTS_TABLE))

@@ -29,11 +29,19 @@ class Answer(msgspec.Struct, Generic[_Row]):
 
 
 async def ask(
-    call: Call, api: OwnApi, kind: type[_Row], text: str, parameters: Sequence[object], **query: object
+    call: Call,
+    api: OwnApi,
+    kind: type[_Row],
+    text: str,
+    parameters: Sequence[object],
+    *,
+    ledger: str = "",
+    **query: object,
 ) -> Answer[_Row]:
-    """Run a query on the ledger in the path. Raises Refused, Problem."""
+    """Run a query, by default on the ledger in the path. Raises Refused, Problem."""
     body = msgspec.json.encode({"statement": text, "parameters": parameters})
-    answered = await api.run_statement(call, address("ledgers", call.names[0], "query", **query), body, None)
+    target = address("ledgers", ledger or call.names[0], "query", **query)
+    answered = await api.run_statement(call, target, body, None)
     return msgspec.json.decode(answered, type=Answer[kind])  # type: ignore[valid-type]
 
 

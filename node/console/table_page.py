@@ -18,7 +18,6 @@ from node.console.authors import authors_of, lag_warnings
 from node.console.columns import Cell, cells_of, columns_of
 from node.console.contents import Document, Documents, Shown, preview
 from node.console.erased import erased_between
-from node.console.events_page import is_event_key
 from node.console.own_api import OwnApi, Refused
 from node.console.pages import HTML, ROOT, page, show_of_ledger
 from node.console.protection import protection_of
@@ -27,6 +26,7 @@ from node.console.selection import COMPARISONS, CONSOLE_SKIPPED_ROWS_MAX, Select
 from node.console.source_state import has_source
 from node.console.statements import explained
 from node.problems import Problem
+from stele.format.event_keys import is_event_key
 from stele.rules.declaration import Field
 from stele.wire.inventory import StoredRevision
 from stele.wire.ledgers import TableInfo

@@ -18,6 +18,7 @@ from node.query.canonical_rows import canonical_pieces, check_repeatable
 from node.query.changes import LEFT_OUT
 from node.query.codec import Codec, CodecName, codec
 from node.query.messages import Answer, Lacks, Postgres, Read, Refusal, Rows, StatementRequest, Write
+from node.query.missed import Missed
 from node.query.pages import ReadAhead
 from node.query.postgres import Described, check_repeatable_postgres, prepare_postgres, with_sqlstate
 from node.query.reading import IndexMissing, Page, ReadPages, Tables, Wanted, declaration_of
@@ -26,6 +27,7 @@ from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX
 from stele.format.names import check_document_key
 from stele.query.errors import EvaluationFailed, KeyExists, LiteralInvalid, QueryError, QueryInvalid
 from stele.query.execute.run import Row, Run, RunContext
+from stele.query.missed import Names, named_paths
 from stele.query.plan.changes import Change
 from stele.query.plan.explain import Reading
 from stele.query.plan.observed import Observed
@@ -71,6 +73,7 @@ class Prepared(NamedTuple):
     plan: Plan
     shown: str
     postgres: Described | None = None
+    paths: frozenset[Names] = frozenset()
 
 
 REFUSED = (QueryError, ConstraintViolated, IndexMissing, MemoryError, RecursionError)
@@ -175,7 +178,8 @@ def prepare(
         )
     except QueryInvalid as error:
         raise instead_of_renaming(statement, tables) or error from None
-    return Prepared(planned, without_literals(statement))
+    paths = named_paths(planned.tree if planned.readings and codec_name != "ion" else None)
+    return Prepared(planned, without_literals(statement), paths=paths)
 
 
 def execute(
@@ -191,14 +195,20 @@ def execute(
 
     Raises REFUSED, and what `values`, `read_pages` and `send` raise.
     """
-    planned, shown, postgres = prepared
+    planned, shown, postgres, paths = prepared
     if postgres is not None and ask.describes:
         return Answer(msgspec.json.encode(postgres.description))
     found = _Found(ask, values, send, b"" if postgres is None else postgres.columns_line)
+    context = _context(ask)
+    missed = Missed(paths, context.warn)
 
     def read_on(wanted: Sequence[Wanted]) -> Sequence[Page]:
         found.send()
-        return read_pages(wanted)
+        pages = read_pages(wanted)
+        if paths and not ask.is_cosigned:  # Replicas of 0.4.0 must sign the same warnings.
+            for request, page in zip(wanted, pages, strict=False):
+                missed.examine(request, page)
+        return pages
 
     def tag(rows: int) -> str:
         return "" if postgres is None else command_tag(postgres.description.command, rows)
@@ -214,7 +224,6 @@ def execute(
         lacking = {}
     if lacking:
         send(Lacks([*lacking.values()]))
-    context = _context(ask)
     if postgres is not None and not ask.is_cosigned:  # Replicas of 0.3.0 must sign the same warnings.
         for warning in postgres.warnings:
             context.warn(warning)

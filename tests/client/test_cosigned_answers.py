@@ -627,3 +627,17 @@ def test_one_node_with_an_ml_dsa_key(tmp_path):
             rows = client.ledger(name).query("SELECT VALUE n FROM cars", cosigned=True)
         assert (rows, rows.cosigned_by, rows.replicas) == ([1], ("stele/n0",), 1)
         assert node.ask("POST", f"/v1/ledgers/{name}/query/cosigned", {"statement": "1"}).json["rows"] == [1]
+
+
+def test_a_receipt_warns_of_missed_records_without_signing_that(cluster):
+    records = [{"user": {"id": "u"}}, {"user.id": "u"}, {"_raw": "u"}, {"_raw_base64": "/w=="}]
+    table = new_table(cluster.books, {f"untimed-{n}": each for n, each in enumerate(records)})
+    statement = f"SELECT * FROM {table} AS e WHERE e.user.id = 'u'"
+    with pytest.warns(QueryWarning) as caught:
+        receipt = cluster.books.query_receipt(statement, cosigned=True)
+    for part, warning in zip(('"user.id"', "_raw LIKE", "_raw_base64"), caught, strict=True):
+        assert part in str(warning.message)
+    rows = verify_query_receipt(receipt, cluster.trust).rows
+    assert (rows, rows.warnings) == (records[:1], ())
+    with pytest.warns(QueryWarning, match='"user.id"'):
+        assert cluster.books.query(statement, verify=True) == records[:1]

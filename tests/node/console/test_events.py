@@ -142,11 +142,13 @@ def test_a_series_has_one_row_and_a_page_of_its_periods(node, series, monkeypatc
     paths, ask = [], OwnApi.ask
     monkeypatch.setattr(OwnApi, "ask", lambda *given: paths.append(given[3]) or ask(*given))
     text = get(node, "/console/series/audit")
-    assert not [path for path in paths if "audit-2026" in path]
+    assert not [
+        path for path in paths if "audit-2026" in path and not path.endswith(("/tables", "/retention"))
+    ]
     assert text.count("data-fault") == 4
     assert "first.export" in text
     assert "<script>alert" not in text
-    assert events(node, path=re.findall('href="([^"]*/events)"', text)[1]) == [TIMED[1]]
+    assert events(node, path=re.findall('href="([^"]*/events/events)"', text)[1]) == [TIMED[1]]
     monkeypatch.setattr("node.limits.CONSOLE_PAGE_ROWS", 3)
     monkeypatch.setattr("node.limits.PAGE_LIMIT_MAX", 4)
     assert followed(node, PERIODS, "/console/series/audit") == series
@@ -187,3 +189,68 @@ def test_an_erased_record_of_the_list_is_a_fault(node):
     erasure = {"table": "period_records", "key": "0", "versions": "all", "reason": "asked for"}
     write(node, "POST", "gaps-periods/erasures", erasure)
     assert "data-fault" in get(node, "/console/series/gaps")
+
+
+SEARCH = "/console/series/app/events"
+
+
+@pytest.fixture(scope="module")
+def late(node):
+    """A series whose April has events of March, and one that March has, too."""
+    nested, dotted = {"user": {"id": 7}, "action": "login"}, {"user.id": "7", "action": "export"}
+    periods = {
+        "app-2026-03": {TIMED[0]: nested, TIMED[2]: dotted, TIMED[3]: {"user": {"id": 8}}},
+        "app-2026-04": {TIMED[1]: dotted, TIMED[2]: dotted, TIMED[11]: nested, "untimed-1": nested},
+    }
+    ids = {name: write(node, "PUT", name)["id"] for name in (*periods, "app-periods")}
+    for name, documents in periods.items():
+        fill(node, name, "events", documents)
+    records = [Settings("month", keep_days=400), *(Beginning(name, ids[name]) for name in periods)]
+    records.append(End("app-2026-03", ids["app-2026-03"], write(node, "GET", "app-2026-03")["size"], "00"))
+    documents = {f"{number:08}": msgspec.to_builtins(record) for number, record in enumerate(records)}
+    fill(node, "app-periods", "period_records", documents)
+    write(node, "PUT", "app-2026-03", {"deletion_protection": False})
+
+
+@pytest.mark.parametrize("rows", [1, 2, 50])
+def test_a_search_finds_late_events_in_both_spellings(node, late, monkeypatch, rows):
+    monkeypatch.setattr("node.limits.CONSOLE_PAGE_ROWS", rows)
+    day, user = {"since": "2026-03-31", "until": "2026-03-31"}, {"field": "user.id", "value": "7"}
+    own = [TIMED[2], TIMED[2], TIMED[1]]
+    assert events(node, path=SEARCH, **day) == [TIMED[3], *own]
+    assert events(node, path=SEARCH, **day, **user) == own
+    assert events(node, path=SEARCH, **user) == ["untimed-1", TIMED[11], *own, TIMED[0]]
+    assert events(node, path=EVENTS.replace("logs", "app-2026-03"), **user) == [TIMED[2], TIMED[0]]
+
+
+def test_a_search_names_the_periods_that_it_lacks(node, series, late, monkeypatch):
+    def gaps(path, token=None, **query):
+        return {*", ".join(re.findall("data-gap>([^:]*)", get(node, path, token, **query))).split(", ")} - {
+            ""
+        }
+
+    lacking = {name for name, state in series if state != "open"}
+    assert gaps("/console/series/audit/events") == {"audit", *lacking}
+    assert gaps(SEARCH, field="a?{0}'", value="'") == set()
+    both = {"app-2026-03", "app-2026-04"}
+    assert gaps(SEARCH, node.token("outsider", "reader", ledger="app-periods")) == both
+    monkeypatch.setattr("node.console.series_events_page.CONSOLE_SERIES_SEARCH_S", -1)
+    assert gaps(SEARCH) == both
+
+
+@pytest.mark.parametrize("query", [{"since": "soon"}, {"field": "a..b"}, {"field": "a." * 20 + "a"}])
+def test_an_invalid_search_is_refused(node, late, query):
+    get(node, SEARCH, status=400, **query)
+
+
+def test_a_change_or_a_hold_replaces_the_date_of_deletion(node, late):
+    def kept():
+        return re.findall('data-kept="([^"]*)', get(node, "/console/series/app"))
+
+    assert kept() == []
+    write(node, "PUT", "app-2026-03/tables/more")
+    assert kept() == ["later"]
+    write(node, "POST", "app-2026-03/tables/more/holds", {"reason": "case"})
+    assert kept() == ["held"]
+    write(node, "POST", "app-periods/tables/period_records/holds", {"reason": "case"})
+    assert kept() == ["held", "held"]

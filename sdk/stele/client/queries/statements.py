@@ -202,6 +202,7 @@ class Queries:
 
         query = CosignedQuery(statement, parameters, None, timeout_s=timeout_s)
         text, answer = await query.ask(self._session, self._reads)
+        await self._warn_of_missed(statement, None, timeout_s)
         return cosigned_rows(answer.whole(), typed=self._session.typed), text
 
     async def query_receipt(
@@ -229,6 +230,7 @@ class Queries:
             query = CosignedQuery(statement, parameters, moment, timeout_s=timeout_s)
             text, answer = await query.ask(self._session, self._reads)
             warn(answer.head.receipt.warnings)
+            await self._warn_of_missed(statement, moment, timeout_s)
             return text
         if moment is not None:
             raise Invalid("only a cosigned receipt can be about the past")
@@ -243,7 +245,18 @@ class Queries:
             )
             return await make_receipt(answering, asked, await self._session.guard())
 
-        return await self._session.for_others(make)
+        text = await self._session.for_others(make)
+        await self._warn_of_missed(statement, None, timeout_s)
+        return text
+
+    async def _warn_of_missed(self, statement: str, moment: Moment | None, timeout_s: float | None) -> None:
+        from stele.client.queries.missed import missed_warnings
+
+        async def ask(text: str) -> QueryRows:
+            request = self.query_request(text, (), view_query(moment, "strong", None), strict=False)
+            return (await self._session.call(request.with_timeout(timeout_s))).decode_exactly(QueryRows)
+
+        warn(await missed_warnings(statement, ask))
 
     async def _verified_query(
         self,
@@ -300,6 +313,7 @@ class Queries:
         """Prove each document that the server names."""
         from stele.client.queries.proved_rows import proved_rows
         from stele.complete.needed_tables import provable_names
+        from stele.query.missed import DOTTED
 
         names = provable_names(statement)
         floor = await self._reads.floor(strong=consistency == "strong", min_seq=min_seq)
@@ -353,6 +367,9 @@ class Queries:
             complete=complete,
         )
         rows.read_seq, rows.erased = moment.seq, found.erased
+        # Only the node has seen the documents that do not match.
+        warn(dotted := tuple(each for each in found.warnings if each.startswith(DOTTED)))
+        rows.warnings += dotted
         return rows
 
     async def rows(
