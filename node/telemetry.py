@@ -19,6 +19,7 @@ from prometheus_client.registry import Collector
 from consensus.config import ReplicaStatus, Role
 from node.stderr_queue import dropped_lines, queue_stderr
 from stele.format.api_token import without_secrets
+from stele.period.names import CLOSED_QUOTA_SIZE_BYTES, list_name, scheduled_end
 
 if TYPE_CHECKING:
     from consensus.replica import Replica
@@ -338,6 +339,23 @@ def store_readings(store: Store, cosigning: Cosigning) -> list[Measurement]:
             ],
         ),
     ]
+
+
+def series_reading(store: Store, now_us: int) -> Measurement:
+    """The gauge of late rotations. It needs only names and quotas, so it works with any scheduler."""
+    overdue_s: dict[str, float] = {}
+    for ledger in store.ledgers():
+        is_open = ledger.quota_size_bytes != CLOSED_QUOTA_SIZE_BYTES and ledger.move is None
+        if is_open and (scheduled := scheduled_end(ledger.name)):
+            series, end = scheduled
+            if store.ledger(list_name(series)) is not None:
+                overdue_s[series] = max(overdue_s.get(series, 0.0), now_us / 1e6 - end.timestamp())
+    return Measurement(
+        "stele_series_overdue_seconds",
+        "Time since the oldest open period of a series should have ended.",
+        ("series",),
+        [((series,), age_s) for series, age_s in overdue_s.items()],
+    )
 
 
 def expiry_reading(waiting: Sized) -> Measurement:

@@ -88,6 +88,7 @@ from node.telemetry import (
     health_readings,
     node_readings,
     overdue_reading,
+    series_reading,
     standby_reading,
     store_readings,
 )
@@ -386,6 +387,7 @@ class Services:
         )
         yield standby_reading(self.standby_lag.lags_s())
         yield from store_readings(self.store, self.signing.cosigning)
+        yield series_reading(self.store, self.clocks.now_us())
         yield expiry_reading(self.expiry_pause.waiting())
         yield overdue_reading(self.expiring.overdue_s())
         yield from health_readings(self.health.alarms(), self.expiry)

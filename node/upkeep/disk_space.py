@@ -3,7 +3,7 @@
 A node with a full disk stops, and the disks of all replicas fill up at about the same time. So the leader
 refuses commands that add data when its own disk has less free space than its reserve, or so many others that
 no majority is left. Changes of rules and erasures use a part of the reserve; seals, compactions and deletions
-of ledgers use all of it.
+of ledgers use all of it. The records of a series count as erasures, because a period's deletion needs one.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from node.ledger.committer import CommitError
 from node.notices import DiskLow, decode_notice, encode_notice, is_about_disks
 from node.upkeep.clocks import Voter
 from stele.format.names import OWN_LEDGERS
+from stele.period.names import LIST_SUFFIX, RECORDS_TABLE, SUMMARIES_TABLE
 from storage.commands import (
     BuildIndex,
     Command,
@@ -196,12 +197,20 @@ def _left_size_bytes(command: Command | None, reserve_size_bytes: int) -> int:
     """
     if isinstance(command, RequestApproval):
         return _left_size_bytes(command.wanted, reserve_size_bytes)
+    size_bytes = min(reserve_size_bytes // 2, _CHANGING_RULES_SIZE_BYTES)
+    if isinstance(command, Transact) and _is_record_of_series(command):
+        return size_bytes // 2
     if command is None or (isinstance(command, _ADDING) and command.ledger not in OWN_LEDGERS):
         return reserve_size_bytes
     if not isinstance(command, _CHANGING_RULES | _FREEING) or command.ledger in OWN_LEDGERS:
         return 0
-    size_bytes = min(reserve_size_bytes // 2, _CHANGING_RULES_SIZE_BYTES)
     return size_bytes // 2 if isinstance(command, _FREEING) else size_bytes
+
+
+def _is_record_of_series(command: Transact) -> bool:
+    """Only administrators can write these tables."""
+    tables = [operation.table for operation in command.operations]
+    return command.ledger.endswith(LIST_SUFFIX) and tables == [RECORDS_TABLE, SUMMARIES_TABLE]
 
 
 def _described(member_id: str, low: DiskLow) -> str:

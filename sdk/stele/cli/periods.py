@@ -6,10 +6,9 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import replace
 from datetime import datetime
-from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
-from cyclopts import App
+from cyclopts import App, Parameter
 
 from stele.cli.connection import SESSION, Flag, Session, Unverified
 from stele.cli.encryption import IdentityFiles, RecipientTexts
@@ -23,6 +22,7 @@ from stele.encryption import Identities
 from stele.period.deletion import Archive, deletable_at, obstacle_of
 from stele.period.listing import SeriesList, Step
 from stele.period.names import Unit, check_series_name, list_name
+from stele.period.plan import warn_of_differences
 from stele.period.records import Deletion, Period, Series
 from stele.period.rotation import rotate
 from stele.period.verifying import Finding, exported_series, proved_series, verify_periods
@@ -47,12 +47,15 @@ def rotate_series(
     *,
     by: Unit | None = None,
     keep_days: int | None = None,
-    export_to: Path | None = None,
+    delete_after_days: int | None = None,
+    export_to: str | None = None,
     recipient: RecipientTexts = (),
     adopt: Flag = False,
+    record_missing: Annotated[tuple[str, ...], Parameter(negative=())] = (),
+    preview: Flag = False,
     session: Session = SESSION,
 ) -> None:
-    """Begin the present period, end earlier ones, and delete those whose retention is over.
+    """Begin the present period, make all periods match the series, and delete those that are due.
 
     Run it from a timer, with the role admin on the cluster. A repeat is always safe.
 
@@ -63,9 +66,17 @@ def rotate_series(
     by
         The length of a period, in UTC. The first run needs it.
     keep_days
-        Delete a period so many days after its end. The series remembers it, and it can only be raised.
+        Forbid erasures for so many days, and delete a period so many days after its end. The series
+        remembers it, and it can only be raised.
+    delete_after_days
+        Delete a period so many days after its end, without forbidding erasures. It can only be raised.
     export_to
-        A folder to export each period to before its deletion. From then on, deletions need this option.
+        A folder, or a URL such as s3://bucket/audit, to export each period to before its deletion. From
+        then on, deletions need this option.
+    record_missing
+        Record that this period, which is due for deletion, was deleted by hand.
+    preview
+        Print what the run would do, and change nothing.
     adopt
         Accept a ledger that has the present period's name and documents. It gets the series' deletion
         protection in place of its own, and is deleted like any period.
@@ -83,6 +94,9 @@ def rotate_series(
                 keep_days=keep_days,
                 archive=archive,
                 adopts=adopt,
+                delete_after_days=delete_after_days,
+                missing=record_missing,
+                previews=preview,
                 observer=TERMINAL,
                 on_step=steps.setdefault,
             )
@@ -102,6 +116,7 @@ def list_periods(series: str, /, *, unverified: Unverified = False, session: Ses
     with session.open_unproved("the state of periods", unverified=unverified) as client:
         listed = SeriesList(client, series).read()
         items = [_period_item(client, listed, period) for period in listed.periods.values()]
+        warn_of_differences(client, listed, TERMINAL)
     for fault in listed.faults:
         complain(f"warning: {fault}")
     session.printer().items(items, PERIOD_COLUMNS)
@@ -120,7 +135,9 @@ def _period_item(client: BlockingClient, series: Series, period: Period) -> dict
         "size_bytes": None,
         "deletable_at": None if period.deletion else series.kept_until(period),
         "kept_because": None,
-        "export": period.deletion and period.deletion.export,
+        "export": period.deletion.export if period.deletion and not period.deletion.was_missing else None,
+        "keep_days": None,
+        "holds": None,
     }
     try:
         item |= _ledger_item(client, series, period)
@@ -138,7 +155,14 @@ def _ledger_item(client: BlockingClient, series: Series, period: Period) -> dict
     if info.id != period.ledger_id:
         return {"state": "deleted" if period.deletion else "replaced"}
     usage, until = ledger.usage(), deletable_at(series, period, ledger)
+    rules = [ledger.retention(table.name, verify=False) for table in ledger.tables()]
+    if until and until != series.kept_until(period):
+        complain(
+            f"warning: a later change or a table's retention keeps {period.name} until {time_text(until)}"
+        )
     return {
+        "keep_days": min((each.keep_days or 0 for each in rules), default=None),
+        "holds": sum(len(each.holds) for each in rules),
         "state": "deleting" if period.deletion else period.state,
         "blocks": info.size,
         "size_bytes": usage.content_size_bytes + usage.blocks_size_bytes,
@@ -152,7 +176,7 @@ def verify_series(
     series: str,
     /,
     *,
-    exports: Path | None = None,
+    exports: str | None = None,
     list_file: str | None = None,
     identity: IdentityFiles = (),
     session: Session = SESSION,
@@ -167,7 +191,7 @@ def verify_series(
     series
         Its name.
     exports
-        The folder with the exports of deleted periods. Without it, they are not checked.
+        The folder or URL with the exports of deleted periods. Without it, they are not checked.
     list_file
         An export of the list. The exports are then verified against it, without a cluster.
     """
@@ -197,6 +221,8 @@ def verify_series(
             if _deletions(proved) == _deletions(former):
                 break
             findings = list(verify_periods(proved, client, exports, identities, TERMINAL))
+        if client is not None:
+            warn_of_differences(client, proved, TERMINAL)
     session.printer().items([finding._asdict() for finding in findings], Finding._fields[:3])
     for finding in findings:
         if finding.late_writes or finding.result == "not checked":

@@ -6,6 +6,7 @@ import os
 import re
 from collections.abc import Iterator
 from itertools import product
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import obstore
@@ -25,6 +26,8 @@ because the answer comes after it.
 _PIECE_SIZE_BYTES = 1 << 20
 _PART_SIZE_BYTES = 5 << 20
 """Large files are uploaded in parts of this size, the smallest that S3 accepts."""
+
+_OBJECT_PARTS_MAX = 10_000
 
 _PARTS_MAX = 4
 """The number of parts that are uploaded at the same time."""
@@ -71,6 +74,12 @@ def read_pieces(store: ObjectStore, path: str, size_bytes: int) -> Iterator[byte
 def open_writer(store: ObjectStore, path: str) -> WritableFile:
     """A new object. Its methods block, and raise BaseError and OSError."""
     return obstore.open_writer(store, path, buffer_size=_PART_SIZE_BYTES, max_concurrency=_PARTS_MAX)
+
+
+def upload(store: ObjectStore, path: str, file: Path) -> None:
+    """Store a file whole, or not at all. Raises BaseError and OSError."""
+    part_size_bytes = max(_PART_SIZE_BYTES, file.stat().st_size // _OBJECT_PARTS_MAX + 1)
+    obstore.put(store, path, file, chunk_size=part_size_bytes, max_concurrency=_PARTS_MAX)
 
 
 def is_archived(error: Exception) -> bool:

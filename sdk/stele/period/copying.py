@@ -16,12 +16,10 @@ from stele.rules.declaration import Declaration
 FIRST_TABLE = "events"
 
 
-def define_first(target: BlockingLedger, keep_days: int | None) -> None:
+def define_first(target: BlockingLedger) -> None:
     """Define the first period. It keeps the tables that an administrator has created in it."""
     if FIRST_TABLE not in {table.name for table in _active_tables(target)}:
         target.create_table(FIRST_TABLE, write_once=True)
-    for table in _active_tables(target):
-        _copy_retention(target, target, table.name, keep_days)
 
 
 def copy_definitions(
@@ -30,7 +28,7 @@ def copy_definitions(
     """Copy tables, indexes and rules. Raises Conflict for a table that cannot be copied exactly."""
     tables = _active_tables(source)
     if not tables:
-        define_first(target, keep_days)
+        define_first(target)
     present = {table.name for table in _active_tables(target)}
     # References may form a cycle, so they are added once all tables exist.
     for table in [each for each in tables if each.name not in present]:
@@ -120,11 +118,11 @@ def _compare(table: TableInfo, copy: TableInfo, source: str, target: str) -> Non
 def _copy_retention(
     source: BlockingLedger, target: BlockingLedger, table: str, keep_days: int | None
 ) -> None:
-    """A table whose documents expire keeps its own retention. Others get at least that of the series."""
+    """Copy a table's own retention. That of the series, `keep_days`, is left to the plan."""
     rules, present = source.retention(table, verify=False), target.retention(table, verify=False)
     days = max(rules.keep_days or 0, present.keep_days or 0)
-    if rules.erase_after_days is None:
-        days = max(days, keep_days or 0)
+    if rules.erase_after_days is None and present.erase_after_days is None and days <= (keep_days or 0):
+        return
     if (days, rules.erase_after_days) != (present.keep_days or 0, present.erase_after_days):
         target.set_retention(table, keep_days=days, erase_after_days=rules.erase_after_days)
 

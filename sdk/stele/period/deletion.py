@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 import shutil
 from collections.abc import Iterable, Sequence
@@ -14,25 +13,29 @@ from tempfile import TemporaryDirectory
 from stele.client import BlockingClient, BlockingLedger, Conflict, LedgerInfo
 from stele.client.times import time_text
 from stele.common.errors import InputError
-from stele.common.files import sync_directory
 from stele.common.observer import Observer
 from stele.encryption import Identities
 from stele.encryption.keys import temporary_keys
 from stele.journal.exporting import export_journal
+from stele.journal.verifying import VerifiedExport
+from stele.period.export_folder import EXPORT_NAME, ExportFolder
+from stele.period.holds import missing_holds, series_holds
 from stele.period.journals import check_export, check_ledger, tally_from
 from stele.period.listing import SeriesList, Step, inventory_of
 from stele.period.records import Deletion, Period, Series
+from stele.verify.errors import VerificationError
 from stele.verify.export import ExportReport
 
 _DRAFTS = re.compile(r"\.(?P<stem>[^.]+\.\w+)\..*")
-_EXPORT = re.compile(r"(?P<stem>[^.]+\.\w+)\.\d+\.ndjson\.gz(\.age)?")
+_NO_EXPORT = "nowhere"
+"""The export of a missing period. In a series with exports, 0.4.0 refuses a deletion without a name."""
 
 
 @dataclass(frozen=True)
 class Archive:
-    """The folder for exports, and the public keys for which they are encrypted."""
+    """The folder or URL for exports, and the public keys for which they are encrypted."""
 
-    folder: Path
+    folder: Path | str
     recipients: Sequence[str] = ()
 
     def store(self, period: Period, ledger: BlockingLedger, observer: Observer) -> tuple[ExportReport, str]:
@@ -41,37 +44,50 @@ class Archive:
         if recipients:  # A further key, which is never stored, lets this process verify the file.
             own, identities = temporary_keys()
             recipients, suffix = [*recipients, *own.names], f"{suffix}.age"
-        try:
-            self.folder.mkdir(parents=True, exist_ok=True)
-            with TemporaryDirectory(dir=self.folder, prefix=f".{_stem(period)}.") as drafts:
+        folder = ExportFolder(self.folder)
+        with folder.explaining("export to"):
+            if folder.path is not None:
+                folder.path.mkdir(parents=True, exist_ok=True)
+            with TemporaryDirectory(dir=folder.path, prefix=f".{_stem(period)}.") as drafts:
                 draft = Path(drafts, f"draft{suffix}")
                 export_journal(ledger, draft, observer=observer, recipients=recipients)
                 report, _ = check_export(period, draft, identities, observer)
-                # With the size in the name, a slow run cannot replace a longer export.
-                name = f"{_stem(period)}.{report.size}{suffix}"
-                os.replace(draft, self.folder / name)
-            for folder in (self.folder, self.folder.resolve().parent):
-                sync_directory(folder)
-        except OSError as error:
-            raise InputError(f"cannot export to {self.folder}: {error.strerror or error}") from error
+                # After a restore, other blocks can have the same size. The root keeps their exports apart.
+                name = f"{_stem(period)}.{report.size}.{(report.root or b'').hex()[:32]}{suffix}"
+                folder.publish(draft, name)
         return report, name
 
+    def remove_prefixes(
+        self, period: Period, record: Deletion, ledger: BlockingLedger, observer: Observer
+    ) -> None:
+        """Remove the exports that the recorded export contains. They may have contents erased since."""
+        folder = ExportFolder(self.folder)
+        for name in folder.names():
+            parts = EXPORT_NAME.fullmatch(name)
+            if not parts or parts["stem"] != _stem(period) or name == record.export:
+                continue
+            size, root = int(parts["size"]), parts["root"]
+            if not 0 < size <= record.size:
+                continue
+            wanted = check_ledger(period, ledger, observer, [size])[1].roots[size]
+            try:
+                if not name.endswith(".age"):  # Only the name of an encrypted export can be read.
+                    with folder.fetched(name) as path:
+                        root = (VerifiedExport(path, None, observer=observer).report.root or b"").hex()
+                if root and wanted.startswith(root):
+                    folder.remove(name)
+            except (InputError, VerificationError) as error:
+                observer.warn(f"warning: the earlier export {name} is kept: {error}")
+
     def tidy(self, deleted: Iterable[Period]) -> None:
-        """Remove drafts and shorter exports of deleted periods, which may have contents erased since."""
-        try:
-            names = set(os.listdir(self.folder)) if self.folder.exists() else set()
-            recorded = {
-                _stem(period): period.deletion.export
-                for period in deleted
-                if period.deletion and period.deletion.export in names
-            }
-            for name in names - set(recorded.values()):
-                if (draft := _DRAFTS.fullmatch(name)) and draft["stem"] in recorded:
-                    shutil.rmtree(self.folder / name)
-                elif (export := _EXPORT.fullmatch(name)) and export["stem"] in recorded:
-                    (self.folder / name).unlink(missing_ok=True)
-        except OSError as error:
-            raise InputError(f"cannot tidy {self.folder}: {error.strerror or error}") from error
+        """Remove the drafts of periods that were exported and deleted."""
+        folder = ExportFolder(self.folder)
+        names = set(folder.names())
+        stems = {_stem(period) for period in deleted if period.deletion and period.deletion.export in names}
+        for name in names:
+            if folder.path and (draft := _DRAFTS.fullmatch(name)) and draft["stem"] in stems:
+                with folder.explaining("tidy"):
+                    shutil.rmtree(folder.path / name)
 
 
 def _stem(period: Period) -> str:
@@ -114,19 +130,21 @@ def delete_period(
 ) -> Step:
     """Export, verify and delete an ended period, unless something keeps it. Raises as `Archive.store`."""
     ledger = client.ledger(period.name)
-    if (reason := _why_kept(listed, period, ledger, archive)) is not None:
+    if (reason := why_kept(client, listed, period, ledger, archive)) is not None:
         return _kept(period, reason)
     if archive is None:
         report, export = check_ledger(period, ledger, observer)[0], None
     else:
         report, export = archive.store(period, ledger, observer)
     # Verification can take hours.
-    if (reason := _why_kept(listed, period, ledger, archive)) is not None:
+    if (reason := why_kept(client, listed, period, ledger, archive)) is not None:
         return _kept(period, reason)
     record = Deletion(period.name, period.ledger_id, report.size, (report.root or b"").hex(), export)
     if record != period.deletion:
         listed.append(record)
     period = listed.series.periods[period.name]
+    if archive is not None and period.deletion == record:
+        archive.remove_prefixes(period, record, ledger, observer)
     if period.deletion != record or ledger.info().size != record.size:
         return _kept(period, "it has changed since it was verified, so the next run verifies it again")
     try:
@@ -136,12 +154,34 @@ def delete_period(
     return Step(period.name, "deleted", "" if export is None else f"exported as {export}")
 
 
-def _why_kept(
-    listed: SeriesList, period: Period, ledger: BlockingLedger, archive: Archive | None
+def deletion_of_missing(client: BlockingClient, listed: SeriesList, name: str) -> Deletion | None:
+    """The record for a period that was deleted by hand; None if it has a record. Raises Conflict."""
+    period = listed.series.periods.get(name)
+    if period is None or period.ledger_id in {info.id for info in client.ledgers()}:
+        raise Conflict(f"{name} is not a missing period of the series: see stele period list")
+    if period.deletion is not None:
+        return None
+    until = listed.series.kept_until(period)
+    if period.end is None or until is None or listed.cluster_time() < until:
+        raise Conflict(f"{name} is not due for deletion, so its loss cannot be recorded: restore it")
+    export = _NO_EXPORT if listed.settings.exports else None
+    return Deletion(name, period.ledger_id, period.end.size, period.end.root, export, was_missing=True)
+
+
+def why_kept(
+    client: BlockingClient,
+    listed: SeriesList,
+    period: Period,
+    ledger: BlockingLedger,
+    archive: Archive | None,
 ) -> str | None:
-    settings = listed.settings
-    if (obstacle := obstacle_of(ledger.info(), ledger)) is not None:
-        return obstacle
+    """What keeps a period whose time in the series is over, if anything."""
+    settings, info = listed.settings, ledger.info()
+    if (obstacle := obstacle_of(info, ledger)) is not None:
+        advice = f": to release it, run stele ledger create {period.name} --no-deletion-protection"
+        return obstacle + (advice if info.deletion_protection else "")
+    if missing_holds(ledger, series_holds(client, listed.series.name)):
+        return "the series has a hold"
     until = deletable_at(listed.series, period, ledger)
     if until is not None and listed.cluster_time() < until:
         return f"a later change, or the retention of a table, keeps it until {time_text(until)}"

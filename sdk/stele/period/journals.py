@@ -45,6 +45,11 @@ class Tally:
         self.written_at: datetime | None = None
         self.changed_at: datetime | None = None
         """As `written_at`, for revisions of any table, including the catalogue, but not for roots."""
+        self.erasures = 0
+        self.erased: list[tuple[datetime, datetime]] = []
+        """When contents were written and erased, for each erasure in a table without expiry."""
+        self._awaited: dict[int, datetime] = {}
+        self._expiring: set[str] = set()
 
     def read(self, line: bytes) -> None:
         block = block_of(line)
@@ -53,11 +58,23 @@ class Tally:
             self.roots[self._tree.size] = self._tree.root().hex()
         counts = self._from_seq is not None and block.header.seq >= self._from_seq
         at = datetime.fromisoformat(block.header.at)
+        if isinstance(erasure := block.info.erasure, shape.Erasure) and erasure.table not in self._system:
+            self.erasures += 1
+            written_at = self._awaited.pop(block.header.seq, None)
+            if written_at and table_name(erasure.table) not in self._expiring:
+                self.erased.append((written_at, at))
         for revision in block.revisions:
+            if isinstance(revision.erased, int) and revision.leaf.table not in self._system:
+                self._awaited[revision.erased] = at
             if counts and not is_roots_name(table_name(revision.leaf.table)):
                 self.changed_at = at
             if revision.leaf.table == CATALOGUE and isinstance(revision.data, msgspec.Raw):
-                if msgspec.json.decode(revision.data, type=TableEntry).system:
+                entry = msgspec.json.decode(revision.data, type=TableEntry)
+                if entry.erase_after_days is None:
+                    self._expiring.discard(entry.name)
+                else:
+                    self._expiring.add(entry.name)
+                if entry.system:
                     self._system.add(make_table_id(revision.leaf.key, block.header.seq))
             elif counts and block.header.kind == "tx" and revision.leaf.table not in self._system:
                 self.writes += 1
@@ -76,9 +93,11 @@ def tally_from(ledger: BlockingLedger, from_seq: int, *, until_write: bool = Fal
     return tally
 
 
-def check_ledger(period: Period, ledger: BlockingLedger, observer: Observer) -> tuple[ExportReport, Tally]:
+def check_ledger(
+    period: Period, ledger: BlockingLedger, observer: Observer, sizes: Iterable[int] = ()
+) -> tuple[ExportReport, Tally]:
     """Verify a period in its cluster. Raises VerificationFailed and VerificationError."""
-    tally = _tally_of(period)
+    tally = _tally_of(period, sizes)
     _check_id(period, ledger.name, ledger.info().id)
     report = verify_journal(ledger, observer=observer, on_block=tally.read)
     _compare(period, report, tally)
@@ -103,9 +122,9 @@ def check_export(
     return report, tally
 
 
-def _tally_of(period: Period) -> Tally:
+def _tally_of(period: Period, further_sizes: Iterable[int] = ()) -> Tally:
     sizes = [record.size for record in (period.end, period.deletion) if record is not None]
-    return Tally(None if period.end is None else period.end.size, sizes)
+    return Tally(None if period.end is None else period.end.size, [*sizes, *further_sizes])
 
 
 def _check_id(period: Period, name: str, ledger_id: str) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Literal
 
 from stele.common.errors import UsageError
@@ -50,6 +50,22 @@ def is_period_name(series: str, unit: Unit, name: str) -> bool:
     """Whether a series with this unit can have a period of this name."""
     date = f"[0-9]{{4}}(-[0-9]{{2}}){{{_DATE_PARTS[unit] - 1}}}"
     return re.fullmatch(f"{re.escape(series)}-{date}", name) is not None
+
+
+def scheduled_end(name: str) -> tuple[str, datetime] | None:
+    """The series of a period, and the end of its day, month or year. None for any other name."""
+    if (suffix := re.search(f"-({_DATE})$", name)) is None:
+        return None
+    year, *rest = map(int, suffix[1].split("-"))
+    try:
+        if len(rest) == 2:
+            end = datetime(year, rest[0], rest[1], tzinfo=UTC) + timedelta(days=1)
+        else:
+            month = rest[0] if rest else 12
+            end = datetime(year + month // 12, month % 12 + 1, 1, tzinfo=UTC)
+    except (ValueError, OverflowError):
+        return None
+    return name[: suffix.start()], end
 
 
 def list_name(series: str) -> str:

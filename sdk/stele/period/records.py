@@ -27,18 +27,28 @@ class _Record(msgspec.Struct, frozen=True, tag_field="kind", tag=str.lower):
 
 
 class Settings(_Record, frozen=True):
-    """The settings from now on. Without `keep_days`, no period is deleted."""
+    """The settings from now on. Without `keep_days`, no period is deleted.
+
+    `erasable_after_days` is the retention of tables, where it is set apart from `keep_days`.
+    """
 
     unit: Unit
     keep_days: Annotated[int, msgspec.Meta(ge=1, le=RETENTION_DAYS_MAX)] | None = None
     exports: bool = False
     encrypts: bool = False
+    erasable_after_days: Annotated[int, msgspec.Meta(ge=0, le=RETENTION_DAYS_MAX)] | None = None
+
+    @property
+    def retention_days(self) -> int:
+        """How long no document may be erased."""
+        return (self.keep_days or 0) if self.erasable_after_days is None else self.erasable_after_days
 
     def may_follow(self, former: Settings) -> bool:
         """Whether the unit is the same, and no promise is weaker."""
         return (
             self.unit == former.unit
             and (self.keep_days or 0) >= (former.keep_days or 0)
+            and self.retention_days >= former.retention_days
             and self.exports >= former.exports
             and self.encrypts >= former.encrypts
         )
@@ -66,6 +76,7 @@ class Deletion(_Record, frozen=True):
     """A ledger was verified with `size` blocks, and is about to be deleted. `export` is a file's name.
 
     If the ledger survives and grows, a later record replaces this one.
+    `was_missing`: an administrator has recorded that the ledger was already gone. It has no export.
     """
 
     period: str
@@ -73,6 +84,7 @@ class Deletion(_Record, frozen=True):
     size: int
     root: str
     export: _FileName | None = None
+    was_missing: bool = False
 
 
 Record = Settings | Beginning | End | Deletion
@@ -120,6 +132,13 @@ class Series:
     faults: list[str] = field(default_factory=list)
     record_count: int = 0
     next_key: str = ""
+    retentions: list[tuple[datetime, int]] = field(default_factory=list)
+    """The time of each record of settings, and its retention in days."""
+    was_permanent: bool = False
+    """Whether the series ever had no deletions, and so has set deletion protection itself."""
+
+    def retention_at(self, at: datetime) -> timedelta:
+        return timedelta(days=max((days for since, days in self.retentions if since <= at), default=0))
 
     @property
     def newest(self) -> Period | None:
@@ -157,9 +176,15 @@ def summary_key(key: str, data: dict[str, Any]) -> str:
 def _apply(series: Series, record: Record, at: datetime) -> str | None:
     """Change the series, or return why the record does not count."""
     if isinstance(record, Settings):
-        if series.settings is not None and not record.may_follow(series.settings):
+        former = series.settings
+        if former and record.erasable_after_days is None and record.keep_days == former.keep_days:
+            # Version 0.4.0 drops this field when it changes another setting.
+            record = msgspec.structs.replace(record, erasable_after_days=former.erasable_after_days)
+        if former and not record.may_follow(former):
             return "changes the unit, lowers the retention, or ends exports or their encryption"
         series.settings = record
+        series.retentions.append((at, record.retention_days))
+        series.was_permanent |= record.keep_days is None
         return None
     if series.settings is None:
         return "precedes the settings"

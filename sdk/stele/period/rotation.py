@@ -1,4 +1,4 @@
-"""Begin the present period of a series, end earlier ones, and delete those whose retention is over.
+"""Begin the present period of a series, end earlier ones, apply the plan, and delete what is due.
 
 The list decides, and a run makes the ledgers agree with it. A quota cannot be set under a condition, so a
 slow run may close or open the wrong ledger. Each stage therefore ends with a pass in which no other run has
@@ -7,9 +7,10 @@ changed the list.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from datetime import datetime
+from datetime import UTC, datetime
+from functools import partial
 
 from stele.client import (
     BlockingClient,
@@ -25,7 +26,8 @@ from stele.common.observer import LOGGING, Observer
 from stele.encryption import Recipients
 from stele.journal.verifying import present_checkpoint
 from stele.period.copying import copy_definitions, copy_grants, define_first
-from stele.period.deletion import Archive, delete_period
+from stele.period.deletion import Archive, delete_period, deletion_of_missing, why_kept
+from stele.period.export_folder import ExportFolder
 from stele.period.journals import tally_from
 from stele.period.listing import Overtaken, SeriesList, Step
 from stele.period.names import (
@@ -33,11 +35,13 @@ from stele.period.names import (
     Unit,
     is_open,
     is_period_name,
+    list_name,
     period_name,
     periods_among,
 )
+from stele.period.plan import Plan
 from stele.period.records import Beginning, End, Period, Settings
-from stele.rules.changes import RETENTION_DAYS_MAX
+from stele.period.settings import Options, describe, warnings_of
 from stele.verify.errors import VerificationError
 
 _PASSES_MAX = 20
@@ -50,8 +54,11 @@ def rotate(
     *,
     unit: Unit | None = None,
     keep_days: int | None = None,
+    delete_after_days: int | None = None,
     archive: Archive | None = None,
     adopts: bool = False,
+    missing: Sequence[str] = (),
+    previews: bool = False,
     now: datetime | None = None,
     observer: Observer = LOGGING,
     on_step: Callable[[Step], None] = lambda _: None,
@@ -60,23 +67,29 @@ def rotate(
 
     `client` needs a trust policy. `now` chooses the period in place of the cluster's time, and has no effect
     on deletions. Raises UsageError, InputError, SteleError and VerificationError; a repeat is always safe.
+    `missing` names periods to record as gone. With `previews`, the steps are only reported.
     """
     listed = SeriesList(client, series)
     if not client.ledger(series).verifies:
         raise UsageError("a rotation verifies checkpoints: give the client a trust policy")
-    if keep_days is not None and not 1 <= keep_days <= RETENTION_DAYS_MAX:
-        raise UsageError(f"--keep-days must be from 1 to {RETENTION_DAYS_MAX}")
-    Recipients.parse(archive.recipients if archive else ())  # A wrong key must not wait for the first export.
-    if not listed.exists():
-        if unit is None:
-            raise UsageError(f"there is no series {series!r}: give --by to begin it")
+    recipients = archive.recipients if archive else ()
+    options = Options(unit, keep_days, delete_after_days, archive is not None, bool(recipients))
+    if archive is not None:  # A wrong key or URL must not wait for the first export.
+        Recipients.parse(recipients)
+        ExportFolder(archive.folder)
+    exists = listed.exists()
+    settings, ledgers = options.settings_for(listed.series), client.ledgers()
+    if settings != listed.series.settings or settings.keep_days:
+        for warning in warnings_of(settings, len(ledgers) - len(periods_among(series, ledgers))):
+            observer.warn(f"warning: {warning}")
+    run = _Rotation(client, listed, archive, observer, on_step)
+    if previews:
+        return run.preview(settings, now or (listed.cluster_time() if exists else datetime.now(UTC)), missing)
+    if not exists:
         listed.create()
         listed.read()
-    run = _Rotation(client, listed, archive, observer, on_step)
-    run.until_settled(lambda: run.configure(unit, keep_days))
-    run.until_settled(lambda: run.advance(now or listed.cluster_time(), adopts=adopts))
-    run.until_settled(run.delete_expired)
-    run.until_settled(run.tidy)
+    run.until_settled(partial(run.configure, options))
+    run.complete(lambda: run.advance(now or listed.cluster_time(), adopts=adopts), missing)
     for fault in listed.series.faults:
         observer.warn(f"warning: {fault}")
     return next(reversed(listed.series.periods))
@@ -110,22 +123,57 @@ class _Rotation:
                 return
         raise Unavailable(f"other runs keep changing series {self._name!r}: repeat the command")
 
-    def configure(self, unit: Unit | None, keep_days: int | None) -> None:
-        former = self._list.series.settings or (None if unit is None else Settings(unit))
-        if former is None:
-            raise UsageError(f"series {self._name!r} has no unit yet: give --by")
-        wanted = Settings(
-            unit or former.unit,
-            keep_days or former.keep_days,
-            former.exports or self._archive is not None,
-            former.encrypts or bool(self._archive and self._archive.recipients),
-        )
-        if not wanted.may_follow(former):
-            retention = "" if former.keep_days is None else f", and keeps them {former.keep_days} days"
-            raise Conflict(
-                f"series {self._name!r} has periods by {former.unit}{retention}. Its unit cannot change, and "
-                "its retention can only be raised"
-            )
+    def _attempt(self, stage: Callable[[], None]) -> list[Exception]:
+        """Run a stage, and return its failure, if any."""
+        try:
+            self.until_settled(stage)
+        except _FAILURES as error:
+            return [error]
+        return []
+
+    def complete(self, advance: Callable[[], None], missing: Sequence[str]) -> None:
+        """Run every stage, even if another fails. Raises the first failure, and warns of the others."""
+        not_begun = self._attempt(advance)
+        before, failures = self._ledgers().keys(), []
+        recordings = [partial(self.record_missing, name) for name in missing]
+        for stage in (self.apply_plan, *recordings, self.delete_expired, self._settle, self.tidy):
+            failures += self._attempt(stage)
+        if not_begun and before - self._ledgers().keys():  # A deletion may have made room.
+            not_begun = self._attempt(advance)
+        if failures := not_begun + failures:
+            for error in failures[1:]:
+                self._observer.warn(f"warning: {error}")
+            raise failures[0]
+
+    def preview(self, settings: Settings, now: datetime, missing: Sequence[str]) -> str:
+        """Report the steps of a run with these settings. Returns the period that would be open."""
+        series = self._list.series
+        if settings != series.settings:
+            self._on_step(Step(list_name(self._name), "configure", describe(settings)))
+            series.settings = settings
+        newest = max([period_name(self._name, settings.unit, now), *series.periods])
+        info = self._ledgers().get(newest)
+        if newest not in series.periods or (info and not is_open(info)):
+            self._on_step(Step(newest, "open"))
+        for name in missing:
+            if deletion_of_missing(self._client, self._list, name):
+                self._on_step(Step(name, "record", "as missing"))
+        if not series.periods:
+            return newest
+        plan, due = Plan(self._client, series), self._due()
+        for period, info in self._remaining():
+            if period.end is None and period.name != newest:
+                self._on_step(Step(period.name, "end"))
+            for change in plan.changes(period, info):
+                self._on_step(Step(period.name, "change", change.text))
+            if period.name in due:
+                ledger = self._client.ledger(period.name)
+                reason = why_kept(self._client, self._list, period, ledger, self._archive)
+                self._on_step(Step(period.name, "keep" if reason else "delete", reason or ""))
+        return newest
+
+    def configure(self, options: Options) -> None:
+        wanted = options.settings_for(self._list.series)
         if wanted != self._list.series.settings:
             self._list.append(wanted)
 
@@ -150,6 +198,15 @@ class _Rotation:
         info = ledgers.get(period.name)
         return info if info is not None and info.id == period.ledger_id else None
 
+    def _remaining(self) -> list[tuple[Period, LedgerInfo]]:
+        ledgers, periods = self._ledgers(), self._list.series.periods.values()
+        return [(period, info) for period in periods if (info := self._ledger_of(period, ledgers))]
+
+    def _due(self) -> list[str]:
+        now, series = self._list.cluster_time(), self._list.series
+        ends = {period.name: series.kept_until(period) for period, _ in self._remaining()}
+        return [name for name, until in ends.items() if until is not None and until <= now]
+
     def _has_documents(self, info: LedgerInfo) -> bool:
         return tally_from(self._client.ledger(info.name), 0, until_write=True).writes > 0
 
@@ -157,22 +214,24 @@ class _Rotation:
         self._client.create_ledger(info.name, quota_size_bytes=quota_size_bytes, ledger_id=info.id)
 
     def _begin(self, name: str, settings: Settings, *, adopts: bool) -> None:
-        ledgers, periods = self._ledgers(), list(self._list.series.periods.values())
-        sources = [(period, info) for period in periods if (info := self._ledger_of(period, ledgers))]
-        if periods and not sources:
+        sources = self._remaining()
+        if self._list.series.periods and not sources:
             raise VerificationFailed(f"series {self._name!r} has lost all periods, and so its definitions")
-        present = ledgers.get(name)
+        present = self._ledgers().get(name)
         info = present if adopts and present else self._empty_and_closed(name, present)
         target = self._client.ledger(name)
         if sources:
             previous, source = sources[-1]
-            copy_definitions(self._client.ledger(source.name), target, settings.keep_days, self._observer)
+            copy_definitions(
+                self._client.ledger(source.name), target, settings.retention_days, self._observer
+            )
             copy_grants(self._client, source.name, name, self._observer)
-            is_protected = source.deletion_protection
+            is_protected = source.deletion_protection and not self._list.series.was_permanent
             quota_size_bytes = source.quota_size_bytes if is_open(source) else previous.quota_size_bytes
         else:
-            define_first(target, settings.keep_days)
-            is_protected, quota_size_bytes = settings.keep_days is None, 0
+            define_first(target)
+            is_protected, quota_size_bytes = False, 0
+        is_protected |= settings.keep_days is None
         self._client.create_ledger(name, deletion_protection=is_protected, ledger_id=info.id)
         self._list.append(Beginning(name, info.id, quota_size_bytes))
 
@@ -199,6 +258,8 @@ class _Rotation:
                 if info is None:
                     return  # Writers may still have an earlier period.
                 if not is_open(info):
+                    for change in Plan(self._client, self._list.series).changes(period, info):
+                        change.apply()
                     self._set_quota(info, period.quota_size_bytes)
                     self._on_step(Step(period.name, "opened"))
             elif info is not None:
@@ -220,14 +281,32 @@ class _Rotation:
         self._list.append(End(period.name, info.id, checkpoint.size, checkpoint.root.hex(), checkpoint.note))
         self._on_step(Step(period.name, "ended", f"with {checkpoint.size} blocks"))
 
+    def apply_plan(self) -> None:
+        """Make every period match the series. One change that fails does not keep the others."""
+        plan, failures = Plan(self._client, self._list.series), []
+        for period, info in self._remaining():
+            for change in plan.changes(period, info):
+                try:
+                    change.apply()
+                except _FAILURES as error:
+                    self._observer.warn(f"warning: {period.name}: cannot {change.text}: {error}")
+                    if not info.importing and info.move is None:  # These are read-only for a while.
+                        failures.append(error)
+                else:
+                    self._observer.warn(f"changed {period.name}: {change.text}")
+        if failures:
+            raise failures[0]
+
+    def record_missing(self, name: str) -> None:
+        if record := deletion_of_missing(self._client, self._list, name):
+            self._list.append(record)
+            self._on_step(Step(name, "recorded", "as missing"))
+
     def delete_expired(self) -> None:
         """Delete what is due. One period that fails does not keep the others."""
-        now, ledgers, failures = self._list.cluster_time(), self._ledgers(), []
-        for name in list(self._list.series.periods):
+        failures = []
+        for name in self._due():
             period = self._list.series.periods[name]
-            kept_until = self._list.series.kept_until(period)
-            if kept_until is None or now < kept_until or self._ledger_of(period, ledgers) is None:
-                continue
             try:
                 self._on_step(delete_period(self._client, self._list, period, self._archive, self._observer))
             except _FAILURES as error:
@@ -240,7 +319,6 @@ class _Rotation:
 
     def tidy(self) -> None:
         """Remove what deleted periods and interrupted runs have left, and warn of other ledgers."""
-        self._settle()
         series, ledgers = self._list.series, self._ledgers()
         gone = {name for name, period in series.periods.items() if period.deletion and name not in ledgers}
         for grant in self._client.grants() if gone else ():
@@ -257,21 +335,26 @@ class _Rotation:
                 self._observer.warn(f"warning: period {period.name} is missing: run stele period verify")
             else:
                 deleted.append(period)
-        if self._archive is not None:
-            self._archive.tidy(deleted)
         for info in ledgers.values():
             with suppress(NotFound):  # Another run has removed it.
                 self._remove_if_abandoned(info)
+        if self._archive is not None:
+            self._archive.tidy(deleted)
+            ExportFolder(self._archive.folder).warn_of_unrecorded(series, self._observer)
 
     def _remove_if_abandoned(self, info: LedgerInfo) -> None:
-        """A run that was killed or overtaken can leave a closed ledger without documents."""
-        newest = max(self._list.series.periods)
-        is_past = is_period_name(self._name, self._list.settings.unit, info.name) and info.name < newest
-        if not is_past or is_open(info) or self._has_documents(info):
+        """A failed run can leave a closed ledger without documents, or an open ledger without tables."""
+        settings, newest = self._list.settings, max(self._list.series.periods, default="")
+        present = max(newest, period_name(self._name, settings.unit, self._list.cluster_time()))
+        is_past = is_period_name(self._name, settings.unit, info.name) and info.name < present
+        is_used = info.importing or (is_open(info) and self._client.ledger(info.name).tables())
+        if not is_past or is_used or self._has_documents(info):
             self._observer.warn(
                 f"warning: ledger {info.name} is named like a period, but was not begun as one"
             )
             return
+        if info.name > newest:
+            self._list.append(settings)  # Any record keeps a slow run from still beginning this period.
         try:
             self._client.create_ledger(info.name, deletion_protection=False, ledger_id=info.id)
             self._client.delete_ledger(info.name, ledger_id=info.id)

@@ -17,6 +17,7 @@ from stele.encryption import DecryptionFailed, Identities
 from stele.format.names import table_name
 from stele.format.wording import plural
 from stele.journal.verifying import VerifiedExport, verify_journal
+from stele.period.export_folder import ExportFolder
 from stele.period.journals import Tally, block_of, check_export, check_ledger
 from stele.period.names import LIST_SUFFIX, RECORDS_TABLE, SUMMARIES_TABLE, periods_among
 from stele.period.records import Period, Series, series_of, summary_key
@@ -105,13 +106,16 @@ def exported_series(export: VerifiedExport) -> Series:
 def verify_periods(
     series: Series,
     client: BlockingClient | None,
-    exports: Path | None = None,
+    exports: Path | str | None = None,
     identities: Identities | None = None,
     observer: Observer = LOGGING,
 ) -> Iterator[Finding]:
     """Verify each period of a proved series. Without a `client`, only the recorded exports are checked."""
-    if exports is not None and not exports.is_dir():
-        raise UsageError(f"{exports} is not a folder")
+    folder = None if exports is None else ExportFolder(exports)
+    if folder is not None:
+        if folder.path is not None and not folder.path.is_dir():
+            raise UsageError(f"{exports} is not a folder")
+        folder.warn_of_unrecorded(series, observer)
     ledgers = (
         {}
         if client is None
@@ -123,11 +127,11 @@ def verify_periods(
             del ledgers[period.name]
         try:
             if period.deletion is not None and not exists:
-                yield _of_deleted(period, exports, identities or Identities(), observer)
+                yield _of_deleted(series, period, folder, identities or Identities(), observer)
             elif client is None:
                 yield Finding(period.name, "not checked", "it is a ledger, and no cluster was asked")
             else:
-                yield _of_ledger(period, client.ledger(period.name), observer)
+                yield _of_ledger(series, period, client.ledger(period.name), observer)
         except (NotTrusted, NewerFormat):
             raise
         except (VerificationFailed, VerificationError) as error:
@@ -136,17 +140,23 @@ def verify_periods(
         observer.warn(f"warning: ledger {name} is named like a period, but the list does not have its id")
 
 
-def _of_ledger(period: Period, ledger: BlockingLedger, observer: Observer) -> Finding:
+def _of_ledger(series: Series, period: Period, ledger: BlockingLedger, observer: Observer) -> Finding:
     try:
         report, tally = check_ledger(period, ledger, observer)
     except NotFound as error:
         raise VerificationFailed(f"it is missing, and no deletion is recorded: {error}") from error
     state = "its deletion is recorded, but it exists" if period.deletion else f"it is {period.state}"
-    return _verified(period, report, tally, state)
+    return _verified(series, period, report, tally, state, observer)
 
 
-def _of_deleted(period: Period, exports: Path | None, identities: Identities, observer: Observer) -> Finding:
+def _of_deleted(
+    series: Series, period: Period, exports: ExportFolder | None, identities: Identities, observer: Observer
+) -> Finding:
     deletion = period.deletion
+    if deletion is not None and deletion.was_missing:
+        detail = "at an unknown time, without an export; it was recorded as missing after its retention"
+        observer.warn(f"warning: {period.name} was deleted {detail}")
+        return Finding(period.name, "deleted", detail)
     if deletion is None or deletion.export is None:
         return Finding(period.name, "deleted", "after its retention, without an export")
     if exports is None:
@@ -154,18 +164,26 @@ def _of_deleted(period: Period, exports: Path | None, identities: Identities, ob
     if deletion.export.endswith(".age") and not identities:
         raise UsageError(f"{deletion.export} is encrypted: give --identity")
     try:
-        report, tally = check_export(period, exports / deletion.export, identities, observer)
+        with exports.fetched(deletion.export) as path:
+            report, tally = check_export(period, path, identities, observer)
     except (InputError, DecryptionFailed) as error:
         raise VerificationFailed(f"its export cannot be read: {error}") from error
     if report.size != deletion.size:  # Nothing proves the further blocks.
         raise VerificationFailed(f"its export has {report.size} blocks, and the list has {deletion.size}")
-    return _verified(period, report, tally, f"in {deletion.export}")
+    return _verified(series, period, report, tally, f"in {deletion.export}", observer)
 
 
-def _verified(period: Period, report: ExportReport, tally: Tally, place: str) -> Finding:
+def _verified(
+    series: Series, period: Period, report: ExportReport, tally: Tally, place: str, observer: Observer
+) -> Finding:
     notes = [place]
     if tally.writes:
         notes.append(f"{plural(tally.writes, 'document')} written after its end")
+    if tally.erasures:
+        notes.append(plural(tally.erasures, "erasure"))
+    if early := sum(max(at, written) < written + series.retention_at(at) for written, at in tally.erased):
+        notes.append(f"{plural(early, 'erasure')} within the series' retention")
+        observer.warn(f"warning: {period.name} has {notes[-1]}")
     if report.withheld:
         notes.append(f"the contents of {plural(report.withheld, 'revision')} not shown")
     if report.early_erasures:

@@ -1,0 +1,97 @@
+"""The folder with the exports of a series, on a disk or in an object store."""
+
+from __future__ import annotations
+
+import filecmp
+import os
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from obstore.exceptions import BaseError
+from obstore.store import LocalStore, MemoryStore
+
+from stele.common.errors import InputError, UsageError
+from stele.common.files import sync_directory
+from stele.common.object_store import explain, open_store, read_pieces, upload
+from stele.common.observer import Observer
+from stele.period.records import Series
+
+EXPORT_NAME = re.compile(r"(?P<stem>[^.]+\.\w+)\.(?P<size>\d+)(\.(?P<root>\w{32}))?\.ndjson\.gz(\.age)?")
+"""The period and its id, the number of blocks, and half of their root, which 0.4.0 omits."""
+
+
+class ExportFolder:
+    """A path or a URL. `path` is None in an object store. Raises UsageError and InputError."""
+
+    def __init__(self, place: Path | str) -> None:
+        self._place = str(place)
+        self.path: Path | None = Path(place)
+        if "://" in self._place:
+            try:
+                self._store = open_store(self._place)
+            except (BaseError, OSError, ValueError) as error:
+                raise UsageError(f"cannot open {place}: {explain(error).text}") from error
+            if isinstance(self._store, MemoryStore):
+                raise UsageError(f"{place} does not keep files: give a folder or a bucket")
+            self.path = Path(self._store.prefix or "/") if isinstance(self._store, LocalStore) else None
+        elif re.match(r"(?i)(s3a?|gs|az|azure|adl|abfss?|https?|file):", self._place):
+            raise UsageError(f"{place} is not a valid URL: write :// after the scheme, or ./ before a folder")
+
+    @contextmanager
+    def explaining(self, verb: str) -> Iterator[None]:
+        """Raise InputError for a failure of the disk or the store."""
+        try:
+            yield
+        except (BaseError, OSError) as error:
+            raise InputError(f"cannot {verb} {self._place}: {explain(error).text}") from error
+
+    def names(self) -> list[str]:
+        with self.explaining("list"):
+            if self.path is None:
+                return [each["path"] for each in self._store.list_with_delimiter()["objects"]]
+            return sorted(os.listdir(self.path)) if self.path.exists() else []
+
+    def publish(self, draft: Path, name: str) -> None:
+        """Store a file durably. An upload is read back, and compared with the file."""
+        with self.explaining("export to"):
+            if self.path is not None:
+                os.replace(draft, self.path / name)
+                sync_directory(self.path)
+                sync_directory(self.path.resolve().parent)
+                return
+            upload(self._store, name, draft)
+            with self.fetched(name) as copy:
+                if not filecmp.cmp(draft, copy, shallow=False):
+                    raise InputError(f"{name} in {self._place} differs from the upload: check the store")
+
+    @contextmanager
+    def fetched(self, name: str) -> Iterator[Path]:
+        """The file itself, or a temporary copy of the object."""
+        if self.path is not None:
+            yield self.path / name
+            return
+        with self.explaining("read"), TemporaryDirectory() as folder:
+            with Path(folder, name).open("wb") as copy:
+                copy.writelines(read_pieces(self._store, name, self._store.head(name)["size"]))
+            yield Path(folder, name)
+
+    def remove(self, name: str) -> None:
+        with self.explaining("tidy"):
+            if self.path is None:
+                self._store.delete(name)
+            else:
+                (self.path / name).unlink(missing_ok=True)
+
+    def warn_of_unrecorded(self, series: Series, observer: Observer) -> None:
+        """Name the exports of a series that its list does not have, as after a restore."""
+        recorded = {period.deletion.export for period in series.periods.values() if period.deletion}
+        is_own = re.compile(rf"{re.escape(series.name)}-\d{{4}}(-\d\d)*\.").match
+        for name in self.names():
+            if is_own(name) and EXPORT_NAME.fullmatch(name) and name not in recorded:
+                observer.warn(
+                    f"warning: the list does not record the export {name}. It is kept, because it may have "
+                    "events that a restore has lost: move it to another folder"
+                )

@@ -1,0 +1,94 @@
+"""What each period should have by its series, and the changes that it still needs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from datetime import timedelta
+from functools import partial
+from typing import NamedTuple
+
+from stele.client import BlockingClient, BlockingLedger, Forbidden, LedgerInfo, NotFound
+from stele.client.times import time_text
+from stele.common.observer import Observer
+from stele.period.holds import missing_holds, series_holds
+from stele.period.journals import tally_from
+from stele.period.listing import SeriesList
+from stele.period.names import scheduled_end
+from stele.period.records import Period, Series
+
+_ROTATION_DELAY_MAX = timedelta(hours=3)
+
+
+class Change(NamedTuple):
+    """One request that strengthens a period. `text` is an imperative."""
+
+    text: str
+    apply: Callable[[], object]
+
+
+class Plan:
+    """The settings and holds of a series at the cluster's time `now`, without proof."""
+
+    def __init__(self, client: BlockingClient, series: Series) -> None:
+        self._client, self._series = client, series
+        self._holds = series_holds(client, series.name)
+        self.now = SeriesList(client, series.name).cluster_time()
+
+    def changes(self, period: Period, info: LedgerInfo) -> list[Change]:
+        """The difference between a period and its series. This only reads."""
+        try:
+            return list(self._changes(period, info))
+        except NotFound as error:
+            if error.slug != "ledger-unknown":
+                raise
+            return []  # Another run has deleted the period.
+
+    def _changes(self, period: Period, info: LedgerInfo) -> Iterator[Change]:
+        ledger, settings = self._client.ledger(period.name), self._series.settings
+        if settings is None:
+            return
+        if settings.keep_days is None and not info.deletion_protection:
+            protect = partial(
+                self._client.create_ledger, info.name, deletion_protection=True, ledger_id=info.id
+            )
+            yield Change("set deletion protection", protect)
+        for hold, table_id in missing_holds(ledger, self._holds):
+            yield Change(
+                f"place series hold {hold.hold.id} on {table_id}", partial(hold.place, ledger, table_id)
+            )
+        days = settings.retention_days
+        if not days or self._has_outlived(period, ledger, days):
+            return
+        for table in ledger.tables():
+            rules = ledger.retention(table.name, verify=False)
+            # A table whose documents expire keeps its own retention.
+            if rules.erase_after_days is None and (rules.keep_days or 0) < days:
+                text = f"raise the retention of {table.name!r} from {rules.keep_days or 0} to {days} days"
+                if period.end is not None:
+                    text += f", which keeps the period until {(self.now + timedelta(days=days)).date()}"
+                yield Change(text, partial(ledger.set_retention, table.name, keep_days=days))
+
+    def _has_outlived(self, period: Period, ledger: BlockingLedger, days: int) -> bool:
+        """Whether a retention would protect no document, and only delay the deletion."""
+        since = self.now - timedelta(days=days)
+        if period.end is None or period.ended_at is None or since < period.ended_at:
+            return False
+        return (tally_from(ledger, period.end.size).written_at or since) <= since
+
+
+def warn_of_differences(client: BlockingClient, series: Series, observer: Observer) -> None:
+    """Warn of each promise of a series that is not in force, and of a late rotation."""
+    try:
+        plan, ledgers = Plan(client, series), {info.name: info for info in client.ledgers()}
+        for period in series.periods.values():
+            info, scheduled = ledgers.get(period.name), scheduled_end(period.name)
+            if info is None or info.id != period.ledger_id:
+                continue
+            if period.end is None and scheduled and scheduled[1] + _ROTATION_DELAY_MAX < plan.now:
+                observer.warn(
+                    f"warning: {period.name} should have ended at {time_text(scheduled[1])}: check the timer"
+                )
+            for change in plan.changes(period, info):
+                observer.warn(f"warning: {period.name} needs stele period rotate to {change.text}")
+    except (Forbidden, NotFound) as error:
+        observer.warn(f"warning: not all retentions and holds were compared with the series: {error}")
