@@ -91,3 +91,15 @@ def test_a_grant_reaches_later_periods_and_leaves_all(log, periods, run):
     assert later in run(f"grant remove ann reader --ledger {periods[0]}").err
     run("grant remove ann reader --ledger LOG --series")
     assert json.loads(run("grant list --ledger LOG --series -o json").out) == []
+
+
+def test_an_export_by_index_names_deleted_periods(log, run):
+    first = log.rotate(1, keep_days=1)
+    log.client.ledger(first).create_index("events", "by_who", ["who"], provable=True)
+    second = log.rotate(1)
+    log.client.ledger(second).put("events", "a", {"who": "a"})
+    log.rotate(3)
+    run("policy make LOG-periods -o p.policy")
+    assert first in run("receipt query LOG --series 'SELECT * FROM events WHERE who = ?' a -o r.json").err
+    shown = json.loads(run("verify r.json --policy p.policy --ledger LOG -o json").out)
+    assert (shown["deleted_periods"], shown["rows"]) == ([first], [{"_period": second, "who": "a"}])

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Annotated
 from cyclopts import Parameter
 
 from stele.cli.exits import Exit, complain
-from stele.cli.failures import FAILURES, describe, exit_of
 from stele.client import BlockingClient, Forbidden, NotFound, SteleError, VerificationFailed
 from stele.period.names import list_name
 
@@ -50,6 +49,8 @@ class Periods:
     @contextmanager
     def attempt(self, name: str) -> Iterator[None]:
         """Report a failure, and keep it for `finish`."""
+        from stele.cli.failures import FAILURES, describe, exit_of  # It is slow to import.
+
         try:
             yield
         except FAILURES as error:
