@@ -44,6 +44,21 @@ groups:
         annotations:
           summary: "Expiry waits in {{ $value }} ledgers after a restore, recovery or import"
           action: "Place the lost holds, then run stele retention resume (docs/runbooks/recovery.md, Afterwards)"
+      - alert: SteleSeriesOverdue
+        expr: min by (job, series) (stele_series_overdue_seconds) > 3 * 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A period of {{ $labels.series }} is open after its time"
+          action: "Start the timer or CronJob of stele period rotate, and read its log"
+      - alert: SteleRotationStopped
+        # systemd unloads a disabled timer, so its past is compared with the present.
+        expr: count by (name, cronjob) ((max_over_time(node_systemd_unit_state{name=~"stele-rotate@.+timer", state="active"}[1d]) == 1 unless on (name) node_systemd_unit_state{state="active"} == 1) or avg_over_time(node_systemd_unit_state{name=~"stele-rotate@.+service", state="failed"}[1h]) > 0.5 or time() - (kube_cronjob_status_last_successful_time{cronjob=~".+-rotate-.+"} or kube_cronjob_created{cronjob=~".+-rotate-.+"}) > 86400)
+        for: 3h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.name }}{{ $labels.cronjob }} has stopped, or keeps failing"
+          action: "Start the timer or CronJob of stele period rotate, and read its log"
       - alert: SteleExpiryOverdue
         # A follower that lags behind does not count.
         expr: min by (job, ledger) (stele_expiry_overdue_seconds) > 3600

@@ -290,6 +290,34 @@ tests:
               action: "Find the cause in the leader's log (docs/runbooks/README.md, Expiry is overdue)"
       - {alertname: SteleExpiryOverdue, eval_time: 43m, exp_alerts: []}
 
+  - name: rotations that have stopped
+    interval: 5m
+    input_series:
+      - {series: 'stele_series_overdue_seconds{job="stele", series="audit"}', values: "0+300x45"}
+      - {series: 'node_systemd_unit_state{name="stele-rotate@a.timer", state="active"}', values: "1 stale"}
+      - {series: 'node_systemd_unit_state{name="stele-rotate@b.timer", state="active"}', values: "1x45"}
+      - {series: 'kube_cronjob_status_last_successful_time{cronjob="bank-rotate-a"}', values: "-86400x45"}
+    alert_rule_test:
+      - {alertname: SteleSeriesOverdue, eval_time: 2h, exp_alerts: []}
+      - alertname: SteleSeriesOverdue
+        eval_time: 200m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: stele, series: audit}
+            exp_annotations:
+              summary: "A period of audit is open after its time"
+              action: "Start the timer or CronJob of stele period rotate, and read its log"
+      - alertname: SteleRotationStopped
+        eval_time: 200m
+        exp_alerts:
+          - exp_labels: {severity: warning, name: stele-rotate@a.timer}
+            exp_annotations:
+              summary: "stele-rotate@a.timer has stopped, or keeps failing"
+              action: "Start the timer or CronJob of stele period rotate, and read its log"
+          - exp_labels: {severity: warning, cronjob: bank-rotate-a}
+            exp_annotations:
+              summary: "bank-rotate-a has stopped, or keeps failing"
+              action: "Start the timer or CronJob of stele period rotate, and read its log"
+
   - name: a scrub that finishes no round
     interval: 1m
     input_series:

@@ -78,6 +78,7 @@ receiverResources:
   limits: {memory: 1Gi}
 # CronJobs that run `stele period rotate` at each full hour in UTC. The secret has a `token` and a trust `policy`.
 # exportClaim is an existing PersistentVolumeClaim, which is mounted at /exports.
+# For --export-to s3://…, give a credentialsSecret instead. Its keys become environment variables.
 # A rotation also takes schedule, timeoutSeconds, image and resources.
 #   audit: {args: [audit, --export-to, /exports], tokenSecret: audit-rotate, exportClaim: audit-exports}
 rotations: {}

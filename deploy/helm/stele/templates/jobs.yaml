@@ -79,7 +79,7 @@ spec:
 {{- end }}
 {{- end }}
 {{- range $name, $rotation := .Values.rotations }}
-{{- if and (contains "--export-to" (toString $rotation.args)) (not $rotation.exportClaim) }}
+{{- if and (contains "--export-to" (toString $rotation.args)) (not $rotation.exportClaim) (not (regexMatch "--export-to[ =](s3a?|gs|az|azure|abfss?|https)://" (toString $rotation.args))) }}
 {{- fail (printf "rotate-%s needs an exportClaim: without one, its exports are deleted with the pod" $name) }}
 {{- end }}
 {{- include "stele.job" (dict
