@@ -9,6 +9,7 @@ import ssl
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from cyclopts import App, Parameter
 
@@ -34,6 +35,9 @@ if TYPE_CHECKING:
     from stele.receiver.server import Receiver
 
 gateway_app = App(name="gateway", help="Serve clients of PostgreSQL, or receive logs.")
+
+# A name in an environment variable may contain spaces.
+_Fields = Annotated[list[str] | None, Parameter(negative=(), env_var_split=lambda _, name: [name])]
 
 
 @gateway_app.command
@@ -130,7 +134,9 @@ def logs(
     series: Annotated[bool, Parameter(env_var="STELE_RECEIVER_SERIES")] = False,
     table: Annotated[str, Parameter(env_var="STELE_RECEIVER_TABLE")] = "events",
     id_field: Annotated[str, Parameter(env_var="STELE_RECEIVER_ID_FIELD")] = UID_FIELD,
-    time_field: Annotated[str | None, Parameter(env_var="STELE_RECEIVER_TIME_FIELD")] = None,
+    time_field: Annotated[_Fields, Parameter(env_var="STELE_RECEIVER_TIME_FIELD")] = None,
+    time_zone: Annotated[str | None, Parameter(env_var="STELE_RECEIVER_TIME_ZONE")] = None,
+    records_field: Annotated[_Fields, Parameter(env_var="STELE_RECEIVER_RECORDS_FIELD")] = None,
     key_secret_file: Annotated[Path | None, Parameter(env_var="STELE_RECEIVER_KEY_SECRET_FILE")] = None,
     tls_certificate_file: Annotated[
         Path | None, Parameter(env_var="STELE_RECEIVER_TLS_CERTIFICATE_FILE")
@@ -166,6 +172,11 @@ def logs(
         The field or attribute with a record's id, such as event.id. Such records are stored once.
     time_field
         The field with the time of a JSON record. By default time, timestamp, @timestamp, ISODATE, ts or date.
+        Repeat the option for several fields.
+    time_zone
+        The zone of times that have none, such as UTC or Europe/Berlin.
+    records_field
+        The field with the array of records in a wrapped batch, such as items. It can be repeated.
     key_secret_file
         A secret for the hashes in keys. Without it, a key confirms a guess of an erased record.
     tls_certificate_file
@@ -173,7 +184,7 @@ def logs(
     tls_key_file
         PEM file of its private key, unless that is in the file of the certificate.
     connections_max
-        A further connection replaces an idle one, or is closed.
+        Further connections wait, or replace idle connections.
     metrics_listen
         Serve Prometheus metrics at this HOST:PORT.
     endpoints
@@ -195,8 +206,14 @@ def logs(
         check_table_name(table)
     except InvalidName as error:
         raise UsageError(str(error)) from error
-    time_fields = TIME_FIELDS if time_field is None else (time_field,)
-    rules = KeyRules(id_field, time_fields, read_key_secret(key_secret_file))
+    try:
+        zone = None if time_zone is None else ZoneInfo(time_zone)
+    except (ZoneInfoNotFoundError, ValueError, OSError) as error:
+        raise UsageError(
+            f"--time-zone {time_zone!r} is unknown: give a name such as Europe/Berlin"
+        ) from error
+    secret = read_key_secret(key_secret_file)
+    rules = KeyRules(id_field, tuple(time_field or TIME_FIELDS), secret, zone, tuple(records_field or ()))
     cluster_tls = Connection(ca_file=ca_file).tls()
 
     def client_of(token: TokenSource | None) -> Client:

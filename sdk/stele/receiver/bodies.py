@@ -23,14 +23,12 @@ class Gunzip:
     """Decompresses a stream of gzip members in small pieces. Methods raise Refusal."""
 
     def __init__(self) -> None:
-        self._member, self._members = zlib.decompressobj(_GZIP_WINDOW_BITS), 1
+        self._member = zlib.decompressobj(_GZIP_WINDOW_BITS)
 
     def pieces(self, compressed: bytes) -> Iterator[bytes]:
         while compressed:
             if self._member.eof:
-                self._member, self._members = zlib.decompressobj(_GZIP_WINDOW_BITS), self._members + 1
-                if self._members > limits.RECORDS_MAX:
-                    raise TooLarge(limits.RECORDS_MAX, "gzip members")
+                self._member = zlib.decompressobj(_GZIP_WINDOW_BITS)
             try:
                 yield self._member.decompress(compressed, limits.READ_SIZE_BYTES)
             except zlib.error as error:

@@ -1,78 +1,65 @@
-"""The records of a body with JSON lines, a JSON array or indented objects."""
+"""Turns the records of a body at the path / into documents."""
 
 from __future__ import annotations
 
-import io
 import re
 from codecs import BOM_UTF8
 from collections.abc import Iterator
 from functools import cache
-from itertools import islice
 from typing import Any
+from urllib.parse import parse_qsl
 
 import msgspec
 
+from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX
 from stele.receiver import limits
-from stele.receiver.errors import Malformed, TooLarge
-from stele.receiver.json_values import parse_document, without_surrogates
-from stele.receiver.records import RESERVED_FIELDS, Arrival, KeyRules, Record, key_by_position, record_of
-from stele.receiver.scanner import Scanner
+from stele.receiver.json_bodies import split
+from stele.receiver.json_values import is_small, parse_document, readable_fields, without_surrogates
+from stele.receiver.records import (
+    RESERVED_FIELDS,
+    Arrival,
+    KeyRules,
+    Record,
+    field_of,
+    key_by_position,
+    record_of,
+    whole_body,
+)
 
-_begins_array_of_objects = re.compile(rb"\s*+\[\s*+\{").match
-_begins_indented_object = re.compile(rb"\s*+\{[ \t\r]*+\n").match
-
-
-def json_records(body: bytes, rules: KeyRules) -> Iterator[Record]:
-    """Split the body at once, and decode each record when it is needed. Raises TooLarge."""
-    body = body.removeprefix(BOM_UTF8)
-    try:
-        texts = _all(_values(body))
-    except Malformed:
-        texts = _all(
-            line.removesuffix(b"\n").removesuffix(b"\r") for line in io.BytesIO(body) if not line.isspace()
-        )
-    arrived = Arrival()
-    return (_record(text, position, arrived, rules) for position, text in enumerate(texts))
+_is_form = re.compile(rb"(?:[\w.%+-]++=[\w.%+~*-]*+(?:&|\Z))++").fullmatch
 
 
-def _all(texts: Iterator[bytes]) -> list[bytes]:
-    taken = list(islice(texts, limits.RECORDS_MAX + 1))
-    if len(taken) > limits.RECORDS_MAX:
-        raise TooLarge(limits.RECORDS_MAX, "records")
-    return taken
+def json_records(body: bytes, rules: KeyRules, content_type: str = "") -> Iterator[Record]:
+    """Split the body at once, and decode each record when it is needed."""
+    if (texts := split(body.removeprefix(BOM_UTF8), content_type, rules.records_fields)) is None:
+        return whole_body(body)
+    arrived, form = Arrival(), None
+    if content_type == "application/x-www-form-urlencoded" and is_small(body, b"&%") and _is_form(body):
+        form = dict(parse_qsl(body.decode(), keep_blank_values=True))
+    return (_record(text, position, arrived, rules, form) for position, text in enumerate(texts))
 
 
-def _values(body: bytes) -> Iterator[bytes]:
-    """The records of a body that does not consist of lines. Raises Malformed for any other."""
-    scanner, is_one_value = Scanner(body), _is_json(body)
-    if scanner.peek() == b"[" and (is_one_value or _begins_array_of_objects(body)):
-        for _ in scanner.elements():
-            yield scanner.value()
-    elif is_one_value or _begins_indented_object(body):
-        yield scanner.value()
-        while scanner.peek() == b"{":
-            yield scanner.value()
-    scanner.finish()
-
-
-def _is_json(text: bytes) -> bool:
-    try:
-        msgspec.json.decode(text, type=msgspec.Raw)
-    except (ValueError, RecursionError):
-        return False
-    return True
-
-
-def _record(text: bytes, position: int, arrived: Arrival, rules: KeyRules) -> Record:
+def _record(
+    text: bytes, position: int, arrived: Arrival, rules: KeyRules, form: dict[str, str] | None
+) -> Record:
     fields, document = parse_document(text) or (_key_fields(text, rules), None)
     if not RESERVED_FIELDS.isdisjoint(fields):
         document = None
-    time = rules.time_in(fields)
-    if rules.has_id(fields):
+    time, has_id, readable = rules.time_in(fields), rules.has_id(fields), None
+    if document is None or len(document) > DOCUMENT_SIZE_BYTES_MAX:
+        readable = form or readable_fields(text)
+        time = time or rules.time_in(readable)
+    if has_id or (readable and rules.has_id(readable)):
         key = rules.key_by_content(time, document or text)
     else:
         key = key_by_position(time or arrived.time, arrived.batch_id, position)
-    return record_of(key, document, text)
+    record = record_of(key, document, text, readable)
+    if has_id and (former_time := rules.former_time_in(fields)) != time:
+        record.former_key = rules.key_by_content(former_time, document or text)
+    if time is None:
+        has_time = any(field_of(readable or fields, path) is not None for path in rules.time_fields)
+        record.warning = "time-unreadable" if has_time else "time-missing"
+    return record
 
 
 def _key_fields(text: bytes, rules: KeyRules) -> dict[str, object]:

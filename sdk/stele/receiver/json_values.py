@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import json
 import re
+from contextlib import suppress
+from itertools import islice
 from typing import Any
 
 from stele.format import canonical
 from stele.format.errors import CanonicalError
 from stele.format.limits import INTEGER_MAX
 from stele.receiver import limits
+from stele.receiver.errors import Malformed
+from stele.receiver.scanner import Scanner
 
 _INTEGER_LENGTH_MAX = len(str(-INTEGER_MAX))
 _negative_zero = re.compile(rb"-0[.0]*+[eE,\]}\s]").search
@@ -40,6 +44,10 @@ def object_of(members: list[tuple[str, Any]]) -> dict[str, Any]:
 _decode = json.JSONDecoder(
     object_pairs_hook=object_of, parse_int=integer_of, parse_float=fraction_of, parse_constant=str
 ).decode
+_decode_odd = json.JSONDecoder(
+    parse_int=integer_of, parse_float=fraction_of, parse_constant=str, strict=False
+).decode
+_surrogate = re.compile(r"[\ud800-\udfff]")
 
 
 def is_small(text: bytes, value_marks: bytes = b",[{") -> bool:
@@ -89,3 +97,41 @@ def _parse_leniently(text: bytes) -> tuple[dict[str, object], bytes] | None:
         return (fields, canonical.encode_parsed(fields)) if isinstance(fields, dict) else None
     except (ValueError, RecursionError):
         return None
+
+
+def readable_fields(text: bytes) -> dict[str, Any]:
+    """The fields that can be read from an object that cannot be a document."""
+    if (fields := _repaired(text)) is not None:
+        return fields
+    return _readable_members(text, 0, limits.READABLE_SIZE_BYTES_MAX)
+
+
+def _readable_members(text: bytes, depth: int, room_bytes: int) -> dict[str, Any]:
+    scanner, fields = Scanner(text), dict[str, Any]()
+    with suppress(Malformed):  # The members before the damage are readable.
+        for name in islice(scanner.members(), limits.READABLE_MEMBERS_MAX):
+            value = scanner.value()
+            if scanner.peek() not in (b",", b"}"):
+                break  # The value may be truncated.
+            # No member takes all the room, so that small members fit after large ones.
+            fits = len(name) + len(value) <= room_bytes // 4
+            member = _repaired(b"{%b:%b}" % (name, value)) if fits else None
+            if member is None and depth < limits.READABLE_DEPTH_MAX and len(name) <= room_bytes // 4:
+                inner = _readable_members(value, depth + 1, room_bytes // 4)
+                member = _repaired(b"{%b:%b}" % (name, canonical.encode_parsed(inner))) if inner else None
+            if member:
+                fields |= member
+                room_bytes -= len(canonical.encode_parsed(member))
+    return fields
+
+
+def _repaired(text: bytes) -> dict[str, Any] | None:
+    """An object with the last value of each repeated name, and U+FFFD in place of invalid text."""
+    if len(text) > limits.READABLE_SIZE_BYTES_MAX or b"{" not in text:
+        return None
+    try:
+        unescaped = json.dumps(_decode_odd(text.decode(errors="replace")), ensure_ascii=False)
+    except (ValueError, RecursionError):
+        return None
+    parsed = parse_document(_surrogate.sub("\ufffd", unescaped).encode())
+    return None if parsed is None else parsed[0]

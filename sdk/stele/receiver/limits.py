@@ -8,6 +8,10 @@ CONNECTIONS_MAX_DEFAULT = 128
 HANDSHAKE_TIMEOUT_S = 10.0
 IDLE_TIMEOUT_S = 120.0
 """For the headers of the next request. Longer than the 90 s after which Go's senders close a connection."""
+NEW_GRACE_S = 5.0
+IDLE_GRACE_S = 1.0
+"""A connection is not replaced for this long after it was accepted, or after a response."""
+BACKLOG_CONNECTIONS = 65_535
 BODY_TIMEOUT_S = 30.0
 ACCEPT_PAUSE_S = 0.1
 SHUTDOWN_TIMEOUT_S = 5.0
@@ -18,10 +22,14 @@ READ_SIZE_BYTES = 64 << 10
 WAITING_SIZE_BYTES_MAX = 24 << 20
 """The decompressed bodies of all requests."""
 RECORDS_MAX = 20_000
-ENVELOPE_FIELDS_MAX = 10 * RECORDS_MAX
+"""The most that a receiver of 0.4.0 takes in a request."""
+ENVELOPE_FIELDS_MAX = 200_000
 """The fields of an OTLP request outside its records."""
 REPEATED_SIZE_BYTES_MAX = 64 << 20
 """The resources and scopes of an OTLP request, counted once for each of their records."""
+ENVELOPE_FIELDS_PER_RECORD = 10
+REPEATED_PER_RECORD_SIZE_BYTES = 4 << 10
+"""Each record raises those two limits, so that they do not limit the number of records."""
 
 WRITING_REQUESTS_MAX = 8
 TURN_TIMEOUT_S = 10.0
@@ -38,7 +46,12 @@ DECODED_SIZE_BYTES_MAX = 2 << 20
 VALUES_MAX = 50_000
 """A record beyond these is not decoded, because its values would take many times its size."""
 FIELD_SIZE_BYTES_MAX = 64 << 10
-"""The member that has the id or the time of such a record."""
+READABLE_SIZE_BYTES_MAX = 256 << 10
+READABLE_MEMBERS_MAX = 1_000
+READABLE_DEPTH_MAX = 3
+"""Such a record is read member by member, within these limits."""
+INDEXED_SIZE_BYTES_MAX = 256
+"""A record that is too large for an index keeps the fields of up to this size."""
 DEPTH_MAX = JSON_DEPTH_MAX - 5
 """A batch of transactions puts five levels around a document."""
 
@@ -51,3 +64,4 @@ TOKEN_CACHED_S = 5.0
 LOOKUPS_MAX = 3
 """Attempts to write a chunk, each after a new search for the ledger and the table."""
 WARNING_INTERVAL_S = 10.0
+CONTENT_WARNING_INTERVAL_S = 600.0

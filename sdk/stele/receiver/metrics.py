@@ -4,15 +4,25 @@ from __future__ import annotations
 
 from prometheus_client import Counter, Gauge
 
+from stele.receiver.records import WARNINGS
 from stele.runner.metrics import ServedMetrics
 
 
 class Metrics(ServedMetrics):
     def __init__(self) -> None:
         super().__init__()
-        self.requests = self._counter("requests", "Responses sent.", "status", "200 400 401 403 413 503")
+        self.requests = self._counter(
+            "requests", "Responses sent.", "status", "200 400 401 403 404 405 413 415 503"
+        )
         self.records = self._counter(
-            "records", "Records committed, or found stored.", "outcome", "document raw attachment duplicate"
+            "records",
+            "Records committed, or found stored.",
+            "outcome",
+            "document partial raw attachment duplicate",
+        )
+        self.warnings = self._counter("warnings", "Records not fully read.", "reason", " ".join(WARNINGS))
+        self.closed = self._counter(
+            "connections_closed", "Connections ended early.", "reason", "idle unread handshake unanswered"
         )
         self.connections = self._gauge("connections", "Open connections.")
         self.connections_max = self._gauge("connections_max", "Their limit.")

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import base64
 import json
+from array import array
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import islice
@@ -18,8 +19,9 @@ from google.protobuf.message import DecodeError, Message  # type: ignore[import-
 
 from stele.receiver import limits
 from stele.receiver.errors import Malformed, TooLarge
-from stele.receiver.json_values import is_small, object_of, without_surrogates
+from stele.receiver.json_values import is_small, object_of, readable_fields, without_surrogates
 from stele.receiver.scanner import Scanner
+from stele.receiver.texts import Texts
 
 M = TypeVar("M", bound=Message)
 
@@ -44,7 +46,7 @@ class Group(NamedTuple):
     """A message, of which `head` has the encoded fields beside its children. Empty groups are left out."""
 
     head: bytes
-    children: list[Any]
+    children: Iterator[Any]
 
 
 class Encoding:
@@ -55,35 +57,61 @@ class Encoding:
     """An ExportLogsServiceResponse without a partial success."""
 
     def __init__(self) -> None:
-        self._fields = self._records = 0
+        self._fields = self._repeated_bytes = 0
         self._has_unknown_fields = False
+        self.records = Texts()
+        self._heads = [Texts() for _ in range(_RECORD_LEVEL)]
+        self._child_counts = [array("I") for _ in range(_RECORD_LEVEL)]
 
-    def split(self, body: bytes) -> list[Group]:
-        """The resources, whose children are scopes, whose children are encoded records. Raises Refusal."""
-        request = self._request(body)
-        if (request.head or self._has_unknown_fields) and not request.children:
+    def split(self, body: bytes) -> Iterator[Group]:
+        """The resources, with their scopes and encoded records, to be read in order. Raises Refusal."""
+        self._request(body)
+        if self._has_unknown_fields and not self.records:
             raise Malformed(
                 "the body has unknown fields and no records of OTLP 1: upgrade the sender, or send plain "
                 "JSON to the path /"
             )
-        repeated_bytes = sum(
-            (len(resource.head) + len(scope.head)) * len(scope.children)
-            for resource in request.children
-            for scope in resource.children
-        )
-        if repeated_bytes > limits.REPEATED_SIZE_BYTES_MAX:
-            raise TooLarge(limits.REPEATED_SIZE_BYTES_MAX, "bytes of resources and scopes in its records")
-        return request.children
+        limit = limits.REPEATED_SIZE_BYTES_MAX + limits.REPEATED_PER_RECORD_SIZE_BYTES * len(self.records)
+        if self._repeated_bytes > limit:
+            raise TooLarge(limit, "bytes of resources and scopes in its records")
+        return self._groups(1, self._groups(2, iter(self.records)))
 
-    def _count(self, *, is_record: bool) -> None:
-        self._fields += not is_record
-        self._records += is_record
-        if self._records > limits.RECORDS_MAX:
-            raise TooLarge(limits.RECORDS_MAX, "records")
-        if self._fields > limits.ENVELOPE_FIELDS_MAX:
-            raise TooLarge(limits.ENVELOPE_FIELDS_MAX, "fields outside its records")
+    def _groups(self, level: int, children: Iterator[Any]) -> Iterator[Group]:
+        for head, count in zip(self._heads[level], self._child_counts[level], strict=True):
+            yield Group(head, islice(children, count))
 
-    def _request(self, body: bytes) -> Group:
+    def _end_group(self, level: int, head: bytes, children: int, records_before: int) -> bool:
+        """Keep a group if it has children, and return whether it has."""
+        if level == 0:
+            self._has_unknown_fields |= bool(head)
+        elif children:
+            self._heads[level].append(head)
+            self._child_counts[level].append(children)
+            self._repeated_bytes += len(head) * (len(self.records) - records_before)
+        return children > 0
+
+    def _count_field(self) -> None:
+        self._fields += 1
+        limit = limits.ENVELOPE_FIELDS_MAX + limits.ENVELOPE_FIELDS_PER_RECORD * len(self.records)
+        if self._fields > limit:
+            raise TooLarge(limit, "fields outside its records")
+
+    def readable(self, kind: type[M], encoded: bytes) -> M:
+        """A message without the fields and attributes that are invalid or too large."""
+        message: M = kind()
+        room_bytes = limits.READABLE_SIZE_BYTES_MAX
+        with suppress(Malformed):  # The fields before the damage are readable.
+            for part in islice(self._parts(encoded), limits.READABLE_MEMBERS_MAX):
+                if len(part) <= room_bytes // 4 and (decoded := self.decode(kind, part)) is not None:
+                    message.MergeFrom(decoded)
+                    room_bytes -= len(part)
+        return message
+
+    def _parts(self, encoded: bytes) -> Iterator[bytes]:
+        """A message for each field and each attribute."""
+        raise NotImplementedError
+
+    def _request(self, body: bytes) -> None:
         raise NotImplementedError
 
     def decode(self, kind: type[M], encoded: bytes) -> M | None:
@@ -106,22 +134,33 @@ class Encoding:
 class Protobuf(Encoding):
     content_type, success = "application/x-protobuf", b""
 
-    def _request(self, body: bytes) -> Group:
-        return self._group(memoryview(body), 0)
+    def _request(self, body: bytes) -> None:
+        self._group(memoryview(body), 0)
 
-    def _group(self, message: memoryview, level: int) -> Group:
-        head, children = bytearray(), list[Any]()
+    def _group(self, message: memoryview, level: int) -> bool:
+        head, children, records_before = bytearray(), 0, len(self.records)
         child_tag, has_records = _CHILD_NUMBERS[level] << 3 | _DELIMITED, level + 1 == _RECORD_LEVEL
         for tag, start, value_start, end in _fields(message):
-            self._count(is_record=has_records and tag == child_tag)
             if tag != child_tag:
+                self._count_field()
                 head += message[start:end]
                 self._has_unknown_fields |= tag >> 3 not in _HEAD_NUMBERS
             elif has_records:
-                children.append(bytes(message[value_start:end]))
-            elif (child := self._group(message[value_start:end], level + 1)).children:
-                children.append(child)
-        return Group(bytes(head), children)
+                self.records.append(message[value_start:end])
+                children += 1
+            else:
+                self._count_field()
+                children += self._group(message[value_start:end], level + 1)
+        return self._end_group(level, bytes(head), children, records_before)
+
+    def _parts(self, encoded: bytes) -> Iterator[bytes]:
+        for tag, start, value_start, end in _fields(memoryview(encoded)):
+            if tag == 1 << 3 | _DELIMITED:  # A resource or scope, which has the attributes.
+                inner = encoded[value_start:end]
+                for _, first, _, last in _fields(memoryview(inner)):
+                    yield b"".join(_delimited(1, inner[first:last]))
+            else:
+                yield encoded[start:end]
 
     def decode(self, kind: type[M], encoded: bytes) -> M | None:
         try:
@@ -188,29 +227,34 @@ class _Times(msgspec.Struct, rename="camel"):
 class Json(Encoding):
     content_type, success = "application/json", b"{}"
 
-    def _request(self, body: bytes) -> Group:
+    def _request(self, body: bytes) -> None:
         scanner = Scanner(body)
-        request = self._group(scanner, 0)
+        self._group(scanner, 0)
         scanner.finish()
-        return request
 
-    def _group(self, scanner: Scanner, level: int) -> Group:
-        members, children, has_records = [], list[Any](), level + 1 == _RECORD_LEVEL
+    def _group(self, scanner: Scanner, level: int) -> bool:
+        members, children, records_before = bytearray(), 0, len(self.records)
         for name in scanner.members():
-            self._count(is_record=False)
+            self._count_field()
             if name not in _CHILD_NAMES[level]:
-                members.append(name + b":" + scanner.value())
+                members += b",%b:%b" % (name, scanner.value())
                 self._has_unknown_fields |= name not in _HEAD_NAMES
             elif scanner.peek() == b"[":
                 for _ in scanner.elements():
-                    self._count(is_record=has_records)
-                    if has_records:
-                        children.append(scanner.value())
-                    elif (child := self._group(scanner, level + 1)).children:
-                        children.append(child)
+                    if level + 1 == _RECORD_LEVEL:
+                        self.records.append(scanner.value())
+                        children += 1
+                    else:
+                        self._count_field()
+                        children += self._group(scanner, level + 1)
             elif scanner.value() != b"null":
                 raise Malformed(f"the member {name.decode()} must be an array")
-        return Group(b"{%b}" % b",".join(members) if members else b"", children)
+        return self._end_group(level, b"{%b}" % members[1:] if members else b"", children, records_before)
+
+    def _parts(self, encoded: bytes) -> Iterator[bytes]:
+        for name, value in readable_fields(encoded).items():
+            for part in ([element] for element in value) if isinstance(value, list) else (value,):
+                yield msgspec.json.encode({name: part})
 
     def decode(self, kind: type[M], encoded: bytes) -> M | None:
         if not is_small(encoded):

@@ -11,10 +11,10 @@ from opentelemetry.proto.common.v1.common_pb2 import AnyValue, KeyValue
 from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord, ResourceLogs, ScopeLogs
 
 from stele.format.canonical import encode_parsed
-from stele.format.limits import INTEGER_MAX
+from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX, INTEGER_MAX
 from stele.format.times import format_time
 from stele.receiver import limits
-from stele.receiver.json_values import fraction_of, is_too_deep
+from stele.receiver.json_values import fraction_of, is_too_deep, readable_fields
 from stele.receiver.otlp_encodings import Encoding, Group
 from stele.receiver.records import (
     UID_FIELD,
@@ -35,7 +35,7 @@ _MILLISECOND_NS = 1_000_000
 def otlp_records(encoding: Encoding, body: bytes, rules: KeyRules) -> Iterator[Record]:
     """Split the body at once, and decode each record when it is needed. Raises Refusal."""
     resources, digest, arrived = encoding.split(body), rules.digest(body), Arrival()
-    spans_time = _spans_time(encoding, resources)
+    spans_time = _spans_time(encoding)
 
     def record(
         position: int, resource: Group, scope: Group, shared: dict[str, Any] | None, encoded: bytes
@@ -57,23 +57,36 @@ def otlp_records(encoding: Encoding, body: bytes, rules: KeyRules) -> Iterator[R
         else:
             # Separate requests can be equal: JavaScript's clock gives many events the same millisecond.
             key = key_by_position(time or arrived.time, arrived.batch_id, position)
-        return record_of(key, document, source)
+        if document is None or len(document) > DOCUMENT_SIZE_BYTES_MAX or isinstance(attributes, list):
+            stored = record_of(key, None, source, _readable(encoding, resource, scope, encoded))
+        else:
+            stored = record_of(key, document, source)
+        if time is None:
+            stored.warning = "time-unreadable" if any(times_ns) else "time-missing"
+        return stored
 
     return (
         record(position, *parts) for position, parts in enumerate(_with_shared_fields(encoding, resources))
     )
 
 
-def _spans_time(encoding: Encoding, resources: list[Group]) -> bool:
+def _readable(encoding: Encoding, resource: Group, scope: Group, encoded: bytes) -> dict[str, Any]:
+    fields = _record_fields(encoding.readable(LogRecord, encoded))
+    if isinstance(pairs := fields.get("attributes"), list):
+        fields["attributes"] = {pair["key"]: pair["value"] for pair in pairs}
+    fields |= _resource_fields(encoding.readable(ResourceLogs, resource.head)) or {}
+    fields |= _scope_fields(encoding.readable(ScopeLogs, scope.head)) or {}
+    return readable_fields(encode_parsed(fields))
+
+
+def _spans_time(encoding: Encoding) -> bool:
     """Whether the first and the last record have different times."""
-    if not resources:
-        return False
-    first, last = resources[0].children[0].children[0], resources[-1].children[-1].children[-1]
-    return encoding.time_ns(first) != encoding.time_ns(last)
+    records = encoding.records
+    return bool(records) and encoding.time_ns(next(iter(records))) != encoding.time_ns(records.last())
 
 
 def _with_shared_fields(
-    encoding: Encoding, resources: list[Group]
+    encoding: Encoding, resources: Iterator[Group]
 ) -> Iterator[tuple[Group, Group, dict[str, Any] | None, bytes]]:
     """Each record with the fields of its resource and scope, which are None if they cannot be decoded."""
     for resource in resources:

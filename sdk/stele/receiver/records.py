@@ -7,14 +7,15 @@ import hashlib
 import hmac
 import re
 import secrets
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from datetime import UTC, datetime, tzinfo
 from decimal import Decimal
 from typing import Literal
 
 import msgspec
 
+from stele.format.canonical import encode_parsed
 from stele.format.event_keys import UNTIMED_PREFIX, time_prefix
 from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX
 from stele.format.times import datetime_of
@@ -24,11 +25,17 @@ RESERVED_FIELDS = frozenset((RAW, RAW_BASE64, ATTACHMENT))
 ATTACHMENT_NAME = "record"
 UID_FIELD = "log.record.uid"
 TIME_FIELDS = ("time", "timestamp", "@timestamp", "ISODATE", "ts", "date")
+WARNINGS = {
+    "time-unreadable": "has an unreadable time, so a search by time can miss it: check --time-zone",
+    "time-missing": "has no time, so a search by time can miss it: check --time-field and --records-field",
+    "body-undecoded": "is a whole body that cannot be decoded: send JSON to /, and OTLP to /v1/logs",
+}
 
 # Fixed, and not around the present: a record must get the same key whenever it is sent.
 _YEARS = range(1971, 2286)
 _MICROSECONDS_BY_DIGITS = {10: Decimal(10**6), 13: Decimal(1000), 16: Decimal(1), 19: Decimal("0.001")}
 _epoch_number = re.compile(r"([1-9][0-9]{9,18})(\.[0-9]{1,18})?").fullmatch
+_time_and_zone = re.compile(r"(.{10,14}:.{1,30}?) ?([A-Z]{3,5})?").fullmatch
 _DIGEST_SIZE_BYTES = 16
 
 
@@ -36,23 +43,39 @@ class Record(msgspec.Struct, gc=False):
     """`document` is JSON that a node accepts. `source` is the content of the raw form or the attachment."""
 
     key: str
-    form: Literal["document", "raw", "attachment"]
+    form: Literal["document", "partial", "raw", "attachment"]
     document: bytes
     source: bytes
+    former_key: str | None = None
+    """The key under which 0.4.0 may have stored the record, if that is another."""
+    warning: str | None = None
 
 
-def record_of(key: str, document: bytes | None, source: bytes) -> Record:
-    """The record as its document, or else as raw text, or else as an attachment."""
+def record_of(
+    key: str, document: bytes | None, source: bytes, readable: Mapping[str, object] | None = None
+) -> Record:
+    """The record as its document, or else as its readable fields beside raw text or an attachment."""
     if document is not None and len(document) <= DOCUMENT_SIZE_BYTES_MAX:
         return Record(key, "document", document, source)
+    fields = {name: value for name, value in (readable or {}).items() if name not in RESERVED_FIELDS}
     if document is None and len(source) <= DOCUMENT_SIZE_BYTES_MAX:
         try:
-            raw = msgspec.json.encode({RAW: source.decode()})
+            raw = encode_parsed({**fields, RAW: source.decode()})
         except UnicodeDecodeError:
-            raw = msgspec.json.encode(as_base64(source))
+            raw = encode_parsed({**fields, **as_base64(source)})
         if len(raw) <= DOCUMENT_SIZE_BYTES_MAX:
-            return Record(key, "raw", raw, source)
-    return Record(key, "attachment", msgspec.json.encode({ATTACHMENT: ATTACHMENT_NAME}), source)
+            return Record(key, "partial" if fields else "raw", raw, source)
+    if len(attached := encode_parsed({**fields, ATTACHMENT: ATTACHMENT_NAME})) > DOCUMENT_SIZE_BYTES_MAX:
+        return record_of(key, document, source)
+    return Record(key, "attachment", attached, source)
+
+
+def whole_body(body: bytes) -> Iterator[Record]:
+    """The only record of a body that cannot be decoded."""
+    arrived = Arrival()
+    record = record_of(key_by_position(arrived.time, arrived.batch_id, 0), None, body)
+    record.warning = "body-undecoded"
+    yield record
 
 
 def as_base64(content: bytes) -> dict[str, str]:
@@ -86,6 +109,23 @@ def time_of(value: object) -> datetime | None:
     return time if time.tzinfo is not None and time.year in _YEARS else None
 
 
+def _local_time_of(value: object, zone: tzinfo | None) -> datetime | None:
+    """A time that ends in UTC or GMT, or a time in `zone`, with or without the zone's abbreviation."""
+    if not (isinstance(value, str) and (parts := _time_and_zone(value.upper()))):
+        return None
+    try:
+        time, name = datetime.fromisoformat(parts[1]), parts[2]
+    except ValueError:
+        return None
+    if time.tzinfo is None:
+        time = time.replace(tzinfo=UTC if name in ("UTC", "GMT") else zone)
+        if name not in (None, "GMT", time.tzname()):
+            time = time.replace(fold=1)  # The hour that repeats when summer time ends.
+            if name != time.tzname():
+                return None
+    return time if time.tzinfo is not None and time.year in _YEARS else None
+
+
 @dataclass(frozen=True)
 class KeyRules:
     """The options that decide the keys of records."""
@@ -93,12 +133,22 @@ class KeyRules:
     id_field: str = UID_FIELD
     time_fields: tuple[str, ...] = TIME_FIELDS
     secret: bytes | None = field(default=None, repr=False)
+    time_zone: tzinfo | None = None
+    records_fields: tuple[str, ...] = ()
 
     def has_id(self, fields: object) -> bool:
         return field_of(fields, self.id_field) not in (None, "")
 
     def time_in(self, fields: Mapping[str, object]) -> datetime | None:
         for path in self.time_fields:
+            value = field_of(fields, path)
+            if value is not None and (time := time_of(value) or _local_time_of(value, self.time_zone)):
+                return time
+        return None
+
+    def former_time_in(self, fields: Mapping[str, object]) -> datetime | None:
+        """The time as 0.4.0 reads it, which takes only one --time-field."""
+        for path in TIME_FIELDS if self.time_fields == TIME_FIELDS else self.time_fields[:1]:
             if (time := time_of(field_of(fields, path))) is not None:
                 return time
         return None
@@ -115,7 +165,8 @@ class KeyRules:
 
 def key_by_position(time: datetime, batch_id: str, position: int) -> str:
     """A key that keeps the order of a batch among equal times."""
-    return f"{time_prefix(time)}-{batch_id}-{position:05d}"
+    number = f"{position:05d}" if position < 10**5 else f"x{position:07d}"
+    return f"{time_prefix(time)}-{batch_id}-{number}"
 
 
 class Arrival:

@@ -20,24 +20,24 @@ class Scanner:
     """A position in a text. Methods raise Malformed."""
 
     def __init__(self, text: bytes) -> None:
-        self._text, self._position = text, 0
+        self._text, self.position = text, 0
 
     def peek(self) -> bytes:
         """The next byte after white space. It is empty at the end."""
         self._advance(_space)
-        return self._text[self._position : self._position + 1]
+        return self._text[self.position : self.position + 1]
 
     def value(self) -> bytes:
         """Pass the next value, and return its text."""
-        is_nested, start = self.peek() in (b"[", b"{"), self._position
+        is_nested, start = self.peek() in (b"[", b"{"), self.position
         if not is_nested:
             self._advance(_scalar)
         depth = 0
         while is_nested:
             self._advance(_up_to_bracket)
-            depth += 1 if self._text[self._position - 1] in b"[{" else -1
+            depth += 1 if self._text[self.position - 1] in b"[{" else -1
             is_nested = depth > 0
-        return self._text[start : self._position]
+        return self._text[start : self.position]
 
     def elements(self, opening: bytes = b"[", closing: bytes = b"]") -> Iterator[None]:
         """Stop before each element of an array. The caller passes the element."""
@@ -45,7 +45,7 @@ class Scanner:
         if self.peek() != closing:
             yield
             while self.peek() == b",":
-                self._position += 1
+                self.position += 1
                 yield
         self._expect(closing)
 
@@ -62,12 +62,12 @@ class Scanner:
     def _expect(self, byte: bytes) -> None:
         if self.peek() != byte:
             raise self._malformed()
-        self._position += len(byte)
+        self.position += len(byte)
 
     def _advance(self, pattern: re.Pattern[bytes]) -> None:
-        if (match := pattern.match(self._text, self._position)) is None:
+        if (match := pattern.match(self._text, self.position)) is None:
             raise self._malformed()
-        self._position = match.end()
+        self.position = match.end()
 
     def _malformed(self) -> Malformed:
-        return Malformed(f"the body is not JSON of the expected form, at byte {self._position}")
+        return Malformed(f"the body is not JSON of the expected form, at byte {self.position}")

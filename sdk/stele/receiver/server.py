@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import logging
 import ssl
 import time
@@ -19,18 +20,20 @@ from stele.receiver import limits
 from stele.receiver.bodies import Bodies
 from stele.receiver.connections import Connections
 from stele.receiver.destination import Destination
-from stele.receiver.errors import Refusal, TryLater
+from stele.receiver.errors import Malformed, Refusal, TryLater
 from stele.receiver.json_records import json_records
 from stele.receiver.metrics import Metrics
 from stele.receiver.otlp_encodings import Encoding, Json, Protobuf
 from stele.receiver.otlp_records import otlp_records
-from stele.receiver.records import KeyRules, Record
+from stele.receiver.records import WARNINGS, KeyRules, Record, whole_body
 from stele.receiver.writing import Writing
 from stele.runner.listening import Address, Listener, listening_sockets
 
 _OTLP_PATH = "/v1/logs"
+_HEALTH_CHECKS = (("GET", "/health"), ("HEAD", "/health"), ("HEAD", "/"))
+"""Not `GET /`: after a redirect, a sender would take its 200 for an acknowledgement."""
 _HEADERS = {
-    HTTPStatus.UNAUTHORIZED: {"WWW-Authenticate": "Bearer"},
+    HTTPStatus.UNAUTHORIZED: {"WWW-Authenticate": 'Bearer, Basic realm="stele"'},
     HTTPStatus.METHOD_NOT_ALLOWED: {"Allow": "POST"},
     HTTPStatus.SERVICE_UNAVAILABLE: {"Retry-After": str(limits.RETRY_AFTER_S)},
 }
@@ -50,11 +53,11 @@ class Receiver:
         connections_max: int = limits.CONNECTIONS_MAX_DEFAULT,
     ) -> None:
         self._destination, self._rules, self._tls = destination, rules, tls
-        self._connections, self._bodies = Connections(self._respond, tls, connections_max), Bodies()
+        self.metrics, self._bodies = Metrics(), Bodies()
+        self._connections = Connections(self._respond, tls, connections_max, self.metrics)
         self._turns = asyncio.Semaphore(limits.WRITING_REQUESTS_MAX)
         self._splitter = ThreadPoolExecutor(1)
-        self._quiet_until_s: dict[HTTPStatus, float] = {}
-        self.metrics = Metrics()
+        self._quiet_until_s: dict[HTTPStatus | str, float] = {}
         self.metrics.connections.set_function(lambda: len(self._connections))
         self.metrics.connections_max.set(connections_max)
         self.metrics.waiting_bytes.set_function(lambda: self._bodies.waiting_bytes)
@@ -72,12 +75,13 @@ class Receiver:
             await self._destination.close()
 
     async def _respond(self, request: web.BaseRequest) -> web.Response:
+        if (request.method, request.path) in _HEALTH_CHECKS:
+            return web.json_response({})
         is_protobuf = request.path == _OTLP_PATH and request.content_type == Protobuf.content_type
         encoding = Protobuf() if is_protobuf else Json()
         status, message = await self._outcome(request, encoding)
         self.metrics.requests.labels(status.value).inc()
-        if status != HTTPStatus.OK and time.monotonic() >= self._quiet_until_s.get(status, 0):
-            self._quiet_until_s[status] = time.monotonic() + limits.WARNING_INTERVAL_S
+        if status != HTTPStatus.OK and self._may_warn(status, limits.WARNING_INTERVAL_S):
             _logger.warning("answered %d to %s: %s", status, request.remote, message)
         body = encoding.success if status == HTTPStatus.OK else encoding.status(message)
         return web.Response(
@@ -108,15 +112,37 @@ class Receiver:
             except TimeoutError:
                 raise TryLater("too many requests wait to be committed") from None
             stack.callback(self._turns.release)
-            records = await self._split(body, encoding if request.path == _OTLP_PATH else None)
+            writing = Writing(self._destination, token, self.metrics)
+            try:
+                records = await self._split(body, request, encoding)
+            except Malformed as error:
+                await writing.store(self._with_warnings(whole_body(body)))
+                raise Malformed(f"{error}; the body was stored whole, as one record") from None
             del body  # The records have copies.
-            await Writing(self._destination, token, self.metrics).store(records)
+            await writing.store(self._with_warnings(records))
 
-    async def _split(self, body: bytes, otlp: Encoding | None) -> Iterator[Record]:
-        split = json_records if otlp is None else partial(otlp_records, otlp)
+    async def _split(self, body: bytes, request: web.BaseRequest, encoding: Encoding) -> Iterator[Record]:
+        if request.path == _OTLP_PATH:
+            split = partial(otlp_records, encoding, body, self._rules)
+        else:
+            split = partial(json_records, body, self._rules, request.content_type)
         if len(body) <= limits.INLINE_SIZE_BYTES_MAX:
-            return split(body, self._rules)
-        return await asyncio.get_running_loop().run_in_executor(self._splitter, split, body, self._rules)
+            return split()
+        return await asyncio.get_running_loop().run_in_executor(self._splitter, split)
+
+    def _with_warnings(self, records: Iterator[Record]) -> Iterator[Record]:
+        counters = {reason: self.metrics.warnings.labels(reason) for reason in WARNINGS}
+        for record in records:
+            if record.warning:
+                counters[record.warning].inc()
+                if self._may_warn(record.warning, limits.CONTENT_WARNING_INTERVAL_S):
+                    _logger.warning("record %s %s", record.key, WARNINGS[record.warning])
+            yield record
+
+    def _may_warn(self, topic: HTTPStatus | str, interval_s: float) -> bool:
+        if is_due := time.monotonic() >= self._quiet_until_s.get(topic, 0):
+            self._quiet_until_s[topic] = time.monotonic() + interval_s
+        return is_due
 
 
 def _check_route(request: web.BaseRequest, encoding: Encoding) -> None:
@@ -136,6 +162,15 @@ def _token_of(request: web.BaseRequest) -> str | None:
     if (header := request.headers.get("Authorization")) is None:
         return None
     scheme, _, token = header.partition(" ")
+    if scheme.lower() == "basic":
+        try:
+            user, _, password = base64.b64decode(token).decode("latin-1").partition(":")
+        except ValueError:
+            raise Refusal(HTTPStatus.UNAUTHORIZED, "the Basic credentials are not base64") from None
+        return password or user
     if scheme.lower() != "bearer":
-        raise Refusal(HTTPStatus.UNAUTHORIZED, "send the header Authorization: Bearer TOKEN")
+        raise Refusal(
+            HTTPStatus.UNAUTHORIZED,
+            "send the header Authorization: Bearer TOKEN, or the token as a Basic password",
+        )
     return token

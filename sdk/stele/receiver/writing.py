@@ -9,12 +9,24 @@ from collections.abc import Iterator
 
 import msgspec
 
-from stele.client import Ledger, Put, SteleError, Unauthenticated, Unavailable, Write, WriteOnceViolation
+from stele.client import (
+    ConditionFailed,
+    Ledger,
+    Put,
+    SteleError,
+    Unauthenticated,
+    Unavailable,
+    Unchanged,
+    VersionIs,
+    Write,
+    WriteOnceViolation,
+)
 from stele.receiver import limits
 from stele.receiver.destination import Destination
 from stele.receiver.errors import TryLater
+from stele.receiver.json_values import readable_fields
 from stele.receiver.metrics import Metrics
-from stele.receiver.records import ATTACHMENT_NAME, Record, record_of
+from stele.receiver.records import ATTACHMENT_NAME, RESERVED_FIELDS, Record, record_of
 
 _CONTENT_REFUSED = ("constraint-violation", "unique-violation", "index-value-too-large")
 
@@ -27,6 +39,7 @@ class Writing:
         self._metrics = metrics
         self._pending: dict[str, Record] = {}
         """The records of the present chunk that are not known to be stored, by key."""
+        self._created_seq: int | None = None
 
     async def store(self, records: Iterator[Record]) -> None:
         """Return when all records are committed."""
@@ -57,39 +70,59 @@ class Writing:
                     raise
 
     async def _write(self, ledger: Ledger) -> None:
+        if any(record.former_key for record in self._pending.values()):
+            self._created_seq = (await ledger.table(self._table)).created_seq
         if together := [record for record in self._pending.values() if record.form != "attachment"]:
             try:
-                await ledger.write_json(msgspec.json.encode({"operations": [*map(self._put, together)]}))
+                write = self._transaction(together)
+                if write.conditions:
+                    await ledger.write(write.operations, conditions=write.conditions, read_seq=write.read_seq)
+                else:
+                    await ledger.write_json(msgspec.json.encode({"operations": write.operations}))
             except SteleError as error:
-                if not isinstance(error, WriteOnceViolation) and error.slug not in _CONTENT_REFUSED:
+                if not _is_duplicate(error) and error.slug not in _CONTENT_REFUSED:
                     raise
                 await self._write_each(ledger, together)
             else:
                 for form, count in Counter(self._pending.pop(record.key).form for record in together).items():
                     self._metrics.records.labels(form).inc(count)
         # A refused document becomes raw text, whose escapes take more space, so it may need several requests.
-        while raw := self._next_raw():
-            await self._write_each(ledger, raw)
-        for record in list(self._pending.values()):
-            try:
-                data = msgspec.Raw(record.document)
-                await ledger.attach(self._table, record.key, record.source, name=ATTACHMENT_NAME, data=data)
-            except SteleError as error:
-                self._settle(record, error)
+        while self._pending:
+            if raw := self._next_raw():
+                await self._write_each(ledger, raw)
             else:
-                self._settle(record, None)
+                await self._attach(ledger, next(iter(self._pending.values())))
+
+    async def _attach(self, ledger: Ledger, record: Record) -> None:
+        if record.former_key:
+            # An upload takes no conditions, and a writer may not read. Of these two conditions, one fails.
+            write = self._transaction([record])
+            conditions = [*write.conditions, VersionIs(self._table, record.former_key, 1)]
+            try:
+                await ledger.write(write.operations, conditions=conditions, read_seq=write.read_seq)
+            except ConditionFailed as error:
+                if _is_duplicate(error):
+                    self._settle(record, error)
+                    return
+        try:
+            data = msgspec.Raw(record.document)
+            await ledger.attach(self._table, record.key, record.source, name=ATTACHMENT_NAME, data=data)
+        except SteleError as error:
+            self._settle(record, error)
+        else:
+            self._settle(record, None)
 
     def _next_raw(self) -> list[Record]:
         records, size_bytes = [], 0
         for record in self._pending.values():
-            if record.form == "raw" and size_bytes < limits.CHUNK_SIZE_BYTES:
+            if record.form != "attachment" and size_bytes < limits.CHUNK_SIZE_BYTES:
                 records.append(record)
                 size_bytes += len(record.document)
         return records
 
     async def _write_each(self, ledger: Ledger, records: list[Record]) -> None:
         """One request, with a transaction for each record."""
-        outcomes = await ledger.write_many(Write([self._put(record)]) for record in records)
+        outcomes = await ledger.write_many(self._transaction([record]) for record in records)
         failure = None
         for record, outcome in zip(records, outcomes, strict=True):
             try:
@@ -101,18 +134,47 @@ class Writing:
 
     def _settle(self, record: Record, error: SteleError | None) -> None:
         """Count a record as stored, or replace it by its raw form, or raise."""
-        if error is None or isinstance(error, WriteOnceViolation):
+        if error is None or _is_duplicate(error):
             del self._pending[record.key]
             self._metrics.records.labels(record.form if error is None else "duplicate").inc()
         elif error.slug not in _CONTENT_REFUSED:
             raise error
-        elif record.form == "document":
-            self._pending[record.key] = record_of(record.key, None, record.source)
+        elif record.form == "document" or not RESERVED_FIELDS.issuperset(
+            msgspec.json.decode(record.document)
+        ):
+            fields = _without_refused(record.document, error) if record.form == "document" else None
+            self._pending[record.key] = record_of(record.key, None, record.source, fields)
+            self._pending[record.key].former_key = record.former_key
         else:
             raise TryLater(
                 f"the rules of table {self._table!r} refuse a record even in its raw form ({error.slug}): "
                 "let the table accept documents that have only the field _raw, _raw_base64 or _attachment"
             )
 
-    def _put(self, record: Record) -> Put:
-        return Put(self._table, record.key, msgspec.Raw(record.document))
+    def _transaction(self, records: list[Record]) -> Write:
+        """A key that is unchanged since the table's creation was never written, and so never erased."""
+        puts = [Put(self._table, record.key, msgspec.Raw(record.document)) for record in records]
+        unused = [Unchanged(self._table, record.former_key) for record in records if record.former_key]
+        return Write(puts, unused, self._created_seq if unused else None)
+
+
+def _is_duplicate(error: SteleError) -> bool:
+    if isinstance(error, ConditionFailed):  # Without a version, the table was replaced.
+        return error.problem is not None and error.problem.current_version is not None
+    return isinstance(error, WriteOnceViolation)
+
+
+def _without_refused(document: bytes, error: SteleError) -> dict[str, object]:
+    """The fields of a refused document, except the field that the node names, or those too long to index."""
+    fields = readable_fields(document)
+    if error.slug == "index-value-too-large":
+        return {
+            name: value
+            for name, value in fields.items()
+            if len(msgspec.json.encode(value)) <= limits.INDEXED_SIZE_BYTES_MAX
+        }
+    path = (error.problem and error.problem.field) or ""
+    kept = {
+        name: value for name, value in fields.items() if name not in (path.strip('"'), path.split(".")[0])
+    }
+    return kept if len(kept) < len(fields) else {}
