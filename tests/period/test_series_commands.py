@@ -95,6 +95,7 @@ def test_a_grant_reaches_later_periods_and_leaves_all(log, periods, run):
 
 def test_an_export_by_index_names_deleted_periods(log, run):
     first = log.rotate(1, keep_days=1)
+    log.client.ledger(first).query("ALTER TABLE events ADD who TEXT")
     log.client.ledger(first).create_index("events", "by_who", ["who"], provable=True)
     second = log.rotate(1)
     log.client.ledger(second).put("events", "a", {"who": "a"})
