@@ -221,6 +221,30 @@ def lifecycle(
 
 
 @app.command
+def series(
+    *,
+    seeds: str = "0..19",
+    jobs: Annotated[int, Parameter(validator=validators.Number(gte=1, lte=64))] = 4,
+    commit: str | None = None,
+    out: Path | None = None,
+) -> int:
+    """Rotate a series through changed settings, holds, restores and faults, and compare it with a model.
+
+    Exits with status 1 if a promise was broken, and lists each kind of violation with its seeds.
+
+    Parameters
+    ----------
+    seeds: first and last seed, as A..B; or one seed, whose steps are printed
+    jobs: number of seeds that run at once
+    commit: test the nodes and the client of this commit
+    out: a folder for the steps, logs and data of failed seeds
+    """
+    return _play_seeds(
+        seeds, partial(lifecycles.run, jobs=jobs, commit=commit, out=out, player="chaos.series.play")
+    )
+
+
+@app.command
 def calls(
     *,
     seeds: str = "0..199",

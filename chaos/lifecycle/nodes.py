@@ -118,8 +118,9 @@ class Node:
             (folder / name).touch(0o600)
             (folder / name).write_bytes(content)
 
-    def start(self) -> None:
-        process = _forks.Process(target=_serve, args=(self.folder,))
+    def start(self, prepare: Callable[[Path], None] | None = None) -> None:
+        """The node's process first calls `prepare` with its folder."""
+        process = _forks.Process(target=_serve, args=(self.folder, prepare))
         process.start()
         self._running.callback(process.join)
         self._running.callback(process.kill)
@@ -174,7 +175,7 @@ def _reserved_port() -> socket.socket:
     return reserved
 
 
-def _serve(folder: Path) -> None:
+def _serve(folder: Path, prepare: Callable[[Path], None] | None) -> None:
     with (folder / "log").open("ab") as log:
         os.dup2(log.fileno(), 1)
         os.dup2(log.fileno(), 2)
@@ -185,6 +186,8 @@ def _serve(folder: Path) -> None:
     os.environ["PYTHONPYCACHEPREFIX"] = str(Path.cwd() / "bytecode")
     if find_spec(_EXPIRY_MODULE):  # A release may be under test.
         vars(import_module(_EXPIRY_MODULE))["EXPIRY_INTERVAL_S"] = _EXPIRY_INTERVAL_S
+    if prepare is not None:
+        prepare(folder)
     server.main(["serve", "--config", str(folder / "steled.toml")])
 
 

@@ -15,6 +15,7 @@ from collections.abc import Iterable, Iterator
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
+from importlib import import_module
 from pathlib import Path
 from queue import SimpleQueue
 from tempfile import TemporaryDirectory
@@ -28,9 +29,16 @@ _Workers = SimpleQueue[tuple[ProcessPoolExecutor, Clock]]
 
 
 def run(
-    seeds: Iterable[int], jobs: int, commit: str | None = None, out: Path | None = None
+    seeds: Iterable[int],
+    jobs: int,
+    commit: str | None = None,
+    out: Path | None = None,
+    player: str = "chaos.lifecycle.play",
 ) -> Iterator[Outcome]:
-    """Yields the outcomes in order. `out` gets the files of failed seeds. Raises FileNotFoundError."""
+    """Yields the outcomes in order. `out` gets the files of failed seeds. Raises FileNotFoundError.
+
+    `player` names the module whose function `play` plays a seed.
+    """
     from chaos.lab import builds
 
     with TemporaryDirectory(prefix="stele-lifecycle-") as place, ExitStack() as stack:
@@ -47,7 +55,7 @@ def run(
             idle.put((stack.enter_context(_new_worker(folder, places, clock)), clock))
         threads = ThreadPoolExecutor(jobs)
         stack.callback(threads.shutdown, cancel_futures=True)
-        yield from threads.map(partial(_play_in_worker, idle, folder, out and out.resolve()), seeds)
+        yield from threads.map(partial(_play_in_worker, idle, player, folder, out and out.resolve()), seeds)
 
 
 def _new_worker(folder: Path, places: list[str], clock: Clock) -> ProcessPoolExecutor:
@@ -58,10 +66,10 @@ def _new_worker(folder: Path, places: list[str], clock: Clock) -> ProcessPoolExe
     return worker
 
 
-def _play_in_worker(idle: _Workers, parent: Path, out: Path | None, seed: int) -> Outcome:
+def _play_in_worker(idle: _Workers, player: str, parent: Path, out: Path | None, seed: int) -> Outcome:
     worker, clock = idle.get()
     try:
-        return worker.submit(_play, parent, out, seed, clock).result()
+        return worker.submit(_play, player, parent, out, seed, clock).result()
     finally:
         idle.put((worker, clock))
 
@@ -77,14 +85,13 @@ def _prepare(folder: Path, places: list[str], clock: Clock) -> None:
     logging.disable(logging.WARNING)
 
 
-def _play(parent: Path, out: Path | None, seed: int, clock: Clock) -> Outcome:
-    from chaos.lifecycle.play import play
-
+def _play(player: str, parent: Path, out: Path | None, seed: int, clock: Clock) -> Outcome:
+    play = import_module(player).play
     if not gc.get_freeze_count():
         gc.freeze()  # Collections need not visit the modules.
     with TemporaryDirectory(dir=parent) as place:
         os.environ["STELE_STATE_DIR"] = place
-        outcome = play(seed, Path(place), clock)
+        outcome: Outcome = play(seed, Path(place), clock)
         if out is not None and outcome.violations:
             Path(place, "steps.txt").write_text("\n".join(outcome.lines), encoding="utf-8")
             shutil.copytree(place, out / f"{seed}-{Path(place).name}")

@@ -1,6 +1,7 @@
 """A series that is rotated by two timers, while records are stored as the receiver stores them.
 
-Expected: the series verifies, and each acknowledged record is in a period before its recorded end.
+Expected: the series verifies, and each acknowledged record is in a period before its recorded end. A hold of
+the series, placed among the rotations, reaches every period.
 """
 
 from __future__ import annotations
@@ -19,7 +20,8 @@ from chaos.lab.access import TOKEN
 from chaos.trials.trial import again_and_again
 from stele.client import BlockingClient, Client, SteleError, TrustPolicy
 from stele.period.copying import FIRST_TABLE
-from stele.period.names import list_name
+from stele.period.holds import list_reason, series_holds
+from stele.period.names import RECORDS_TABLE, list_name
 from stele.period.rotation import rotate
 from stele.period.verifying import proved_series, verify_periods
 from stele.receiver.destination import Destination
@@ -36,6 +38,19 @@ _TIMERS = 2
 _WRITERS = 2
 _WRITE_PAUSE_S = 0.1
 _BATCH = 5
+_HOLD_REASON = "a lawsuit"
+
+
+def _hold_series(client: BlockingClient) -> None:
+    """Holds only the list, as an interrupted command does, so that rotations must place all copies."""
+    if not series_holds(client, _SERIES):
+        client.ledger(list_name(_SERIES)).place_hold(
+            RECORDS_TABLE, reason=list_reason(FIRST_TABLE, _HOLD_REASON)
+        )
+
+
+def _is_held(client: BlockingClient, period: str) -> bool:
+    return any(_HOLD_REASON in hold.reason for hold in client.ledger(period).retention(FIRST_TABLE).holds)
 
 
 class Periods:
@@ -74,6 +89,7 @@ class Periods:
         # Closing the client also ends a rotation that the end of the trial has cancelled.
         with self._client() as client, suppress(SteleError):
             await asyncio.to_thread(self._rotate, client)
+            await asyncio.to_thread(_hold_series, client)
 
     def _rotate(self, client: BlockingClient) -> None:
         days = min((time.monotonic() - self._begun_s) // _DAY_S, _DAYS_MAX)
@@ -91,6 +107,7 @@ class Periods:
 
     def _anomalies(self) -> list[Anomaly]:
         with self._client() as client:
+            _hold_series(client)
             self._rotate(client)
             series = proved_series(client.ledger(list_name(_SERIES)))
             failed = [
@@ -98,6 +115,8 @@ class Periods:
             ]
             if faults := [*series.faults, *failed]:
                 return [Anomaly("a series verifies", "; ".join(faults))]
+            if unheld := [name for name in series.periods if not _is_held(client, name)]:
+                return [Anomaly("a series' hold reaches every period", f"not {', '.join(unheld)}")]
             lost = self._acknowledged - {
                 document.key
                 for period in series.periods.values()
