@@ -47,15 +47,19 @@ def test_an_erasure_within_the_retention_is_reported(log):
     assert "1 erasure within" in log.findings()[0].detail
 
 
-def test_deletion_at_the_limit_of_ledgers_and_on_a_full_disk(log, monkeypatch):
+def test_deletion_at_the_limit_of_ledgers(log, monkeypatch):
     assert CLUSTER_LEDGERS_MAX == limits.LEDGERS_MAX
     names = [log.rotate(1, keep_days=1) for _ in range(2)]
+    monkeypatch.setattr(limits, "LEDGERS_MAX", len(log.node.node.services.store.machine.ledgers))
+    names.append(log.rotate(1))
+    assert log.ledgers() == names[1:]
+
+
+@pytest.mark.slow  # The client repeats each refused request until its time limit.
+def test_deletion_on_a_full_disk(log, monkeypatch):
+    names = [log.rotate(1, keep_days=1) for _ in range(3)]
     disk = log.node.node.services.disk_space
     with monkeypatch.context() as patch:
-        patch.setattr(limits, "LEDGERS_MAX", len(log.node.node.services.store.machine.ledgers))
-        names.append(log.rotate(1))
-        assert log.ledgers() == names[1:]
-        patch.undo()
         patch.setattr("node.upkeep.disk_space.free_size_bytes", lambda _: disk.reserve_size_bytes - 1)
         patch.setattr(disk, "_refusal", None)
         eventually(lambda: disk._refusal, "the node refuses writes")
