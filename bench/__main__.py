@@ -461,15 +461,20 @@ def gateway_command(
 
 
 @app.command(name="logs")
-def logs_command(*, records: Documents = limits.LOGS_RECORDS, data: Path | None = None) -> None:
+def logs_command(
+    *, records: Documents = limits.LOGS_RECORDS, against: str | None = None, data: Path | None = None
+) -> None:
     """Measure `stele gateway logs` with JSON lines and OTLP, beside `stele bulk` of the same documents.
+
+    Also report the receiver's peak memory with the largest bodies.
 
     Parameters
     ----------
     records: number of records of each kind
+    against: also measure the receiver of this commit, with the same nodes
     data: folder for the cluster's data; by default a temporary one under var/
     """
-    _with_stele(lambda stele: logs.run(stele, records, _show), data)
+    _with_stele(lambda stele: logs.run(stele, records, against, _show), data)
 
 
 @app.command(name="cost")
