@@ -22,7 +22,7 @@ from stele.receiver.otlp_encodings import Json, Protobuf
 from stele.receiver.otlp_records import otlp_records
 from stele.receiver.records import KeyRules
 
-RULES = KeyRules("event.id")
+RULES = KeyRules("event.id", records_fields=("items", "data.logs"))
 ROUNDS = pytest.mark.parametrize("rounds", [150, pytest.param(30_000, marks=pytest.mark.slow)])
 TIME, TIME_NS = "2027-01-15T08:00:00.000000Z", 1_800_000_000 * 10**9
 SCALARS = [
@@ -115,6 +115,10 @@ def test_json_records_can_be_recovered(rounds):
     [
         (b" \n", []),
         (b"[]", []),
+        (b'{"a":"}{"} {"a":2}{"a', [{"a": "}{"}, {"a": 2}, {"_raw": '{"a'}]),
+        (b'{"kind":"EventList","items":[{"a":1},{"a":2}]}', [{"a": 1}, {"a": 2}]),
+        (b'{"host":1,"data":{"logs":[{}]}}', [{}, {"host": 1, "data": {"logs": []}}]),
+        (b"\x92\n\n\r\n1", [{"_raw_base64": "kgoKDQox"}]),
         (b'{\n "a": 1\n}\n{\n "a": NaN\n}\n', [{"a": 1}, {"a": "NaN"}]),
         (b'{"a":\n{"b":1}\n}', [{"a": {"b": 1}}]),
         (b'[{"a":1e400},2]', [{"a": "1e400"}, {"_raw": "2"}]),
@@ -213,7 +217,12 @@ def test_otlp_records_can_be_recovered(rounds):
     for _ in range(rounds):
         request, documents = random_request()
         for encoding, body in ((Protobuf, request.SerializeToString()), (Json, as_json(request))):
-            assert [stored(record) for record in otlp_records(encoding(), body, RULES)] == documents
+            for record, document in zip(otlp_records(encoding(), body, RULES), documents, strict=True):
+                if isinstance(pairs := document["attributes"], list):
+                    assert json.loads(raw_of(record)) == document
+                    assert stored(record)["attributes"] == {pair["key"]: pair["value"] for pair in pairs}
+                else:
+                    assert stored(record) == document
             broken = damaged(body)
             try:
                 sent = [
@@ -225,7 +234,10 @@ def test_otlp_records_can_be_recovered(rounds):
             except Malformed:
                 continue
             for text, record in zip(sent, otlp_records(encoding(), broken, RULES), strict=True):
-                assert stored(record) if record.form == "document" else text in raw_of(record)
+                if record.form == "document":
+                    assert stored(record)
+                elif text not in raw_of(record):
+                    assert isinstance(json.loads(raw_of(record))["attributes"], list)
 
 
 def request_with(count=1, **fields):
@@ -301,6 +313,7 @@ def test_an_undecodable_otlp_record_is_kept_as_a_request_of_its_own():
     for encoding, body in cases:
         (record,) = otlp_records(encoding(), body, RULES)
         assert (raw_of(record), record.key[:27]) == (body, TIME)
+        assert stored(record)["time"] == TIME[:-1] + "000Z"
 
 
 def test_limits_refuse_a_request_before_its_first_record(monkeypatch):
@@ -308,13 +321,11 @@ def test_limits_refuse_a_request_before_its_first_record(monkeypatch):
     amplified.resource_logs[0].schema_url = "x" * (1 << 20)
     with pytest.raises(TooLarge):
         otlp_records(Protobuf(), amplified.SerializeToString(), RULES)
-    monkeypatch.setattr(limits, "RECORDS_MAX", 3)
     monkeypatch.setattr(limits, "ENVELOPE_FIELDS_MAX", 30)
-    for body in (b"{}\n" * 4, b"[1,2,3,4]"):
-        with pytest.raises(TooLarge):
-            json_records(body, RULES)
+    assert len([*otlp_records(Protobuf(), request_with()[0].SerializeToString() * 20_001, RULES)]) == 20_001
+    keys = [record.key for record in json_records(b"{}\n" * 100_002, RULES)]
+    assert (len(keys), keys) == (100_002, sorted(set(keys)))
     for encoding, body in [
-        (Protobuf, request_with(4)[0].SerializeToString()),
         (Protobuf, b"\n\0" * 31),
         (Json, b'{"resourceLogs":[%b{}]}' % (b"{}," * 31)),
     ]:
@@ -339,3 +350,17 @@ def test_gzip_gives_all_members_or_a_refusal(rounds):
         for broken in (first + second[: random.randrange(1, len(second))], first + b"junk"):
             with pytest.raises(Refusal):
                 gunzipped(broken)
+
+
+def test_an_odd_value_leaves_the_other_fields_readable():
+    for odd in (
+        b'1,"v":2',
+        rb'"\ud83d"',
+        b'"\xe9"',
+        rb'"\x"',
+        b"nil",
+        b"[" * 70 + b"]" * 70,
+        b"1" * (3 << 20),
+    ):
+        (record,) = json_records(text := b'{"user":{"v":%b,"id":7},"z":1}' % odd, RULES)
+        assert (stored(record)["user"]["id"], stored(record)["z"], raw_of(record)) == (7, 1, text)

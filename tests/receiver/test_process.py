@@ -13,6 +13,7 @@ import aiohttp
 import pytest
 from opentelemetry.proto.logs.v1.logs_pb2 import LogsData
 
+from stele.client import Client
 from stele.receiver import limits
 
 pytestmark = [
@@ -90,3 +91,18 @@ async def test_many_of_the_largest_requests_fit_in_memory(url):
         statuses = await asyncio.gather(*(post(url + path, body, content_type) for _ in range(count)))
         assert {200} <= set(statuses) <= {200, 503}
     assert await post(url + "/v1/logs", b"\n\0" * (size // 2), protobuf) == 413
+
+
+@pytest.mark.slow
+async def test_millions_of_tiny_records_fit_in_memory(url, stele_endpoint, stele_ledger_name):
+    assert await post(url, b"{}") == 200
+    sending = [asyncio.create_task(post(url, b"%d\n" % n * (n * 4_000_000))) for n in (1, 2)]
+    async with Client(stele_endpoint) as client:
+        ledger = client.ledger(stele_ledger_name)
+        for n in (1, 2):
+            while not await ledger.query("SELECT _raw FROM events WHERE _raw = ? LIMIT 1", [str(n)]):
+                assert not any(task.done() for task in sending)
+                await asyncio.sleep(0.5)
+    for task in sending:
+        task.cancel()
+    await asyncio.wait(sending)

@@ -1,6 +1,7 @@
 """The receiver in this process, before a real node with access control."""
 
 import asyncio
+import base64
 import gzip
 import json
 import secrets
@@ -165,7 +166,9 @@ async def test_records_that_the_table_refuses_become_raw_text(sender, ledger):
     records = [record | {"ts": 1800000000 + record["id"]} for record in records]
     for _ in range(2):
         assert await sender.post(lines(*records)) == 200, sender.body
-    assert await contents(ledger) == [records[0], *({"_raw": json.dumps(record)} for record in records[1:])]
+    raw = [{"_raw": json.dumps(record)} for record in records]
+    partial = [raw[number - 1] | {"id": number, "ts": 1800000000 + number} for number in (3, 4)]
+    assert await contents(ledger) == [records[0], raw[1], *partial]
 
 
 async def test_what_an_administrator_can_repair_is_503(cluster, admin, sender, ledger):
@@ -284,6 +287,7 @@ async def test_otlp_responses(sender, ledger):
     assert len(await documents(ledger)) == len(scope.log_records)
     assert await sender.post(body[:-1], "/v1/logs", PROTOBUF) == 400
     assert Status.FromString(sender.body).message
+    assert sender.counted("raw") == 1
     assert await sender.post(b"{}", "/v1/logs", {"Content-Type": "application/json"}) == 200
     assert (sender.body, sender.response.content_type) == (b"{}", "application/json")
     assert await sender.post(b'{"msg":1}', "/v1/logs", {"Content-Type": "application/json"}) == 400
@@ -308,13 +312,15 @@ async def test_waiting_bytes_and_slow_senders_are_bounded(sender, ledger, monkey
     assert len(await documents(ledger)) == 1
 
 
-async def test_connections_are_bounded_and_a_running_request_outlasts_the_stop(cluster, ledger):
+async def test_connections_are_bounded_and_a_running_request_outlasts_the_stop(cluster, ledger, monkeypatch):
+    monkeypatch.setattr(limits, "NEW_GRACE_S", 0)
     async with receiving(cluster, ledger.name, connections_max=1) as sender:
         idle, idle_writer = await asyncio.open_connection("127.0.0.1", sender.port)
         reader, writer, status = await sender.begin(2)
         assert (status, await idle.read()) == (100, b"")
-        further, further_writer = await asyncio.open_connection("127.0.0.1", sender.port)
-        assert await further.read() == b""
+        _, further_writer = await asyncio.open_connection("127.0.0.1", sender.port)
+        sample = sender.receiver.metrics.registry.get_sample_value
+        assert sample("stele_receiver_connections_closed_total", {"reason": "unread"}) == 1
         sender.serving.cancel()
         await asyncio.sleep(0.05)
         writer.write(b"{}")
@@ -347,3 +353,21 @@ async def test_tls_is_required_beyond_the_loopback(cluster, ledger):
     authority.configure_trust(trusted)
     async with receiving(cluster, ledger.name, address=outside(), tls=tls, trusted=trusted) as sender:
         assert await sender.post(b"{}") == 200
+
+
+async def test_a_burst_with_basic_authentication_and_what_is_counted(cluster, admin, ledger):
+    await ledger.create_table("events", write_once=True)
+    token = await token_with(admin, "writer", ledger.name, "events")
+    headers = {"Authorization": "Basic " + base64.b64encode(f"any:{token}".encode()).decode()}
+    async with receiving(cluster, ledger.name, connections_max=2) as sender:
+        bodies = [lines({"id": n, "ts": "2026-10-01 10:00:00 GMT" if n else "soon"}) for n in range(30)]
+        await asyncio.gather(*(sender.post(body, headers=headers) for body in bodies))
+        assert len(await documents(ledger)) == len(bodies)
+        for method, path, status in (("HEAD", "/", 200), ("GET", "/health", 200), ("GET", "/?a=1", 405)):
+            async with sender.session.request(method, path) as response:
+                assert response.status == status
+        _, writer, status = await sender.begin("many")
+        writer.close()
+        sample = sender.receiver.metrics.registry.get_sample_value
+        assert (status, sample("stele_receiver_requests_total", {"status": "400"})) == (400, 1)
+        assert sample("stele_receiver_warnings_total", {"reason": "time-unreadable"}) == 1
