@@ -17,6 +17,7 @@ import msgspec
 from google.protobuf import json_format  # type: ignore[import-untyped]
 from google.protobuf.message import DecodeError, Message  # type: ignore[import-untyped]
 
+from stele.format.canonical import encode_parsed
 from stele.receiver import limits
 from stele.receiver.errors import Malformed, TooLarge
 from stele.receiver.json_values import is_small, object_of, readable_fields, without_surrogates
@@ -254,7 +255,7 @@ class Json(Encoding):
     def _parts(self, encoded: bytes) -> Iterator[bytes]:
         for name, value in readable_fields(encoded).items():
             for part in ([element] for element in value) if isinstance(value, list) else (value,):
-                yield msgspec.json.encode({name: part})
+                yield encode_parsed({name: part})
 
     def decode(self, kind: type[M], encoded: bytes) -> M | None:
         if not is_small(encoded):

@@ -21,6 +21,7 @@ from stele.client import (
     Write,
     WriteOnceViolation,
 )
+from stele.format.canonical import encode_parsed
 from stele.receiver import limits
 from stele.receiver.destination import Destination
 from stele.receiver.errors import TryLater
@@ -171,7 +172,7 @@ def _without_refused(document: bytes, error: SteleError) -> dict[str, object]:
         return {
             name: value
             for name, value in fields.items()
-            if len(msgspec.json.encode(value)) <= limits.INDEXED_SIZE_BYTES_MAX
+            if len(encode_parsed(value)) <= limits.INDEXED_SIZE_BYTES_MAX
         }
     path = (error.problem and error.problem.field) or ""
     kept = {
