@@ -185,6 +185,24 @@ groups:
         annotations:
           summary: "The receiver of logs {{ $labels.instance }} has stopped"
           action: "Start it again: senders drop records when their buffers are full"
+      - alert: SteleReceiverRefused
+        expr: increase(stele_receiver_requests_total{status=~"4.."}[15m]) > 0 or (stele_receiver_requests_total{status=~"4.."} > 0 unless stele_receiver_requests_total offset 15m)
+        labels: {severity: critical}
+        annotations:
+          summary: "The receiver of logs {{ $labels.instance }} has answered {{ $labels.status }}, after which senders drop their records"
+          action: "Read its log, correct the sender, and send the records again"
+      - alert: SteleReceiverClosedUnread
+        expr: increase(stele_receiver_connections_closed_total{reason=~"unread"}[15m]) > 0 or (stele_receiver_connections_closed_total{reason=~"unread"} > 0 unless stele_receiver_connections_closed_total offset 15m)
+        labels: {severity: critical}
+        annotations:
+          summary: "The receiver of logs {{ $labels.instance }} has closed an {{ $labels.reason }} connection"
+          action: "Raise --connections-max: a sender that does not retry has lost records"
+      - alert: SteleReceiverCannotRead
+        expr: increase(stele_receiver_warnings_total{reason=~"time-unreadable|body-undecoded"}[15m]) > 0 or (stele_receiver_warnings_total{reason=~"time-unreadable|body-undecoded"} > 0 unless stele_receiver_warnings_total offset 15m)
+        labels: {severity: warning}
+        annotations:
+          summary: "The receiver of logs {{ $labels.instance }} stores records that searches can miss ({{ $labels.reason }})"
+          action: "Its log names a record and the remedy"
       - alert: SteleReceiverFailing
         expr: sum by (instance, status) (rate(stele_receiver_requests_total{status=~"[45].."}[5m])) > 0
         for: 10m

@@ -206,6 +206,66 @@ tests:
             exp_annotations:
               summary: "The receiver of logs s keeps answering 503"
               action: "Those records are not stored; docs/develop/logs.md explains each status"
+  - name: SteleReceiverRefused fires at once, also before the first scrape
+    interval: 1m
+    input_series:
+      - {series: 'stele_receiver_requests_total{instance="r", status="413"}', values: "1x60"}
+      - {series: 'stele_receiver_requests_total{instance="s", status="413"}', values: "0x29 1x30"}
+    alert_rule_test:
+      - alertname: SteleReceiverRefused
+        eval_time: 0m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: r, status: "413"}
+            exp_annotations:
+              summary: "The receiver of logs r has answered 413, after which senders drop their records"
+              action: "Read its log, correct the sender, and send the records again"
+      - alertname: SteleReceiverRefused
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: s, status: "413"}
+            exp_annotations:
+              summary: "The receiver of logs s has answered 413, after which senders drop their records"
+              action: "Read its log, correct the sender, and send the records again"
+  - name: SteleReceiverClosedUnread fires at once, also before the first scrape
+    interval: 1m
+    input_series:
+      - {series: 'stele_receiver_connections_closed_total{instance="r", reason="unread"}', values: "1x60"}
+      - {series: 'stele_receiver_connections_closed_total{instance="s", reason="unread"}', values: "0x29 1x30"}
+    alert_rule_test:
+      - alertname: SteleReceiverClosedUnread
+        eval_time: 0m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: r, reason: "unread"}
+            exp_annotations:
+              summary: "The receiver of logs r has closed an unread connection"
+              action: "Raise --connections-max: a sender that does not retry has lost records"
+      - alertname: SteleReceiverClosedUnread
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: s, reason: "unread"}
+            exp_annotations:
+              summary: "The receiver of logs s has closed an unread connection"
+              action: "Raise --connections-max: a sender that does not retry has lost records"
+  - name: SteleReceiverCannotRead fires at once, also before the first scrape
+    interval: 1m
+    input_series:
+      - {series: 'stele_receiver_warnings_total{instance="r", reason="body-undecoded"}', values: "1x60"}
+      - {series: 'stele_receiver_warnings_total{instance="s", reason="body-undecoded"}', values: "0x29 1x30"}
+    alert_rule_test:
+      - alertname: SteleReceiverCannotRead
+        eval_time: 0m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: r, reason: "body-undecoded"}
+            exp_annotations:
+              summary: "The receiver of logs r stores records that searches can miss (body-undecoded)"
+              action: "Its log names a record and the remedy"
+      - alertname: SteleReceiverCannotRead
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: s, reason: "body-undecoded"}
+            exp_annotations:
+              summary: "The receiver of logs s stores records that searches can miss (body-undecoded)"
+              action: "Its log names a record and the remedy"
   - name: one source fails in every way, and another is well
     interval: 1m
     input_series:

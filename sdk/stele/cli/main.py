@@ -49,7 +49,7 @@ COMMANDS = {
     "query": ("queries:query", "Run a PartiQL statement: SELECT … FROM … WHERE …, or UPDATE … SET …"),
     "changes": (
         "changes:changes",
-        "Show what changed, when, and who changed it, in all tables that you may read.",
+        "Show what changed, when, and who changed it, as far as you may see it.",
     ),
     "transact": ("transactions:transact", "Commit a transaction over several documents: all of it, or none."),
     "bulk": ("bulk:bulk", "Load many documents from CSV, JSON, xlsx or Parquet."),
