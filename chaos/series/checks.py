@@ -27,6 +27,8 @@ def after_rotation(world: World) -> None:
     """Judges what a rotation has deleted, and notes the period that it has opened."""
     periods, settings = world.model.periods, world.settings
     ledgers = {info.name: info for info in world.client.ledgers() if info.name.startswith(f"{SERIES}-2")}
+    if not settings.life_days:
+        world.model.protected.update(ledgers)
     _exports(world)
     for name in sorted(periods.keys() - ledgers.keys()):
         period = periods.pop(name)

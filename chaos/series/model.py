@@ -59,6 +59,8 @@ class Model:
 
     periods: dict[str, Period] = field(default_factory=dict)
     holds: list[Hold] = field(default_factory=list)
+    protected: set[str] = field(default_factory=set)
+    """The periods that began before the series deleted any. They stay until an administrator agrees."""
     has_missing_period: bool = False
 
     def holds_on(self, period: Period) -> list[Hold]:
@@ -72,6 +74,8 @@ class Model:
     def is_due(self, period: Period, settings: Settings, day: int) -> bool:
         """Whether a rotation must delete the period."""
         if period.ended_day is None or not settings.life_days or self.holds_on(period):
+            return False
+        if period.name in self.protected:
             return False
         if min(period.keep_days.values()) < settings.keep_days:
             return False  # This rotation changes its rules.

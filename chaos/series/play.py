@@ -1,4 +1,4 @@
-"""Plays one seed: drawn steps until all periods are due, and in some seeds again after a restore."""
+"""Plays one seed: drawn steps until all periods are due, and in odd seeds again after a restore."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def _play(world: World) -> None:
     steps.rotate(world)
     steps.write(world)
     _round(world)
-    if world.rng.random() < 0.5:
+    if world.outcome.seed % 2:
         _take(world, steps.back_up)
         world.rng.choice([_round, _outlive, _outlive])(world)
         _take(world, steps.restore)

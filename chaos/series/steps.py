@@ -11,7 +11,7 @@ from chaos.lifecycle.nodes import stele
 from chaos.lifecycle.world import Impossible
 from chaos.series import checks
 from chaos.series.faults import full_disk, killed_at
-from chaos.series.model import FIRST_TABLE, Event, Hold, Period
+from chaos.series.model import FIRST_TABLE, Event, Hold, Period, is_retained
 from chaos.series.world import SERIES, World, has_option
 
 _T = TypeVar("_T")
@@ -26,8 +26,8 @@ def _one_of(world: World, choices: Sequence[_T]) -> _T:
     return world.rng.choice(choices)
 
 
-def _any_event(world: World) -> tuple[Period, Event]:
-    return _one_of(world, [(each, event) for each in world.model.periods.values() for event in each.events])
+def _events(world: World) -> list[tuple[Period, Event]]:
+    return [(each, event) for each in world.model.periods.values() for event in each.events]
 
 
 def _newest(world: World) -> Period:
@@ -48,7 +48,11 @@ def _timer_command(world: World) -> list[object]:
 def rotate(world: World) -> None:
     world.run(*_timer_command(world))
     checks.after_rotation(world)
+    erasable = [each for each in _events(world) if not is_retained(*each, world.day)]
     world.model.rotated(world.settings, world.day)
+    for period, event in erasable:
+        if is_retained(period, event, world.day):  # This rotation must have protected it.
+            _erase(world, period, event)
     checks.due_periods(world)
     world.expect(
         _newest(world).name == world.present_period, "the present period opens", world.present_period
@@ -114,7 +118,7 @@ def create_table(world: World) -> None:
 
 
 def hold_period(world: World) -> None:
-    period, event = _any_event(world)
+    period, event = _one_of(world, _events(world))
     _place(world, period.name, event.table, world.rng.choice([None, event.key]))
 
 
@@ -144,7 +148,10 @@ def release_hold(world: World) -> None:
 
 
 def erase(world: World) -> None:
-    period, event = _any_event(world)
+    _erase(world, *_one_of(world, _events(world)))
+
+
+def _erase(world: World, period: Period, event: Event) -> None:
     code, _, errors = world.attempt(
         "erasure", "create", period.name, event.table, event.key, "--all", *_REASON
     )
@@ -166,6 +173,14 @@ def delete_early(world: World) -> None:
         checks.may_go(world, period, period.events)
         del world.model.periods[period.name]
         world.model.has_missing_period = True
+
+
+def lift_protection(world: World) -> None:
+    if not world.settings.life_days:
+        raise Impossible
+    name = _one_of(world, sorted(world.model.protected & world.model.periods.keys()))
+    world.run("ledger", "create", name, "--no-deletion-protection")
+    world.model.protected.remove(name)
 
 
 def back_up(world: World) -> None:
@@ -204,6 +219,7 @@ STEPS: dict[Callable[[World], None], float] = {
     hold_period: 1,
     hold_series: 0.7,
     release_hold: 2.5,
+    lift_protection: 3,
     erase: 4,
     delete_early: 1.5,
 }
