@@ -100,7 +100,7 @@ async def test_millions_of_tiny_records_fit_in_memory(url, stele_endpoint, stele
     async with Client(stele_endpoint) as client:
         ledger = client.ledger(stele_ledger_name)
         for n in (1, 2):
-            while not await ledger.query("SELECT _raw FROM events WHERE _raw = ? LIMIT 1", [str(n)]):
+            while not await ledger.query("SELECT _raw FROM events WHERE _raw = ? LIMIT 1", str(n)):
                 assert not any(task.done() for task in sending)
                 await asyncio.sleep(0.5)
     for task in sending:

@@ -135,7 +135,7 @@ class _Rotation:
         """Run every stage, even if another fails. Raises the first failure, and warns of the others."""
         not_begun = self._attempt(advance)
         before, failures = self._ledgers().keys(), []
-        recordings = [partial(self.record_missing, name) for name in missing]
+        recordings: list[Callable[[], None]] = [partial(self.record_missing, name) for name in missing]
         for stage in (self.apply_plan, *recordings, self.delete_expired, self._settle, self.tidy):
             failures += self._attempt(stage)
         if not_begun and before - self._ledgers().keys():  # A deletion may have made room.

@@ -250,7 +250,9 @@ class Json(Encoding):
                         children += self._group(scanner, level + 1)
             elif scanner.value() != b"null":
                 raise Malformed(f"the member {name.decode()} must be an array")
-        return self._end_group(level, b"{%b}" % members[1:] if members else b"", children, records_before)
+        return self._end_group(
+            level, b"{%b}" % bytes(members[1:]) if members else b"", children, records_before
+        )
 
     def _parts(self, encoded: bytes) -> Iterator[bytes]:
         for name, value in readable_fields(encoded).items():
