@@ -11,6 +11,7 @@ from stele.common.errors import InputError, UsageError
 from stele.period import export_folder
 from stele.period.deletion import Archive
 from stele.period.names import period_name
+from stele.period.records import Settings
 from stele.period.settings import CLUSTER_LEDGERS_MAX
 from storage import limits
 from tests.waiting import eventually
@@ -81,6 +82,27 @@ def test_a_missing_period_is_recorded_and_a_bare_ledger_removed(log, tmp_path):
     log.rotate(1, missing=[first])
     assert log.actions()[bare.name] == "removed"
     assert log.results(tmp_path) == ["deleted", "verified", "verified"]
+
+
+def test_a_shorter_export_with_other_blocks_stays(log, tmp_path):
+    first, _ = (log.rotate(1, keep_days=1) for _ in range(2))
+    other = tmp_path / f"{first}.{log.client.ledger(first).info().id[:8]}.2.{'0' * 32}.ndjson.gz.age"
+    other.touch()
+    log.rotate(1, archive=Archive(tmp_path))
+    assert (log.actions()[first], other.exists()) == ("deleted", True)
+
+
+def test_a_hold_without_copies_keeps_a_period(log):
+    first, _ = (log.rotate(1, keep_days=1) for _ in range(2))
+    log.client.ledger(f"{log.name}-periods").place_hold("period_records", reason="case")
+    log.rotate(1, previews=True)
+    assert log.actions()[first] == "keep"
+
+
+def test_settings_written_by_0_4_0_add_no_retention(log):
+    log.rotate(delete_after_days=5)
+    log.listed().append(Settings("day", 5, exports=True))
+    assert log.listed().settings.retention_days == 0
 
 
 def test_an_upload_is_read_back(log, monkeypatch):

@@ -44,6 +44,12 @@ def test_a_missing_period_fails_each_command(log, periods, run):
     run("erasure subject LOG --series --prefix z --reason asked --preview", 1)
 
 
+def test_a_hold_with_the_longest_reason_is_copied(log, periods, run):
+    run(f"hold create LOG events --series --reason {'x' * 986}")
+    log.rotate(1)
+    run("hold list LOG events --series")
+
+
 def test_a_hold_keeps_all_periods_until_its_release(log, periods, run):
     create = "hold create LOG events --series --reason case -o json"
     hold = json.loads(run(create).out)["id"]
@@ -85,12 +91,36 @@ def test_an_export_needs_every_period_whole(periods, run):
         assert verdict(whole | {"records": cut}) == 6
 
 
+def test_a_rotation_does_not_restore_a_removed_grant(log, periods, run, monkeypatch):
+    run("grant add ann reader --ledger LOG --series")
+    add_grant = log.client.add_grant
+
+    def add_late(*arguments, **options):
+        run("grant remove ann reader --ledger LOG --series")
+        return add_grant(*arguments, **options)
+
+    monkeypatch.setattr(log.client, "add_grant", add_late)
+    log.rotate(1)
+    assert json.loads(run("grant list --ledger LOG --series -o json").out) == []
+
+
 def test_a_grant_reaches_later_periods_and_leaves_all(log, periods, run):
     run("grant add ann reader --ledger LOG --series")
     later = log.rotate(1)
     assert later in run(f"grant remove ann reader --ledger {periods[0]}").err
     run("grant remove ann reader --ledger LOG --series")
     assert json.loads(run("grant list --ledger LOG --series -o json").out) == []
+
+
+def test_a_grant_reaches_a_prepared_period(log, periods, run):
+    prepared = log.client.create_ledger(f"{log.name}-2099-01-01")
+    assert prepared.name in run("grant add ann reader --ledger LOG --series").out
+
+
+def test_the_receipt_of_another_series_is_refused(periods, run):
+    run("policy make LOG-periods -o p.policy")
+    run("receipt query LOG --series 'SELECT * FROM events' --cosigned --policy p.policy -o r.json")
+    run("verify r.json --policy p.policy --ledger other", 6)
 
 
 def test_an_export_by_index_names_deleted_periods(log, run):

@@ -7,7 +7,15 @@ from contextlib import contextmanager, suppress
 
 from msgspec.structs import replace
 
-from stele.client import BlockingClient, BlockingLedger, ConditionFailed, Conflict, Invalid, TableInfo
+from stele.client import (
+    BlockingClient,
+    BlockingLedger,
+    ConditionFailed,
+    Conflict,
+    Invalid,
+    NotFound,
+    TableInfo,
+)
 from stele.common.observer import Observer
 from stele.journal.importing import wait_for_indexes
 from stele.query.syntax.declarations import definitions_of
@@ -80,6 +88,11 @@ def copy_grants(client: BlockingClient, source: str, target: str, observer: Obse
         elif grant.ledger == target and (grant.principal, grant.role, grant.table) not in copied:
             # An interrupted run may have copied it before it was revoked.
             observer.warn(f"warning: {grant.principal} is {grant.role} on {target}, but not on {source}")
+    # A removal from the series may have ended before the copy was made.
+    left = {(grant.principal, grant.role, grant.table) for grant in client.grants() if grant.ledger == source}
+    for principal, role, table in copied - left:
+        with suppress(NotFound):
+            client.remove_grant(principal, role, ledger=target, table=table)
 
 
 def _active_tables(ledger: BlockingLedger) -> list[TableInfo]:

@@ -13,6 +13,7 @@ from stele.client import BlockingClient, BlockingLedger, Hold
 from stele.format.names import table_name
 from stele.period.listing import inventory_of
 from stele.period.names import RECORDS_TABLE, SUMMARIES_TABLE, list_name
+from stele.rules.changes import HOLD_REASON_LENGTH_MAX
 
 
 @dataclass(frozen=True)
@@ -25,7 +26,7 @@ class SeriesHold:
 
     @property
     def copy_reason(self) -> str:
-        return copy_mark(self.hold.id) + self.reason
+        return (copy_mark(self.hold.id) + self.reason)[:HOLD_REASON_LENGTH_MAX]
 
     def has_copy(self, found: Hold) -> bool:
         """Keys are not compared, because a table with a primary key encodes them."""

@@ -51,7 +51,7 @@ def with_period(period: str, row: Any) -> dict[str, Any]:
 def verify_list(name: str, receipts: Sequence[msgspec.Raw], policy: TrustPolicy) -> Series:
     """The series that the `records` of a receipt prove. Raises VerificationError."""
     reports = [verify_receipt(bytes(each), policy) for each in receipts]
-    records = []
+    records: list[_Record] = []
     for number, report in enumerate(reports):
         receipt, proven = report.receipt, report.proven
         expected = (list_name(name), reports[0].receipt.ledger_id, RECORDS_TABLE, record_key(number))
