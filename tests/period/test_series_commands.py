@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from stele.cli.offline.main import main as stele_verify
+from tests.node.guarded import Guarded
 
 
 @pytest.fixture
@@ -40,7 +41,7 @@ def test_a_missing_period_fails_each_command(log, periods, run):
     log.client.create_ledger(periods[1], deletion_protection=False)
     log.client.delete_ledger(periods[1])
     assert {row["_period"] for row in json.loads(run(f"{query} --series", 1).out)} == {*periods[::2]}
-    run("hold create LOG events --series --reason case", 1)
+    assert periods[2] in run("hold create LOG events --series --reason case", 1).err
     run("erasure subject LOG --series --prefix z --reason asked --preview", 1)
 
 
@@ -134,3 +135,78 @@ def test_an_export_by_index_names_deleted_periods(log, run):
     assert first in run("receipt query LOG --series 'SELECT * FROM events WHERE who = ?' a -o r.json").err
     shown = json.loads(run("verify r.json --policy p.policy --ledger LOG -o json").out)
     assert (shown["deleted_periods"], shown["rows"]) == ([first], [{"_period": second, "who": "a"}])
+
+
+@pytest.mark.parametrize("proof", ["", "--cosigned"])
+def test_a_period_that_never_had_the_table_is_empty(log, run, proof):
+    first = log.client.ledger(log.rotate(1))
+    early = first.receipt("late", "a")
+    first.put("events", "a", {})
+    last = log.client.ledger(log.rotate(1))
+    last.query("CREATE TABLE late (who TEXT)")
+    last.create_index("late", "by_who", ["who"], provable=True)
+    last.put("late", "a", {"who": "a"})
+    run("policy make LOG-periods -o p.policy")
+    query = "query LOG --series 'SELECT * FROM late WHERE who = ?' a"
+    assert first.name in run(query).err
+    run(f"{query} {proof or '--verify'} --policy p.policy")
+    run(f"receipt {query} {proof} --policy p.policy -o r.json")
+    shown = json.loads(run("verify r.json --policy p.policy -o json").out)
+    assert (shown["periods_without_table"], shown["row_count"]) == ({first.name: "late"}, 1)
+    assert "list_as_of" in shown["not_covered"]
+    whole = json.loads(Path("r.json").read_text())
+    for wrong in (early, first.receipt("other", "a"), first.receipt("events", "z")):
+        whole["periods"][first.name] = json.loads(wrong)
+        Path("r.json").write_text(json.dumps(whole))
+        assert stele_verify(["r.json", "--policy", "p.policy"]) == 6
+    run("query LOG --series 'SELECT * FROM other'", 1)
+    run("query LOG --series 'SELECT * FROM events e LEFT JOIN late l ON true'", 1)
+    run("query LOG --series 'SELECT FROM'", 1)
+    last.query("DROP TABLE late")
+    run(query, 1)
+
+
+def test_the_roles_of_a_series(run, tmp_path, monkeypatch):
+    node = Guarded(tmp_path, {"access_control": True}).start()
+
+    def run_as(token, line, code=0):
+        monkeypatch.setenv("STELE_TOKEN", token)
+        return run(line, code)
+
+    try:
+        monkeypatch.setenv("STELE_ENDPOINTS", node.url)
+        ann = node.token("ann")
+        run_as(node.admin, "period rotate LOG --by year")
+        run("grant add ann auditor --ledger LOG --series")
+        assert "warning" not in run_as(ann, "period list LOG --unverified").err
+        for change in ("add ann reader", "remove ann reader", "remove ann auditor"):
+            run_as(node.admin, f"grant {change} --ledger LOG --series")
+        assert json.loads(run("grant list --ledger LOG --series -o json").out) == []
+        run("grant add ann admin --ledger LOG --series")
+        run("grant add ann admin --ledger LOG-periods --table period_records")
+        create = "hold create LOG events --series --reason case"
+        advice = run_as(ann, create, 7).err.rpartition(": stele ")[2]
+        assert json.loads(run_as(node.admin, "hold list LOG events --series -o json").out) == []
+        run(advice)
+        run_as(ann, create)
+    finally:
+        node.stop()
+
+
+def test_a_retention_as_long_as_the_deletion_can_be_reset(log, run):
+    log.client.ledger(log.rotate(1, keep_days=2, delete_after_days=9)).set_retention("events", keep_days=9)
+    log.calendar.skip()
+    assert "--reset-retention" in run("period rotate LOG").err
+    log.calendar.skip()
+    assert "--reset-retention" not in run("period rotate LOG --reset-retention").err
+    assert log.client.ledger(log.rotate(1)).retention("events", verify=False).keep_days == 2
+
+
+def test_a_period_recorded_as_missing_has_no_export(log, run):
+    first = log.rotate(1, delete_after_days=1)
+    log.rotate(1)
+    log.calendar.skip(3)
+    log.client.create_ledger(first, deletion_protection=False)
+    log.client.delete_ledger(first)
+    run(f"period rotate LOG --export-to out --record-missing {first}")
+    assert "export" not in run("query LOG --series 'SELECT * FROM events'").err

@@ -364,3 +364,17 @@ def test_an_odd_value_leaves_the_other_fields_readable():
     ):
         (record,) = json_records(text := b'{"user":{"v":%b,"id":7},"z":1}' % odd, RULES)
         assert (stored(record)["user"]["id"], stored(record)["z"], raw_of(record)) == (7, 1, text)
+
+
+@pytest.mark.parametrize(
+    ("body", "field"),
+    [
+        ({"logs": [{}, {}]}, "logs"),
+        ({"time": TIME, "data": {"logs": [{"time": TIME}]}}, "data.logs"),
+        ({"time": TIME, "targets": [{}, {}]}, None),
+        ({"tags": ["a", "b"]}, None),
+    ],
+)
+def test_the_field_of_a_wrapped_batch_is_named(body, field):
+    (record,) = json_records(json.dumps(body).encode(), KeyRules("id"))
+    assert record.batch_field == field

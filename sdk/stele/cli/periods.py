@@ -51,6 +51,7 @@ def rotate_series(
     export_to: str | None = None,
     recipient: RecipientTexts = (),
     adopt: Flag = False,
+    reset_retention: Flag = False,
     record_missing: Annotated[tuple[str, ...], Parameter(negative=())] = (),
     preview: Flag = False,
     session: Session = SESSION,
@@ -77,6 +78,9 @@ def rotate_series(
         Record that this period, which is due for deletion, was deleted by hand.
     preview
         Print what the run would do, and change nothing.
+    reset_retention
+        In a period that this run begins, a table's retention that equals --delete-after-days becomes that
+        of the series.
     adopt
         Accept a ledger that has the present period's name and documents. It gets the series' deletion
         protection in place of its own, and is deleted like any period.
@@ -94,6 +98,7 @@ def rotate_series(
                 keep_days=keep_days,
                 archive=archive,
                 adopts=adopt,
+                resets_retention=reset_retention,
                 delete_after_days=delete_after_days,
                 missing=record_missing,
                 previews=preview,

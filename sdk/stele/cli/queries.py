@@ -111,7 +111,7 @@ def query(
                     client.ledger(period), text, values, view, proves=proves, cosigned=cosigned
                 )
 
-            return print_rows(client, ledger, rows_of, Printer(output), columns_of(text), proves=proves)
+            return print_rows(client, ledger, text, rows_of, Printer(output), columns_of(text), proves=proves)
     signer = author.key() if may_change(text) else None
     with (
         session.open(first_use=verify, typed=output == "parquet") as client,

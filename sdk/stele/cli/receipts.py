@@ -148,7 +148,7 @@ def get_query_receipt(
 
         if series:
             check_for_series(query, moment)
-            if code := write_receipt(client, ledger, receipt_of, file):
+            if code := write_receipt(client, ledger, query, receipt_of, file):
                 return code
         else:
             text = receipt_of(ledger)

@@ -38,7 +38,8 @@ class Periods:
             if ids.get(period.name) == period.ledger_id:
                 self.names.append(period.name)
             elif period.deletion is not None:
-                export = f", nor is its export {period.deletion.export}" if period.deletion.export else ""
+                has_export = period.deletion.export and not period.deletion.was_missing
+                export = f", nor is its export {period.deletion.export}" if has_export else ""
                 complain(f"{period.name} was deleted, and is not included{export}")
             else:
                 with self.attempt(period.name):

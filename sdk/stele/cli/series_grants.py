@@ -35,8 +35,7 @@ def add(
             grants.append(client.add_grant(principal, role, ledger=info.name, table=table))
     if role == "auditor":
         grants.append(client.add_grant(principal, role, ledger=list_name(name)))
-    else:
-        grants.append(client.add_grant(principal, "reader", ledger=list_name(name), table=RECORDS_TABLE))
+    grants.append(client.add_grant(principal, "reader", ledger=list_name(name), table=RECORDS_TABLE))
     return grants, periods.finish()
 
 
@@ -48,11 +47,12 @@ def remove(client: BlockingClient, name: str, principal: str, role: Role, table:
             each for each in client.grants() if each.principal == principal and series_of(each.ledger) == name
         ]
         on_periods = [each for each in own if each.ledger != list_name(name)]
-        if on_periods:
-            found = [each for each in on_periods if (each.role, each.table) == (role, table)]
-        else:
-            added = ("auditor", None) if role == "auditor" else ("reader", RECORDS_TABLE)
-            found = [each for each in own if (each.role, each.table) == added]
+        found = [each for each in on_periods if (each.role, each.table) == (role, table)]
+        roles_left = {each.role for each in on_periods if each not in found}
+        unneeded = [] if roles_left else [GrantInfo(principal, "reader", list_name(name), RECORDS_TABLE)]
+        if role == "auditor" and role not in roles_left:
+            unneeded.append(GrantInfo(principal, role, list_name(name)))
+        found += [each for each in own if each in unneeded]
         for each in sorted(found, key=lambda each: each.ledger or "", reverse=True):
             client.remove_grant(principal, each.role, ledger=each.ledger, table=each.table)
         removed += len(found)

@@ -8,7 +8,7 @@ from typing import Any
 from stele.cli.exits import Exit, UsageError, complain
 from stele.cli.output import Printer, item_of
 from stele.cli.series import Periods
-from stele.client import BlockingClient, BlockingLedger, Conflict, Hold, NotFound
+from stele.client import BlockingClient, BlockingLedger, Conflict, Forbidden, Hold, NotFound
 from stele.format.names import table_name
 from stele.period.holds import copy_mark, holds_in, list_reason, missing_holds, series_holds, table_ids
 from stele.period.listing import SeriesList
@@ -27,7 +27,25 @@ def create(client: BlockingClient, name: str, table: str, terms: dict[str, Any],
         for each in listed.retention(RECORDS_TABLE, verify=False).holds
         if all(getattr(each, term) == value for term, value in terms.items())
     )
-    hold = next(equal, None) or listed.place_hold(RECORDS_TABLE, **terms, warn=lambda _: None)
+    try:
+        series_holds(client, name)  # The copies need this reading, so it must not fail after the write.
+        hold = next(equal, None) or listed.place_hold(RECORDS_TABLE, **terms, warn=lambda _: None)
+    except Forbidden as error:
+        advice = f"stele grant add {client.whoami().principal} admin --ledger {listed.name}"
+        raise Forbidden(
+            f"nothing was placed: a hold of a series needs admin on its list: {advice}"
+        ) from error
+    placed, code = [listed.name], Exit.ERROR
+    try:
+        code = _copy(client, name, hold, placed.append)
+    finally:
+        if code:
+            complain(f"hold {hold.id} was placed in {', '.join(placed)}: repeat the command to complete it")
+    printer.item(hold)
+    return code
+
+
+def _copy(client: BlockingClient, name: str, hold: Hold, on_held: Callable[[str], None]) -> Exit:
     wanted = [each for each in series_holds(client, name) if each.hold.id == hold.id]
     if not wanted:
         raise Conflict(f"hold {hold.id} was released meanwhile")
@@ -38,9 +56,9 @@ def create(client: BlockingClient, name: str, table: str, terms: dict[str, Any],
         with periods.attempt(period):
             for each, table_id in missing_holds(client.ledger(period), wanted):
                 each.place(client.ledger(period), table_id, warnings.append)
+                on_held(period)
         for warning in warnings:
             complain(f"warning: {period}: {warning}")
-    printer.item(hold)
     return periods.finish()
 
 

@@ -10,14 +10,14 @@ import msgspec
 from stele.cli.exits import Exit, UsageError, complain
 from stele.cli.output import Printer
 from stele.cli.series import Periods
-from stele.cli.source_time import SourceMoment
-from stele.client import BlockingClient, VerificationFailed
+from stele.cli.source_time import SourceMoment, tables_in
+from stele.client import BlockingClient, Invalid, NotFound, VerificationFailed
 from stele.client.trust.policy import parse_key
 from stele.common.files import destination
 from stele.period.listing import SeriesList
 from stele.period.names import RECORDS_TABLE, list_name
-from stele.period.receipts import SeriesReceipt, record_key, verify_list, with_period
-from stele.period.records import Series
+from stele.period.receipts import SeriesReceipt, record_key, verify_absence, verify_list, with_period
+from stele.period.records import Period, Series
 from stele.query.syntax.tokens import may_change
 from stele.verify.limits import ANSWER_RECEIPT_SIZE_BYTES_MAX
 from stele.verify.policy import TrustPolicy
@@ -36,6 +36,7 @@ def check_for_series(statement: str, moment: SourceMoment) -> None:
 def print_rows(
     client: BlockingClient,
     name: str,
+    statement: str,
     rows_of: Callable[[str], Iterable[Any]],
     printer: Printer,
     columns: Sequence[str],
@@ -48,7 +49,12 @@ def print_rows(
     def rows() -> Iterator[dict[str, Any]]:
         for period in periods.names:
             with periods.attempt(period):
-                yield from (with_period(period, row) for row in rows_of(period))
+                try:
+                    yield from (with_period(period, row) for row in rows_of(period))
+                except (Invalid, NotFound) as error:
+                    table = _absent_table(client, periods, period, statement, error)
+                    if proves:
+                        _absence_receipt(client, periods.series.periods[period], table)
 
     printer.rows(rows(), list(with_period("", dict.fromkeys(columns))) if columns else ())
     complain(_SCOPE)
@@ -56,14 +62,18 @@ def print_rows(
 
 
 def write_receipt(
-    client: BlockingClient, name: str, receipt_of: Callable[[str], bytes], file: str | None
+    client: BlockingClient, name: str, statement: str, receipt_of: Callable[[str], bytes], file: str | None
 ) -> Exit:
     """Write the receipt of all periods, or nothing."""
     series, records = _proved_list(client, name)
     periods, parts = Periods(client, name, series), {}
     for period in periods.names:
         with periods.attempt(period):
-            parts[period] = msgspec.Raw(receipt_of(period))
+            try:
+                parts[period] = msgspec.Raw(receipt_of(period))
+            except (Invalid, NotFound) as error:
+                table = _absent_table(client, periods, period, statement, error)
+                parts[period] = _absence_receipt(client, series.periods[period], table)
     if code := periods.finish():
         return code
     text = msgspec.json.encode(SeriesReceipt("series", name, records, parts))
@@ -73,6 +83,33 @@ def write_receipt(
         out.write(text)
     complain(_SCOPE)
     return Exit.OK
+
+
+def _absent_table(
+    client: BlockingClient, periods: Periods, period: str, statement: str, error: Exception
+) -> str:
+    """The query's only table, if this period never had it and another has it. Otherwise raises `error`."""
+    from stele.query.syntax.parser import parse  # It is slow to import.
+    from stele.query.syntax.tree import Name, sources_in
+
+    sources = sources_in(parse(statement)[0]) if any(tables_in(statement)) else ()
+    names = {each.expression.text.lower() if isinstance(each.expression, Name) else None for each in sources}
+    tables = (each.name for other in (period, *periods.names[::-1]) for each in client.ledger(other).tables())
+    if len(names) == 1 and (table := next((each for each in tables if each.lower() in names), None)):
+        try:
+            client.ledger(period).table(table)  # Unlike a query, this tells a forbidden table from none.
+        except NotFound as absence:
+            if absence.slug == "table-unknown":
+                complain(f"{period} never had the table {table!r}, and adds no rows")
+                return table
+    raise error
+
+
+def _absence_receipt(client: BlockingClient, period: Period, table: str) -> msgspec.Raw:
+    ledger = client.ledger(period.name)
+    text = ledger.receipt(table, "any")
+    verify_absence(period, text, TrustPolicy((parse_key(ledger.verifier_key()),)))
+    return msgspec.Raw(text)
 
 
 def _proved_list(client: BlockingClient, name: str) -> tuple[Series, list[msgspec.Raw]]:

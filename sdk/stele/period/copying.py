@@ -31,7 +31,11 @@ def define_first(target: BlockingLedger) -> None:
 
 
 def copy_definitions(
-    source: BlockingLedger, target: BlockingLedger, keep_days: int | None, observer: Observer
+    source: BlockingLedger,
+    target: BlockingLedger,
+    keep_days: int | None,
+    observer: Observer,
+    reset_days: int | None = None,
 ) -> None:
     """Copy tables, indexes and rules. Raises Conflict for a table that cannot be copied exactly."""
     tables = _active_tables(source)
@@ -74,7 +78,7 @@ def copy_definitions(
     wait_for_indexes(target, observer, only_unique=False)
     # Rules come last, because they keep a ledger whose preparation has failed from being deleted.
     for table in tables:
-        _copy_retention(source, target, table.name, keep_days)
+        _copy_retention(source, target, table.name, keep_days, reset_days)
         _copy_approval_rules(source, target, table.name)
 
 
@@ -129,11 +133,12 @@ def _compare(table: TableInfo, copy: TableInfo, source: str, target: str) -> Non
 
 
 def _copy_retention(
-    source: BlockingLedger, target: BlockingLedger, table: str, keep_days: int | None
+    source: BlockingLedger, target: BlockingLedger, table: str, keep_days: int | None, reset_days: int | None
 ) -> None:
-    """Copy a table's own retention. That of the series, `keep_days`, is left to the plan."""
+    """Copy a table's own retention, unless it is `reset_days`. The plan sets the series' `keep_days`."""
     rules, present = source.retention(table, verify=False), target.retention(table, verify=False)
-    days = max(rules.keep_days or 0, present.keep_days or 0)
+    inherited_days = keep_days if reset_days and rules.keep_days == reset_days else rules.keep_days
+    days = max(inherited_days or 0, present.keep_days or 0)
     if rules.erase_after_days is None and present.erase_after_days is None and days <= (keep_days or 0):
         return
     if (days, rules.erase_after_days) != (present.keep_days or 0, present.erase_after_days):

@@ -14,7 +14,7 @@ from stele.period.holds import missing_holds, series_holds
 from stele.period.journals import tally_from
 from stele.period.listing import SeriesList
 from stele.period.names import scheduled_end
-from stele.period.records import Period, Series
+from stele.period.records import Period, Series, Settings
 
 _ROTATION_DELAY_MAX = timedelta(hours=3)
 
@@ -74,6 +74,20 @@ class Plan:
         if period.end is None or period.ended_at is None or since < period.ended_at:
             return False
         return (tally_from(ledger, period.end.size).written_at or since) <= since
+
+
+def warn_of_long_retentions(
+    client: BlockingClient, period: str, settings: Settings, observer: Observer
+) -> None:
+    """Warn of the tables to which a rotation by 0.4.0 may have given the days of the deletion."""
+    ledger, days = client.ledger(period), settings.keep_days or 0
+    for table in ledger.tables() if days > settings.retention_days else ():
+        if table.state == "active" and ledger.retention(table.name, verify=False).keep_days == days:
+            observer.warn(
+                f"warning: table {table.name!r} of {period} forbids erasures for {days} days, and the series "
+                f"for {settings.retention_days}. A rotation by 0.4.0 causes this. The next period inherits "
+                "it, unless the run that begins it has --reset-retention"
+            )
 
 
 def warn_of_differences(client: BlockingClient, series: Series, observer: Observer) -> None:

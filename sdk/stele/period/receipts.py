@@ -9,7 +9,7 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 from stele.period.names import RECORDS_TABLE, list_name
-from stele.period.records import Series, series_of
+from stele.period.records import Period, Series, series_of
 from stele.verify.errors import Mismatch
 from stele.verify.origin import Origin
 from stele.verify.policy import TrustPolicy
@@ -73,3 +73,17 @@ def verify_list(name: str, receipts: Sequence[msgspec.Raw], policy: TrustPolicy)
     if series.faults or not series.periods:
         raise Mismatch("; ".join(series.faults) or "the list has no period")
     return series
+
+
+def verify_absence(period: Period, text: bytes, policy: TrustPolicy) -> str:
+    """The table that a period never had, by a receipt of absence. Raises VerificationError."""
+    report = verify_receipt(text, policy)
+    receipt, proven = report.receipt, report.proven
+    is_own = (Origin.parse(receipt.ledger).ledger, receipt.ledger_id) == (period.name, period.ledger_id)
+    if not is_own or proven is None or proven.table_state != "absent":
+        raise Mismatch(f"the receipt does not prove that {period.name} never had the table")
+    is_past = isinstance(receipt.as_of, str) or isinstance(receipt.as_of_seq, int)
+    seal_seq = msgspec.json.decode(text)["proof"]["seal"]["header"]["seq"]
+    if is_past or (period.end is not None and seal_seq < period.end.size - 1):
+        raise Mismatch(f"the receipt of {period.name} is from before the period's end")
+    return str(receipt.table)

@@ -39,7 +39,7 @@ from stele.period.names import (
     period_name,
     periods_among,
 )
-from stele.period.plan import Plan
+from stele.period.plan import Plan, warn_of_long_retentions
 from stele.period.records import Beginning, End, Period, Settings
 from stele.period.settings import Options, describe, warnings_of
 from stele.verify.errors import VerificationError
@@ -57,6 +57,7 @@ def rotate(
     delete_after_days: int | None = None,
     archive: Archive | None = None,
     adopts: bool = False,
+    resets_retention: bool = False,
     missing: Sequence[str] = (),
     previews: bool = False,
     now: datetime | None = None,
@@ -82,7 +83,7 @@ def rotate(
     if settings != listed.series.settings or settings.keep_days:
         for warning in warnings_of(settings, len(ledgers) - len(periods_among(series, ledgers))):
             observer.warn(f"warning: {warning}")
-    run = _Rotation(client, listed, archive, observer, on_step)
+    run = _Rotation(client, listed, archive, observer, on_step, resets_retention=resets_retention)
     if previews:
         return run.preview(settings, now or (listed.cluster_time() if exists else datetime.now(UTC)), missing)
     if not exists:
@@ -92,7 +93,9 @@ def rotate(
     run.complete(lambda: run.advance(now or listed.cluster_time(), adopts=adopts), missing)
     for fault in listed.series.faults:
         observer.warn(f"warning: {fault}")
-    return next(reversed(listed.series.periods))
+    newest = next(reversed(listed.series.periods))
+    warn_of_long_retentions(client, newest, listed.settings, observer)
+    return newest
 
 
 class _Rotation:
@@ -105,7 +108,10 @@ class _Rotation:
         archive: Archive | None,
         observer: Observer,
         on_step: Callable[[Step], None],
+        *,
+        resets_retention: bool,
     ) -> None:
+        self._resets_retention = resets_retention
         self._client, self._list, self._archive = client, listed, archive
         self._observer, self._on_step = observer, on_step
         self._name = listed.series.name
@@ -222,8 +228,9 @@ class _Rotation:
         target = self._client.ledger(name)
         if sources:
             previous, source = sources[-1]
+            reset_days = settings.keep_days if self._resets_retention else None
             copy_definitions(
-                self._client.ledger(source.name), target, settings.retention_days, self._observer
+                self._client.ledger(source.name), target, settings.retention_days, self._observer, reset_days
             )
             copy_grants(self._client, source.name, name, self._observer)
             is_protected = source.deletion_protection and not self._list.series.was_permanent

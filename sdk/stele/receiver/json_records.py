@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from codecs import BOM_UTF8
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import cache
 from typing import Any
 from urllib.parse import parse_qsl
@@ -59,7 +59,23 @@ def _record(
     if time is None:
         has_time = any(field_of(readable or fields, path) is not None for path in rules.time_fields)
         record.warning = "time-unreadable" if has_time else "time-missing"
+    if position == 0 and not has_id and not rules.records_fields:
+        record.batch_field = next(_batch_fields(readable or fields, rules, has_time=time is not None), None)
     return record
+
+
+def _batch_fields(
+    fields: Mapping[str, object], rules: KeyRules, *, has_time: bool, levels: int = 3
+) -> Iterator[str]:
+    """The paths of arrays of objects. In a record with a time, only objects with their own time count."""
+    for name, value in fields.items():
+        if isinstance(value, dict) and levels > 1:
+            inner = _batch_fields(value, rules, has_time=has_time, levels=levels - 1)
+            yield from (f"{name}.{path}" for path in inner)
+        elif isinstance(value, list) and value:
+            first = value[0]
+            if isinstance(first, dict) and (not has_time or rules.time_in(first)):
+                yield name
 
 
 def _key_fields(text: bytes, rules: KeyRules) -> dict[str, object]:

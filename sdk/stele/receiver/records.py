@@ -28,6 +28,7 @@ TIME_FIELDS = ("time", "timestamp", "@timestamp", "ISODATE", "ts", "date")
 WARNINGS = {
     "time-unreadable": "has an unreadable time, so a search by time can miss it: check --time-zone",
     "time-missing": "has no time, so a search by time can miss it: check --time-field and --records-field",
+    "batch-wrapped": "looks like a batch of records: if it is one, give --records-field",
     "body-undecoded": "is a whole body that cannot be decoded: send JSON to /, and OTLP to /v1/logs",
 }
 
@@ -49,6 +50,7 @@ class Record(msgspec.Struct, gc=False):
     former_key: str | None = None
     """The key under which 0.4.0 may have stored the record, if that is another."""
     warning: str | None = None
+    batch_field: str | None = None
 
 
 def record_of(

@@ -137,6 +137,10 @@ class Receiver:
                 counters[record.warning].inc()
                 if self._may_warn(record.warning, limits.CONTENT_WARNING_INTERVAL_S):
                     _logger.warning("record %s %s", record.key, WARNINGS[record.warning])
+            if record.batch_field is not None:
+                counters[reason := "batch-wrapped"].inc()
+                if self._may_warn(reason, limits.CONTENT_WARNING_INTERVAL_S):
+                    _logger.warning("record %s %s %.200r", record.key, WARNINGS[reason], record.batch_field)
             yield record
 
     def _may_warn(self, topic: HTTPStatus | str, interval_s: float) -> bool:

@@ -7,12 +7,16 @@ from typing import Any
 
 import msgspec
 
-from stele.period.receipts import SeriesReceipt, verify_list, with_period
+from stele.format.names import table_name
+from stele.period.receipts import SeriesReceipt, verify_absence, verify_list, with_period
 from stele.period.records import Period
 from stele.verify import shape
+from stele.verify.answer import is_cosigned
 from stele.verify.errors import Mismatch
 from stele.verify.origin import Origin
 from stele.verify.policy import TrustPolicy
+from stele.verify.receipt import parse_receipt
+from stele.verify.statement_proof import parts_of
 
 _QUESTION = ("statement", "parameters", "types", "dialect", "strict", "parameter_types", "time_zone")
 
@@ -29,22 +33,37 @@ def series_item(
     if names != sorted(receipt.periods):
         raise Mismatch("periods", expected=", ".join(names), found=", ".join(receipt.periods))
     parts = {name: verify_part(bytes(receipt.periods[name])) for name in names}
-    newest = parts[names[-1]]
+    absent = {
+        name: verify_absence(series.periods[name], bytes(receipt.periods[name]), policy)
+        for name in names
+        if parts[name]["kind"] == "absence"
+    }
+    parts = {name: part for name, part in parts.items() if name not in absent}
+    if not parts:
+        raise Mismatch("no period answers the query")
+    newest = parts[max(parts)]
     for name, part in parts.items():
         _check_part(series.periods[name], part, newest)
+    read = {table_name(each.id) for each in newest.get("tables") or ()}
+    if absent and not is_cosigned(answer := bytes(receipt.periods[max(parts)])):
+        read = {each.table for each in parts_of(parse_receipt(answer).proof)}
+    if any({table} != read for table in absent.values()):
+        raise Mismatch("the absent table is not the only table of the query")
     return {
         "result": "verified",
         "kind": receipt.kind,
         "series": receipt.series,
         **{name: newest[name] for name in (*_QUESTION, "caveat") if name in newest},
         "periods": names,
-        "deleted_periods": [name for name in series.periods if name not in parts],
+        "deleted_periods": [name for name in series.periods if name not in names],
+        "periods_without_table": absent,
         "scope": "totals, order and limits apply to each period",
         "rows": [with_period(name, row) for name, part in parts.items() for row in part["rows"]],
         "warnings": [f"{name}: {each}" for name, part in parts.items() for each in part.get("warnings", ())],
         "erased": sum(part["erased"] or 0 for part in parts.values()),
         "answered_as_of": {name: part.get("at", part["sealed_at"]) for name, part in parts.items()},
         "list_as_of": msgspec.json.decode(receipt.records[-1])["proof"]["seal"]["header"]["at"],
+        "not_covered": "periods that were begun after list_as_of",
     }
 
 
