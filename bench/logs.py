@@ -83,7 +83,8 @@ async def _measure_rates(
         ledger = await _new_ledger(client)
         await throughput.rest([stele])
         bulk_s, _ = processes.run_stele(("bulk", ledger, "events", source), stele.folder / "bulk.log")
-        for build in compared:
+        # In both orders, because the first run after the load meets its compactions.
+        for build in (*compared, *reversed(compared)):
             await throughput.rest([stele])
             result = await _receive(client, stele.folder, build, form, bodies)
             if set(result.statuses) != {200}:

@@ -132,15 +132,23 @@ def _target(period: str | None, table: str) -> list[str]:
     return [period, table] if period else ["--series", SERIES, table]
 
 
+def _run_hold(world: World, action: str, period: str | None, table: str, *options: object) -> str:
+    """A missing period fails a command for the series, which must still act on all other periods."""
+    code, output, errors = world.attempt("hold", action, *_target(period, table), *options)
+    may_fail = period is None and world.model.has_missing_period
+    world.expect(code == 0 or may_fail, "only a missing period fails a hold", errors)
+    return output
+
+
 def _place(world: World, period: str | None, table: str, key: str | None) -> None:
     options = ["--reason", f"case {next(world.numbers)}", *(["--key", key] if key else [])]
-    placed = json.loads(world.run("hold", "create", *_target(period, table), *options, "-o", "json"))
+    placed = json.loads(_run_hold(world, "create", period, table, *options, "-o", "json"))
     world.model.holds.append(Hold(placed["id"], period, table, key))
 
 
 def release_hold(world: World) -> None:
     hold = _one_of(world, world.model.holds)
-    world.run("hold", "release", *_target(hold.period, hold.table), hold.id, "--yes")
+    _run_hold(world, "release", hold.period, hold.table, hold.id, "--yes")
     world.model.holds.remove(hold)
     for period in world.model.periods.values():
         if hold.period in (None, period.name):
