@@ -181,6 +181,8 @@ class Config:
         URL of a timestamp authority (RFC 3161), which timestamps every ledger's newest checkpoint.
     timestamp_ca_file
         PEM file of the root certificates that its timestamps must chain to. Required with timestamp_url.
+    timestamp_hash
+        The hash in requests to the authority. Choose sha256 if it refuses sha512.
     timestamp_interval_s
         Seconds between two timestamps of a ledger that has grown.
     raft_ca_file
@@ -301,6 +303,7 @@ class Config:
     witness_interval_s: float = limits.WITNESS_INTERVAL_S
     timestamp_url: str = ""
     timestamp_ca_file: Path | None = None
+    timestamp_hash: Literal["sha256", "sha512"] = "sha512"
     timestamp_interval_s: float = limits.TIMESTAMP_INTERVAL_S
     cluster: str = "stele"
     zone: str | None = None

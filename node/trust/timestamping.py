@@ -22,7 +22,7 @@ import msgspec
 import structlog
 from cryptography import x509
 from cryptography.hazmat import asn1
-from rfc3161_client import TimestampRequestBuilder
+from rfc3161_client import HashAlgorithm, TimestampRequestBuilder
 
 from consensus.errors import NotLeader
 from consensus.replica import Replica
@@ -176,6 +176,7 @@ class Timestamping:
     ) -> None:
         """Raises ConfigInvalid."""
         self._url = config.timestamp_url
+        self._hash = HashAlgorithm(config.timestamp_hash.upper())
         self._interval_s = config.timestamp_interval_s
         self._authorities = read_authorities(config.timestamp_ca_file)
         self._store = store
@@ -274,7 +275,7 @@ class Timestamping:
         return Demand(0, CosignerQuorum((*key_ids, (len(key_ids), len(key_ids))))) if key_ids else NO_DEMAND
 
     async def _token(self, session: aiohttp.ClientSession, note: str) -> bytes:
-        request = TimestampRequestBuilder().data(note.encode()).build()
+        request = TimestampRequestBuilder().hash_algorithm(self._hash).data(note.encode()).build()
         headers = {"Content-Type": "application/timestamp-query"}
         async with session.post(
             self._url,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from base64 import b64encode
 from collections.abc import Iterator
@@ -11,13 +12,14 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from threading import Thread
 from typing import cast
+from unittest.mock import patch
 
 import obstore
 import pytest
 from obstore.exceptions import BaseError
 from obstore.store import from_url
 
-from stele.common.object_store import is_archived, open_store, open_writer, read_pieces
+from stele.common.object_store import explain, is_archived, open_store, open_writer, read_pieces
 from tests.cli.conftest import Stele
 from tests.ports import free_port
 from tests.releases import PREVIOUS, unpack
@@ -145,3 +147,19 @@ def test_pruning_warns_of_versions(
     monkeypatch.setattr(obstore, "head", lambda *arguments: head(*arguments) | {"version": version})
     pruned = alone("backup", "prune", unpack(PREVIOUS, tmp_path) / "backups", "--keep", 1)
     assert (pruned.code, "lifecycle" in pruned.err) == (0, version is not None)
+
+
+@pytest.mark.parametrize("value", ["", "none"])
+def test_checksums_can_be_turned_off(value):
+    with patch.dict(os.environ, AWS_CHECKSUM_ALGORITHM=value):
+        for _ in range(2):
+            open_store("s3://bucket", endpoint="http://127.0.0.1:1", skip_signature=True)
+            assert "AWS_CHECKSUM_ALGORITHM" not in os.environ
+
+
+def test_azure_without_tls_gets_its_own_advice():
+    address = f"http://127.0.0.1:{free_port()}"
+    store = open_store("az://box", account_name="a", endpoint=address, skip_signature=True)
+    with pytest.raises(BaseError) as refused:
+        obstore.head(store, "a")
+    assert "AZURE_ALLOW_HTTP" in explain(refused.value).text

@@ -15,6 +15,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from standardwebhooks.webhooks import Webhook
 
 from stele.common.files import write_private
+from stele.sink.webhook import retry_after_s
 from tests.commands import stele
 from tests.ports import free_port
 from tests.sink.lake import running
@@ -199,9 +200,10 @@ def test_a_message_that_is_too_large_stops_the_sink(books, brokers, tmp_path):
     books.put("postings", "k", {"note": "x" * 1_040_000})
     books.put("postings", "k", {})
     assert to_kafka(books, brokers, tmp_path, "acks=0") == 1
+    assert to_kafka(books, brokers, tmp_path, "transactional.id=x") == 1
     assert to_kafka(books, brokers, tmp_path, "no.such.property=1") == 1
     assert to_kafka(books, brokers, tmp_path, "# Small\nmessage.max.bytes = 2000") == 4
-    assert to_kafka(books, brokers, tmp_path) == 0
+    assert to_kafka(books, brokers, tmp_path, "acks=-1") == 0
     found = [json.loads(each.value())["data"] for each in consumed(brokers)]
     assert [each["version"] for each in found if each["key"] == "k"] == [0, 1]
 
@@ -214,3 +216,24 @@ def test_a_webhook_goes_through_the_proxy_and_keeps_its_password(books, receiver
     assert done.code == 0, done.err
     assert receiver.events
     assert "hidden" not in done.out + done.err
+
+
+def test_a_failed_login_stops_the_sink(books, brokers, tmp_path, monkeypatch):
+    monkeypatch.setattr("stele.sink.kafka.BATCH_TIMEOUT_S", 2.0)
+    login = "security.protocol=sasl_plaintext\nsasl.mechanism=PLAIN\nsasl.username=a\nsasl.password=b"
+    books.put("postings", "k", {})
+    assert to_kafka(books, brokers, tmp_path, login) == 4
+
+
+@pytest.mark.parametrize(
+    ("header", "wait_s"),
+    [
+        ("7", 7),
+        ("Thu, 01 Jan 1970 00:02:00 GMT", 20),
+        ("Thu, 01 Jan 1970 00:00:00 GMT", 0),
+        ("soon", 0),
+        ("", 0),
+    ],
+)
+def test_retry_after_is_a_number_or_a_date(header, wait_s):
+    assert retry_after_s(header, now_s=100) == wait_s

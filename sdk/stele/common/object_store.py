@@ -47,7 +47,11 @@ def open_store(url: str, **options: Any) -> ObjectStore:
     # The parameter `client_options` would replace all options in the environment, such as AWS_ALLOW_HTTP.
     for service, (name, value) in product(("AWS", "AZURE", "GOOGLE"), _TIME_LIMITS.items()):
         os.environ.setdefault(f"{service}_{name}", value)
-    os.environ.setdefault("AWS_CHECKSUM_ALGORITHM", "sha256")  # Object Lock refuses uploads without one.
+    if os.environ.get("AWS_CHECKSUM_ALGORITHM") in ("", "none"):  # obstore refuses both.
+        del os.environ["AWS_CHECKSUM_ALGORITHM"]
+        os.environ["STELE_S3_CHECKSUMS"] = "never"  # For later stores, also of child processes.
+    if os.environ.get("STELE_S3_CHECKSUMS") != "never":
+        os.environ.setdefault("AWS_CHECKSUM_ALGORITHM", "sha256")  # Object Lock refuses uploads without one.
     store: ObjectStore = from_url(url, **options)
     return store
 
@@ -95,7 +99,10 @@ def explain(error: Exception) -> Failure:
     summary = re.sub(r"<\?xml .*<Message>(.*?)</Message>.*", r"\1", summary, flags=re.DOTALL)
     text = " ".join(summary.split())
     if "BadScheme" in details:
-        return Failure(f"{text}: set AWS_ALLOW_HTTP=true for an address with http://", is_unreachable=False)
+        service = "AZURE" if "MicrosoftAzure" in details else "GOOGLE" if '"GCS"' in details else "AWS"
+        return Failure(
+            f"{text}: set {service}_ALLOW_HTTP=true for an address with http://", is_unreachable=False
+        )
     if re.search(r"\bkind: (Connect|Timeout)\b", details) is None:
         return Failure(text, is_unreachable=False)
     causes = re.findall(r'\b(?:message|error): "([^"\\]+)"', details)  # The last is the operating system's.

@@ -41,6 +41,7 @@ _LASTING = (
     KafkaError.RECORD_LIST_TOO_LARGE,
     KafkaError.INVALID_RECORD,
     KafkaError.TOPIC_AUTHORIZATION_FAILED,
+    KafkaError._AUTHENTICATION,
 )
 _FLUSH_S = 0.2
 _logger = logging.getLogger("stele.sink")
@@ -72,8 +73,11 @@ class KafkaDestination:
         if not properties.get("bootstrap.servers"):
             raise Invalid("name at least one Kafka broker, as HOST:PORT")
         for name, value in _REQUIRED.items():
-            if properties.get(name, value) != value:
+            if properties.get(name, value) != value and (name, properties[name]) != ("acks", "-1"):
                 raise Invalid(f"the sink needs {name}={value} to keep events complete and in order")
+        if properties.get("transactional.id"):
+            raise Invalid("the sink uses no transactions of Kafka: remove transactional.id")
+        self._connection_error: KafkaError | None = None
         self._topic = topic
         self._properties = {**_DEFAULTS, **properties, **_REQUIRED}
         self._position = position
@@ -82,13 +86,19 @@ class KafkaDestination:
     async def open(self, ledger: Ledger, tables: tuple[str, ...]) -> AsyncIterator[Progress]:
         async with self._position.open(ledger, tables) as progress:
             try:
-                self._producer = Producer({**self._properties, "logger": _logger})
+                self._producer = Producer(
+                    {**self._properties, "logger": _logger, "error_cb": self._note_error}
+                )
             except KafkaException as error:
                 raise Invalid(f"Kafka's properties are invalid: {error.args[0].str()}") from error
             try:
                 yield progress
             finally:
                 self._discard_producer()
+
+    def _note_error(self, error: KafkaError) -> None:
+        if error.code() != KafkaError._ALL_BROKERS_DOWN:
+            self._connection_error = error
 
     def _discard_producer(self) -> None:
         try:
@@ -129,6 +139,9 @@ class KafkaDestination:
                     failures[:] = failures or [self._failure("a batch", error.args[0])]
             if failures:
                 raise failures[0]
+            cause, self._connection_error = self._connection_error, None
+            if len(self._producer) and cause is not None:
+                raise self._failure("a batch", cause)
             if len(self._producer):
                 raise DestinationDown(f"Kafka has not acknowledged a batch within {BATCH_TIMEOUT_S:g} s")
 

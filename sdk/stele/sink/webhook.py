@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import time
 from collections import defaultdict
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
+from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 from io import BytesIO
 from itertools import groupby
@@ -105,7 +107,16 @@ class WebhookDestination:
             HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
         ):
             raise DestinationRefused(f"{failure}: correct the URL or the receiver, and start the sink again")
-        raise DestinationDown(failure, min(float(after), RETRY_AFTER_MAX_S) if after.isdecimal() else 0.0)
+        raise DestinationDown(failure, retry_after_s(after, time.time()))
+
+
+def retry_after_s(header: str, now_s: float) -> float:
+    """The pause that a Retry-After header asks for, in seconds or as a date."""
+    try:
+        wait_s = float(header) if header.isdecimal() else parsedate_to_datetime(header).timestamp() - now_s
+    except (ValueError, OverflowError):
+        return 0.0
+    return min(max(wait_s, 0.0), RETRY_AFTER_MAX_S)
 
 
 def _is_http(url: str) -> bool:

@@ -125,7 +125,8 @@ def verify_timestamp(
     with _refusing():
         decoded = decode_timestamp_response(as_granted(response))
         if decoded.status != PKIStatus.GRANTED:
-            raise ValueError(f"the authority did not grant the request (status {decoded.status})")
+            reason = " ".join(decoded.status_string)
+            raise ValueError(f"the authority did not grant the request (status {decoded.status}): {reason!r}")
         # The library could check the signature with one certificate, and the key's purpose with another.
         if len(_of_signer(decoded, authorities)) > 1:
             raise ValueError("several certificates claim to be that of its signer")

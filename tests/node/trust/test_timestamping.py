@@ -21,6 +21,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+from rfc3161_client import TimestampRequestBuilder
 
 from node.ledger.own_ledgers import SYSTEM_LEDGER
 from node.trust import timestamping
@@ -516,3 +517,17 @@ def _timestamped(client: BlockingClient, ledger: str, receipt: bytes) -> bytes |
         return client.ledger(ledger).timestamped(receipt)
     except NotFound:
         return None
+
+
+def test_an_authority_with_only_sha256_is_served_by_a_setting(authority, tmp_path):
+    (authority.folder / "openssl.cnf").write_text(SETTINGS.replace(", sha384, sha512", ""))
+    refusal = authority.reply(TimestampRequestBuilder().data(b"a").build().as_bytes())
+    with pytest.raises(InvalidTimestamp, match="digest algorithm"):
+        verify_timestamp(refusal, "a", parse_authorities(authority.ca_file.read_bytes()))
+    settings = {"timestamp_url": authority.url, "timestamp_ca_file": authority.ca_file}
+    with ServedNode(tmp_path, settings | {"timestamp_interval_s": 0.05, "timestamp_hash": "sha256"}) as node:
+        ledger = node.ledger("deeds")
+        key = node.ask("GET", f"/v1/ledgers/{ledger}").json["verifier_key"]
+        with BlockingClient(node.url, trust=Policy(key)) as client:
+            receipt = client.ledger(ledger).receipt("cars", "a")
+            eventually(lambda: _timestamped(client, ledger, receipt) is not None, "a timestamp")
