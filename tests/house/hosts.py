@@ -97,7 +97,7 @@ class Hosts:
     def found(self) -> None:
         """Make the cluster of docs/operate/install.md."""
         for heading, text in sections("operate/install").items():
-            if heading != "Install the packages":
+            if heading not in ("Install the packages", "Check the cluster"):
                 self.follow(text)
 
     def crash(self, node_id: str) -> None:

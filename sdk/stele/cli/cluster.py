@@ -1,19 +1,23 @@
-"""stele cluster …: status, membership changes and leadership transfer.
+"""stele cluster …: status, checks, membership changes and leadership transfer.
 
 All commands are idempotent: repeat an interrupted one to complete it.
 """
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
+from pathlib import Path
 from typing import Annotated
 
 import msgspec
 from cyclopts import App, Parameter
 
 from stele.cli.alarms import member_alarms
+from stele.cli.cluster_checks import Check, Finding, judge
 from stele.cli.connection import SESSION, Flag, Output, Session
-from stele.cli.exits import Exit, UsageError, complain
+from stele.cli.diagnostics import Diagnostics, gather_diagnostics
+from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.output import item_of
 from stele.cli.waiting import (
     WAIT_S_DEFAULT,
@@ -23,9 +27,11 @@ from stele.cli.waiting import (
     wait_until_whole,
 )
 from stele.client import BlockingClient, ClusterStatus, NotFound, Unavailable
+from stele.common.files import write_private
 
 MEMBER_COLUMNS = ("id", "zone", "role", "voter", "healthy", "lag", "lag_s", "raft", "http")
 ZONE_COLUMNS = ("zone", "voters", "can_lose", "why")
+FINDING_COLUMNS = ("check", "result", "node", "code", "detail", "remedy")
 
 cluster_app = App(name="cluster", help="Show the cluster, change its members, transfer its leadership.")
 
@@ -113,6 +119,58 @@ def _print_loss(status: ClusterStatus, zone: str, output: Output) -> Exit:
         raise UsageError(f"there is no zone {zone!r}; there are {', '.join(sorted(status.zones))}")
     output.printer().item({"zone": zone} | item_of(found))
     return Exit.OK if found.can_lose else Exit.REFUSED
+
+
+@cluster_app.command(name="check")
+def check_cluster(
+    *,
+    save: Path | None = None,
+    skip: Annotated[tuple[Check, ...], Parameter(negative="")] = (),
+    session: Session = SESSION,
+) -> int:
+    """Check whether the cluster is fit for production, and name the remedy for each finding.
+
+    The exit code is 4 if a check failed, and otherwise 5 if a check could not run. It needs the role auditor
+    or operator on the cluster.
+
+    Parameters
+    ----------
+    save
+        Also write diagnostics to this JSON file. It has no secrets or contents.
+    skip
+        A check to leave out. May be repeated.
+    """
+    with session.open() as client:
+        status, led = _status_of(client)
+    if led != Exit.OK:
+        status = msgspec.structs.replace(status, missing=None)  # The view may be that of a deposed leader.
+    found = asyncio.run(gather_diagnostics(session, status))
+    findings = judge(found, skip)
+    session.printer().items(findings, FINDING_COLUMNS)
+    if save is not None:
+        _save_diagnostics(save, found, findings)
+    results = {each.result for each in findings}
+    if "failed" in results:
+        complain("the cluster is not fit for production")
+        return Exit.REFUSED
+    if "unchecked" in results:
+        complain("some checks could not run, so the cluster may not be fit for production")
+        return Exit.UNAVAILABLE
+    return Exit.OK
+
+
+def _save_diagnostics(path: Path, found: Diagnostics, findings: list[Finding]) -> None:
+    saved = {
+        "at": found.at,
+        # The details of alarms and errors can quote settings, such as a URL with a password.
+        "findings": [msgspec.structs.replace(each, detail="") for each in findings],
+        "status": found.status,
+        "nodes": {node: report.shareable() for node, report in found.nodes.items()},
+    }
+    try:
+        write_private(path, msgspec.json.format(msgspec.json.encode(saved)) + b"\n")
+    except OSError as error:
+        raise InputError(f"cannot write {path}: {error.strerror}") from error
 
 
 @cluster_app.command(name="add")

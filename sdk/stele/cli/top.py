@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 import time
 from collections import Counter
 from dataclasses import dataclass, field
@@ -20,11 +19,10 @@ from rich.text import Text
 from stele.cli.connection import CONNECTION, Connection
 from stele.cli.keyboard import on_key
 from stele.cli.member_addresses import with_reachable_addresses
+from stele.cli.metric_samples import parse_samples
 from stele.client import Client, ClusterStatus, Forbidden, SteleError
 from stele.wire.cluster import MemberStatus
 
-_SAMPLE = re.compile(r"^(stele_[a-z_]+)(?:\{(.*)\})? ([-+0-9.eE]+|\+Inf)$", re.MULTILINE)
-_LABEL = re.compile(r'([a-z_]+)="((?:[^"\\]|\\.)*)"')
 _WRITES = frozenset(("PUT", "POST", "DELETE"))
 _LEADER_TIMEOUT_S = 3.0
 
@@ -43,19 +41,19 @@ class _Reading:
     def parse(cls, text: str, at_s: float) -> _Reading:
         """Parse metrics in the text format of Prometheus."""
         found = cls(at_s)
-        for name, label_text, value in _SAMPLE.findall(text):
+        for name, labels, value in parse_samples(text):
             if name == "stele_disk_free_bytes":
-                found.disk_free_bytes = float(value)
+                found.disk_free_bytes = value
             elif name == "stele_clock_offset_seconds":
-                found.clock_offset_s = float(value)
-            elif name.startswith("stele_http_request_seconds_"):
-                labels = dict(_LABEL.findall(label_text))
-                if labels["route"].startswith("/v1/ledgers/"):
-                    kind = "writes" if labels["method"] in _WRITES else "reads"
-                    if name.endswith("_count"):
-                        found.requests[kind] += int(float(value))
-                    elif name.endswith("_bucket"):
-                        found.buckets[float(labels["le"])] += int(float(value))
+                found.clock_offset_s = value
+            elif name.startswith("stele_http_request_seconds_") and labels["route"].startswith(
+                "/v1/ledgers/"
+            ):
+                kind = "writes" if labels["method"] in _WRITES else "reads"
+                if name.endswith("_count"):
+                    found.requests[kind] += int(value)
+                elif name.endswith("_bucket"):
+                    found.buckets[float(labels["le"])] += int(value)
         return found
 
     def rate(self, before: _Reading | None, kind: str) -> str:

@@ -372,6 +372,8 @@ class BlockingClient(Bridged):
     ledgers = blocking(Client.ledgers)
     cluster = blocking(Client.cluster)
     alarms = blocking(Client.alarms)
+    readiness = blocking(Client.readiness)
+    server_version = blocking(Client.server_version)
     resume_expiry = blocking(Client.resume_expiry)
     compare_journals = blocking(Client.compare_journals)
     add_member = blocking(Client.add_member)

@@ -32,6 +32,7 @@ from stele.wire.cluster import (
     JournalEnd,
     MemberInfo,
     Readiness,
+    ServerVersion,
     Transferred,
 )
 from stele.wire.ledgers import LedgerInfo, LedgerList, TimeCorrection
@@ -194,7 +195,15 @@ class Client(AccessControl):
 
         Raises Unavailable when it cannot serve.
         """
-        return (await self._transport.call(Request("GET", "/readyz", repeat=False))).decode(Readiness).alarms
+        return (await self.readiness()).alarms
+
+    async def readiness(self) -> Readiness:
+        """As `alarms`, with the code of each alarm."""
+        return (await self._transport.call(Request("GET", "/readyz", repeat=False))).decode(Readiness)
+
+    async def server_version(self) -> str:
+        """The version of the node that answers, such as "0.4.0"."""
+        return (await self._transport.call(Request("GET", "/version"))).decode(ServerVersion).version
 
     async def resume_expiry(self) -> list[str]:
         """Resume expiry in all ledgers, after a restore, recovery or import has paused it. Idempotent.

@@ -105,6 +105,10 @@ class Readiness(Response, frozen=True):
     status: Annotated[str, one_of("ok")] = "ok"
 
 
+class ServerVersion(Response, frozen=True):
+    version: str
+
+
 class ReplicaKeys(Response, frozen=True):
     """The keys with which a replica cosigns, its Ed25519 key first."""
 

@@ -1,0 +1,225 @@
+"""The rules by which stele cluster check judges a cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from datetime import UTC, datetime
+from itertools import zip_longest
+from typing import Literal, get_args
+
+import msgspec
+
+from stele.cli.diagnostics import TOKEN_GAUGE, Diagnostics, NodeReport
+from stele.cli.metric_samples import Sample
+from stele.client import ClusterStatus, Forbidden, SteleError
+
+VOTERS_MIN = 3
+SCRUB_AGE_S_MAX = 14 * 86_400
+BACKUP_AGE_S_MAX = 26 * 3_600
+"""A day, and time for the nightly backup to finish."""
+EXPIRY_NOTICE_S = 14 * 86_400
+
+Check = Literal[
+    "voters",
+    "zones",
+    "cosigning",
+    "tls",
+    "access-control",
+    "versions",
+    "disks",
+    "scrub",
+    "backup",
+    "certificates",
+    "tokens",
+    "alarms",
+]
+
+_REMEDIES: dict[Check, str] = {
+    "voters": "run three or five voters, and start or replace failed members (docs/operate/members.md)",
+    "zones": "keep healthy voters in at least three zones (docs/operate/members.md)",
+    "cosigning": "repair the key (docs/operate/keys.md), or compare the journals (docs/runbooks/damage.md)",
+    "tls": "give the node certificates for HTTP and replication (docs/operate/tls.md)",
+    "access-control": "set access_control = true on every node (docs/operate/access.md)",
+    "versions": "finish the upgrade or the rollback (docs/operate/upgrade.md)",
+    "disks": "free space, or enlarge or replace the disk (docs/operate/disk.md)",
+    "scrub": "remove or raise the setting scrub_rows_per_s (docs/runbooks/README.md)",
+    "backup": "run stele backup create, now and every night (docs/operate/backup.md)",
+    "certificates": "renew the certificate (docs/operate/tls.md)",
+    "tokens": "give its user a new token, then run stele token revoke (docs/operate/access.md)",
+    "alarms": "look up the code under Alarms in docs/operate/monitor.md",
+}
+_CHECK_OF_ALARM: dict[str, Check] = {
+    "cosigner-key-setting": "cosigning",
+    "cosigner-key-unrecorded": "cosigning",
+    "hsm-failed": "cosigning",
+    "root-contradicted": "cosigning",
+    "root-disputed": "cosigning",
+    "disk-low": "disks",
+    "disk-stalled": "disks",
+    "certificate": "certificates",
+}
+_CHECK_OF_EXPIRY: dict[str, Check] = {
+    TOKEN_GAUGE: "tokens",
+    "stele_client_certificate_expiry_timestamp_seconds": "certificates",
+}
+_CHECK_OF_WARNING: dict[str, Check] = {"zone-majority": "zones", "disk-low": "disks", "clock-off": "alarms"}
+
+
+class Finding(msgspec.Struct, frozen=True):
+    """A result of a check. `node` is empty if it concerns the whole cluster."""
+
+    check: Check
+    result: Literal["passed", "failed", "unchecked", "skipped"]
+    node: str = ""
+    code: str = ""
+    detail: str = ""
+    remedy: str = ""
+
+
+def judge(found: Diagnostics, skipped: Collection[Check] = ()) -> list[Finding]:
+    """At least one finding for each check. A check passes only if all of it ran."""
+    faults = [*_membership(found.status), *_versions(found), *_backup(found), *_credentials(found)]
+    for node, report in found.nodes.items():
+        faults += [*_access_control(node, report), *_alarms(node, report), *_metrics(node, report)]
+    findings = []
+    for check in get_args(Check):
+        if check in skipped:
+            findings.append(Finding(check, "skipped"))
+        else:
+            findings += [each for each in faults if each.check == check] or [Finding(check, "passed")]
+    return list(dict.fromkeys(findings))
+
+
+def _failed(check: Check, code: str, detail: str, node: str = "") -> Finding:
+    return Finding(check, "failed", node, code, detail, _REMEDIES[check])
+
+
+def _unanswered(check: Check, error: SteleError, node: str = "") -> Finding:
+    if isinstance(error, Forbidden):
+        remedy = "use a token with the role auditor on the cluster"
+        return Finding(check, "unchecked", node, "forbidden", str(error), remedy)
+    remedy = "make the node ready, and reachable from here (docs/runbooks/README.md)"
+    return Finding(check, "unchecked", node, "no-answer", " ".join(str(error).split()), remedy)
+
+
+def _unreported(check: Check, node: str) -> Finding:
+    remedy = "upgrade the node (docs/operate/upgrade.md)"
+    return Finding(check, "unchecked", node, "not-reported", "its version does not report this", remedy)
+
+
+def _named(samples: list[Sample], name: str) -> list[Sample]:
+    return [each for each in samples if each.name == name]
+
+
+def _membership(status: ClusterStatus) -> Iterator[Finding]:
+    voters = [each for each in status.members if each.voter]
+    if len(voters) < VOTERS_MIN:
+        yield _failed("voters", "few-voters", "the failure of one voter stops the cluster")
+    for warning in status.warnings:
+        yield _failed(_CHECK_OF_WARNING.get(warning.kind, "voters"), warning.kind, warning.detail)
+    if status.missing is None:
+        needs_leader: tuple[Check, ...] = ("voters", "zones", "cosigning")
+        for check in needs_leader:
+            yield Finding(check, "unchecked", "", "no-leader", "only a leader knows", _REMEDIES["voters"])
+        return
+    for name, zone in status.zones.items():
+        if not zone.can_lose:
+            yield _failed("zones", "zone-needed", f"the cluster cannot lose {name}: {zone.why}")
+    if status.change_pending:
+        yield _failed("voters", "change-pending", "a change of the membership is not committed yet")
+    if status.change_pending or not all(each.healthy for each in voters):
+        detail = "the leader checks the keys only while all voters are healthy"
+        yield Finding("cosigning", "unchecked", "", "voters-unhealthy", detail, _REMEDIES["voters"])
+    else:
+        yield from (_failed("cosigning", "not-cosigning", detail) for detail in status.missing)
+
+
+def _versions(found: Diagnostics) -> Iterator[Finding]:
+    versions = {}
+    for node, report in found.nodes.items():
+        if isinstance(report.version, SteleError):
+            yield _unanswered("versions", report.version, node)
+        else:
+            versions[node] = report.version
+    if len(set(versions.values())) > 1:
+        detail = ", ".join(f"{node} runs {version}" for node, version in versions.items())
+        yield _failed("versions", "versions-differ", detail)
+
+
+def _backup(found: Diagnostics) -> Iterator[Finding]:
+    sent_s, unknown = 0.0, []
+    for node, report in found.nodes.items():
+        if isinstance(report.metrics, SteleError):
+            unknown.append(_unanswered("backup", report.metrics, node))
+        elif samples := _named(report.metrics, "stele_backup_sent_timestamp_seconds"):
+            sent_s = max(sent_s, samples[0].value)
+        else:
+            unknown.append(_unreported("backup", node))
+    age_s = found.at.timestamp() - sent_s
+    if age_s <= BACKUP_AGE_S_MAX:
+        return
+    if unknown:
+        yield from unknown
+    elif sent_s:
+        yield _failed("backup", "backup-old", f"the last known backup is {age_s / 3_600:,.0f} hours old")
+    else:
+        detail = "no node has sent a backup since it started"
+        yield Finding("backup", "unchecked", "", "backup-unknown", detail, _REMEDIES["backup"])
+
+
+def _credentials(found: Diagnostics) -> Iterator[Finding]:
+    ends_s: dict[tuple[Check, str], float] = {}
+    for node, report in found.nodes.items():
+        if isinstance(report.metrics, SteleError):
+            yield from (_unanswered(check, report.metrics, node) for check in _CHECK_OF_EXPIRY.values())
+        elif not report.reports_credentials:
+            yield from (_unreported(check, node) for check in _CHECK_OF_EXPIRY.values())
+        else:
+            for name, labels, end_s in report.metrics:
+                if name in _CHECK_OF_EXPIRY:
+                    kind = f"token {labels['token']}" if name == TOKEN_GAUGE else "client certificate"
+                    key = _CHECK_OF_EXPIRY[name], f"the {kind} of {labels['principal']}"
+                    # A client may have sent its renewed certificate to one node only.
+                    ends_s[key] = max(end_s, ends_s.get(key, 0.0))
+    for (check, credential), end_s in ends_s.items():
+        left_s = end_s - found.at.timestamp()
+        if left_s < EXPIRY_NOTICE_S:
+            code = "expires" if left_s > 0 else "expired"
+            yield _failed(
+                check, code, f"{credential} {code} on {datetime.fromtimestamp(end_s, UTC):%Y-%m-%d}"
+            )
+
+
+def _access_control(node: str, report: NodeReport) -> Iterator[Finding]:
+    if isinstance(report.whoami, SteleError):
+        yield _unanswered("access-control", report.whoami, node)
+    elif not report.whoami.access_control:
+        yield _failed("access-control", "access-open", "every client may do everything", node)
+
+
+def _alarms(node: str, report: NodeReport) -> Iterator[Finding]:
+    checks: set[Check] = {*_CHECK_OF_ALARM.values(), "alarms"}
+    if isinstance(report.readiness, SteleError):
+        for check in checks:
+            yield _unanswered(check, report.readiness, node)
+        return
+    texts, codes = report.readiness.alarms, report.readiness.alarm_codes
+    if texts and not codes:
+        yield from (_unreported(check, node) for check in checks - {"alarms"})
+    for text, code in zip_longest(texts, codes, fillvalue="alarm"):
+        yield _failed(_CHECK_OF_ALARM.get(code, "alarms"), code, text, node)
+
+
+def _metrics(node: str, report: NodeReport) -> Iterator[Finding]:
+    if isinstance(report.metrics, SteleError):
+        yield _unanswered("tls", report.metrics, node)
+        yield _unanswered("scrub", report.metrics, node)
+        return
+    certificates = _named(report.metrics, "stele_certificate_expiry_timestamp_seconds")
+    if plain := sorted({"http", "replication"} - {each.labels["use"] for each in certificates}):
+        yield _failed("tls", "tls-off", f"it has no certificate for {' and '.join(plain)}", node)
+    ages = _named(report.metrics, "stele_scrub_age_seconds")
+    if not ages:
+        yield _unreported("scrub", node)
+    elif ages[0].value > SCRUB_AGE_S_MAX:
+        yield _failed("scrub", "scrub-overdue", f"no round ended for {ages[0].value / 86_400:.0f} days", node)
