@@ -150,14 +150,14 @@ def test_pruning_warns_of_versions(
 
 
 @pytest.mark.parametrize("value", ["", "none"])
-def test_checksums_can_be_turned_off(value):
+def test_checksums_can_be_turned_off(value, bucket):
     with patch.dict(os.environ, AWS_CHECKSUM_ALGORITHM=value):
         for _ in range(2):
-            open_store("s3://bucket", endpoint="http://127.0.0.1:1", skip_signature=True)
+            open_store("s3://bucket")
             assert "AWS_CHECKSUM_ALGORITHM" not in os.environ
 
 
-def test_azure_without_tls_gets_its_own_advice():
+def test_azure_without_tls_gets_its_own_advice(bucket):
     address = f"http://127.0.0.1:{free_port()}"
     store = open_store("az://box", account_name="a", endpoint=address, skip_signature=True)
     with pytest.raises(BaseError) as refused:
