@@ -111,6 +111,7 @@ nav:
       - runbooks/recovery.md
       - runbooks/region.md
       - runbooks/attack.md
+      - runbooks/kubernetes.md
   - Reference:
       - reference/glossary.md
       - reference/routes.md

@@ -26,6 +26,7 @@ from node.ledger.own_ledgers import SYSTEM_LEDGER
 from stele.backup.repository import Backup, BackupInvalid, Repository, RepositoryFailed
 from stele.backup.restore import NotWritten, restore
 from stele.cli.encryption import IdentityFiles
+from stele.cli.process import EXIT_BY_SIGNAL
 from stele.common.text import NotText, restored
 from stele.encryption import EncryptionError, Identities
 from stele.format.visible import make_visible
@@ -41,7 +42,6 @@ from storage.errors import DiskSpaceShort, FormatUnknown, NotAStore, StorageErro
 from storage.format_upgrade import upgrade_closed
 from storage.store import Store
 
-_EXIT_BY_SIGNAL = 128
 _DISK_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EFBIG)
 
 
@@ -111,7 +111,7 @@ def check_backup(
             except BackupInvalid as error:
                 report.data.add("backup", str(error))
     except Interrupted as interrupt:
-        return fail("interrupted; the temporary folder was deleted", _EXIT_BY_SIGNAL + interrupt.number)
+        return fail("interrupted; the temporary folder was deleted", EXIT_BY_SIGNAL + interrupt.number)
     except (
         _CannotCheck,
         EncryptionError,

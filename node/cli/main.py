@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import sys
 from collections.abc import Sequence
 
@@ -12,6 +14,7 @@ from node.cli.exits import EXIT_OK, EXIT_USAGE, fail
 from node.cli.settings import ways_to_set
 from node.config import ConfigInvalid
 from stele.cli.argument_checks import check_values
+from stele.cli.process import exit_as_signalled
 from stele.cli.standard_streams import prepare_streams
 from stele.cli.usage_errors import describe_usage
 
@@ -83,10 +86,14 @@ def main(arguments: Sequence[str] | None = None) -> None:
     """Entry point of `steled`.
 
     Exits with 0, 1 (failed), 2 (wrong usage), 70 (damaged data or a broken invariant) or 74 (the disk is full
-    or fails).
+    or fails). An interrupted command exits with 128 plus the signal.
     """
     prepare_streams()
     arguments = sys.argv[1:] if arguments is None else arguments
+    if os.getpid() == 1:
+        signal.signal(signal.SIGTERM, exit_as_signalled)
+        if not {"serve", "demo"}.intersection(arguments[:1]):  # A server in a container survives SIGHUP.
+            signal.signal(signal.SIGHUP, exit_as_signalled)
     shows_help = not arguments or arguments[0] in HELP_FLAGS
     try:
         code = (build_app(lists_commands=True) if shows_help else app)(

@@ -162,6 +162,35 @@ def test_backups_and_monitoring_come_when_they_are_asked_for(helm: Path) -> None
     assert ("ServiceMonitor", "bank") in found
 
 
+def warned_of(helm, *settings):
+    shown = subprocess.check_output(
+        [helm, "template", CHART, *(f"--set={each}" for each in settings)], text=True
+    )
+    return set(re.findall('# WARNING: "(.+?)"', shown))
+
+
+def test_likely_mistakes_in_the_values_get_warnings(helm):
+    right = ("backup.enabled=true", *SINK, *SOURCE, *COMPARE, *POSTGRES, *RECEIVER, *ROTATION)
+    assert not warned_of(helm, *right, "global.any=1", "resources.limits.cpu=2", "maintenance=null")
+    wrong = {
+        "backups",
+        "backup.recipient",
+        "backup.place",
+        "sources.lake.compare.image",
+        "resources.limit",
+        "maintenance",
+    }
+    assert warned_of(helm, *right, *(f"{name}=x" for name in wrong)) == wrong
+    assert warned_of(helm, "nodes[0].name=a", "nodes[0].zones=b") == {"nodes.0.zones"}
+
+
+def test_no_probe_kills_a_pod_in_maintenance(helm):
+    found = render(helm, "maintenance={n1}")
+    for node, probes in (("n0", {"startupProbe", "livenessProbe"}), ("n1", set())):
+        (container,) = found["StatefulSet", f"bank-{node}"]["spec"]["template"]["spec"]["containers"]
+        assert {key for key in container if key.endswith("Probe")} == {"readinessProbe", *probes}
+
+
 def test_the_backup_job_gets_public_keys_only(helm):
     found = render(helm, "backup.enabled=true", "backup.recipients={age1a,ssh-ed25519 AAAA b}")
     job = found["CronJob", "bank-backup"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"][0]
@@ -195,7 +224,7 @@ def test_a_comparison_has_its_own_token_and_a_name_that_the_alerts_select(helm):
     found = render(helm, "monitoring.enabled=true", *SOURCE, *COMPARE)
     (name,) = [name for kind, name in found if kind == "CronJob"]
     alerts = (ROOT / "deploy" / "monitoring" / "alerts.yml").read_text()
-    (selected,) = set(re.findall('cronjob=~"(.+?)"', alerts))
+    (selected,) = set(re.findall('cronjob=~"([^"]+-compare)"', alerts))
     assert re.fullmatch(selected, name)
     pod = found["CronJob", name]["spec"]["jobTemplate"]["spec"]["template"]
     (container,) = pod["spec"]["containers"]
@@ -286,7 +315,17 @@ def test_prometheus_reaches_a_node_by_the_name_in_its_certificate(helm: Path, tm
 
 @pytest.mark.timeout(600)
 def test_kubernetes_takes_the_objects_and_restricted_pods(helm: Path, kubectl: list[str]) -> None:
-    found = render(helm, "backup.enabled=true", *SINK, *SOURCE, *COMPARE, *POSTGRES, *RECEIVER, *ROTATION)
+    found = render(
+        helm,
+        "maintenance={n1}",
+        "backup.enabled=true",
+        *SINK,
+        *SOURCE,
+        *COMPARE,
+        *POSTGRES,
+        *RECEIVER,
+        *ROTATION,
+    )
     specs = {
         name: each["spec"]["template"]["spec"]
         for (kind, name), each in found.items()

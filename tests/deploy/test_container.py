@@ -1,16 +1,21 @@
-"""The container image, built on a base of the machine's own packages, and a node that runs in it."""
+"""The container image, built on a base of the machine's own packages, and the chart's pods in it."""
 
 from __future__ import annotations
 
 import os
 import re
 import shutil
+import signal
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.deploy.pods import operator_shell
+from tests.deploy.test_chart import helm, programs  # noqa: F401
+from tests.house.hosts import sections
 from tests.house.tree import ROOT
 from tests.ports import free_port
 from tests.waiting import eventually
@@ -97,3 +102,100 @@ def test_a_node_serves_in_the_container(container: tuple[Buildah, str]) -> None:
     finally:
         running.terminate()
         running.wait(60)
+
+
+JOBS = """
+rotations: {audit: {args: [audit, --by, day], tokenSecret: job}}
+sources:
+  books:
+    args: [postgres]
+    tokenSecret: job
+    compare: {args: [books, "postgresql://stele@bank-n0.default.svc:7400/books"], tokenSecret: job}
+"""
+
+
+@pytest.fixture
+def image(container):
+    buildah, name = container
+    return Path(buildah("mount", name))
+
+
+@pytest.fixture
+def shell(image, helm, tmp_path):  # noqa: F811
+    if not shutil.which("bwrap") or subprocess.call(["unshare", "-fpmn", "true"]):
+        pytest.skip("needs bubblewrap and namespaces")
+    # Of the sinks' image, the jobs need only this package. A second image would take a minute.
+    (driver,) = re.findall(r"psycopg2-binary==\S+", (ROOT / "deploy/container/sinks.lock").read_text())
+    options = ["--python-version=3.11", "--only-binary=:all:", f"--target={tmp_path}/shared/extras"]
+    subprocess.run([sys.executable, "-m", "pip", "install", "-q", *options, driver], check=True)
+    with operator_shell(tmp_path, image, helm) as opened:
+        yield opened
+
+
+def install(shell):
+    guide = (ROOT / "docs/operate/kubernetes.md").read_text().partition("\n## ")[0]
+    (values,) = re.findall("```yaml\n(.*?)```", guide, re.DOTALL)
+    (shell.folder / "bank.yaml").write_text(values + JOBS)
+    shell.follow(guide)
+    shell.run("""
+        stele ledger create books
+        stele table create books notes
+        stele document put books notes first '{"text": "survives"}'
+        stele policy make books -o books.policy
+    """)
+
+
+def damage_a_node(shell):
+    shell.run(f"pod signal {signal.SIGKILL} bank-n1-0; pod exit-code bank-n1-0")
+    shell.run("truncate -s 10 volumes/bank-n1-0/store/MANIFEST-*; kubectl delete pod bank-n1-0")
+    assert shell.run("pod exit-code bank-n1-0") == "70"
+
+
+def interrupt_jobs(shell):
+    """The nodes are frozen meanwhile, so no job can finish before its signal."""
+    shell.run("kubectl create secret generic job --from-file={token=cluster/admin.token,policy=books.policy}")
+    shell.run(f"pod signal {signal.SIGSTOP} bank-n{{0,1,2}}-0")
+    steled = "bank-n0-0 steled keys rotate-log --config /etc/stele/n0.toml --http-host bank-n0.default.svc"
+    jobs = (
+        ("backup", "bank-backup", signal.SIGTERM),
+        ("rotation", "bank-rotate-audit", signal.SIGTERM),
+        ("comparison", "bank-source-books-compare", signal.SIGTERM),
+        ("steled", steled, signal.SIGTERM),
+        ("hangup", steled, signal.SIGHUP),
+    )
+    for name, template, number in jobs:
+        shell.run(f"pod start-and-connect {name} {template}; pod signal {number} {name}")
+    shell.run(f"pod signal {signal.SIGCONT} bank-n{{0,1,2}}-0")
+    for name, _, number in jobs:
+        assert int(shell.run(f"pod exit-code {name}")) == 128 + number, name
+
+
+def test_the_runbooks_work_on_the_pods_of_the_chart(shell):
+    runbooks = sections("runbooks/kubernetes")
+    read = "stele document get books notes first"
+    install(shell)
+    shell.follow(runbooks["Before you start"])
+
+    damage_a_node(shell)
+    shell.follow(runbooks["Repair a node"])
+    assert "survives" in shell.run(f"{read} --endpoints https://bank-n1.default.svc:7400")
+
+    show_key = "kubectl exec bank-n2-0 -- cat /etc/stele/log-key.pem"
+    former_key = shell.run(show_key)
+    shell.follow(runbooks["Replace the log key"])
+    shell.run("ready n0; ready n1; ready n2")
+    assert former_key not in shell.run(show_key)
+    shell.run("stele document put books notes second '{}'")
+    assert "survives" in shell.run(f"{read} --policy books.policy")
+
+    shell.follow(sections("operate/kubernetes")["Nightly backups"])
+    assert shell.run("pod exit-code first-backup") == "0"
+    interrupt_jobs(shell)
+
+    shell.follow(runbooks["Recover from the loss of a majority"])
+    assert "survives" in shell.run(read)
+
+    shell.follow(runbooks["Restore a backup"])
+    shell.run("export STELE_ENDPOINTS=https://bank-n3.default.svc:7400 STELE_CA_FILE=restored/ca.pem")
+    shell.run("stele document put books notes third '{}'; stele policy make books -o restored.policy")
+    assert "survives" in shell.run(f"{read} --policy restored.policy")

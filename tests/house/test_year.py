@@ -15,6 +15,7 @@ from tests.waiting import eventually
 # Each part runs on a cluster of its own: a page and a heading for each step.
 PARTS = {
     "Planned work": [
+        ("operate/install", "Check the cluster"),
         ("operate/monitor", "Daily check"),
         ("operate/restart", "Restart every node"),
         ("operate/restart", "Transfer leadership"),
@@ -41,8 +42,14 @@ PARTS = {
         ("verify/audits", "The yearly audit"),
     ],
 }
-# Run by Hosts.found, test_backup_and_recovery.py and test_region.py.
-OTHER_PAGES = {"operate/install", "operate/backup", "runbooks/recovery", "runbooks/region"}
+# Run by Hosts.found, test_backup_and_recovery.py, test_region.py and deploy/test_container.py.
+OTHER_PAGES = {
+    "operate/install",
+    "operate/backup",
+    "runbooks/recovery",
+    "runbooks/region",
+    "runbooks/kubernetes",
+}
 NOTICED_WITHIN_S = 60.0
 
 

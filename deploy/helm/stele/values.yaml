@@ -5,6 +5,10 @@ nodes:
   - {name: n1, zone: ""}
   - {name: n2, zone: ""}
 
+# Names of nodes whose next pod only waits, so that you can run `steled repair` or a restore in it
+# (docs/runbooks/kubernetes.md). Such a pod has the variables of backup.credentialsSecret.
+maintenance: []
+
 image: {repository: stele, tag: "", pullPolicy: IfNotPresent}
 
 # As in a pod's spec, for the nodes and the backup job. The service account must exist.

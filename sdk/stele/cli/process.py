@@ -6,9 +6,12 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Sequence
+from typing import NoReturn
 
 from stele.cli.exits import Exit, complain
 from stele.cli.standard_streams import prepare_streams
+
+EXIT_BY_SIGNAL = 128
 
 
 def exit_code_of(command: Callable[[], object]) -> int:
@@ -39,6 +42,14 @@ def _interrupt(number: int, _: object) -> None:
     raise KeyboardInterrupt(number)
 
 
+def exit_as_signalled(number: int, _frame: object = None) -> NoReturn:
+    """Exit at once with the code that a shell reports for a signal.
+
+    Process 1 of a container needs this, because the kernel drops its signals that have no handler.
+    """
+    os._exit(EXIT_BY_SIGNAL + number)
+
+
 def run_process(run: Callable[[Sequence[str]], int]) -> None:
     """Call `run` with the arguments of this process, and exit with its result."""
     prepare_streams()
@@ -54,5 +65,6 @@ def run_process(run: Callable[[Sequence[str]], int]) -> None:
         number = interrupt.args[0] if interrupt.args else signal.SIGINT
         signal.signal(number, signal.SIG_DFL)
         os.kill(os.getpid(), number)
+        exit_as_signalled(number)
     else:
         sys.exit(code)

@@ -42,19 +42,32 @@ spec:
         - name: stele
           image: {{ include "stele.image" $ }}
           imagePullPolicy: {{ $.Values.image.pullPolicy }}
-          args: [serve, --config, /etc/stele/{{ .name }}.toml]
           securityContext: {{- include "stele.security" $ | nindent 12 }}
           resources: {{- toYaml $.Values.resources | nindent 12 }}
           ports:
             - {name: http, containerPort: 7400}
             - {name: raft, containerPort: 7500}
+          {{- if has (toString .name) (toStrings $.Values.maintenance) }}
+          # Process 1 ignores SIGTERM unless it has a handler.
+          command: [sh, -c, "trap 'exit 0' TERM; sleep infinity & wait"]
+          {{- with $.Values.backup.credentialsSecret }}
+          envFrom: [{secretRef: {name: {{ quote . }}, optional: true}}]
+          {{- end }}
+          {{- else }}
+          args: [serve, --config, /etc/stele/{{ .name }}.toml]
+          # A start may take a day. A node that is killed while it opens a large store would only begin again.
+          startupProbe:
+            httpGet: {path: /livez, port: http, scheme: HTTPS}
+            periodSeconds: 5
+            timeoutSeconds: 5
+            failureThreshold: 17280
           # Whether the process runs: a cluster without a majority must not have its nodes killed.
           livenessProbe:
             httpGet: {path: /livez, port: http, scheme: HTTPS}
-            initialDelaySeconds: 10
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          {{- end }}
           # Whether the node counts for the majority and cosigns: the disruption budget then keeps the others running.
           readinessProbe:
             httpGet: {path: "/readyz?for=majority", port: http, scheme: HTTPS}
@@ -95,6 +108,8 @@ spec:
 {{- end }}
 ---
 # Evict a pod, for example to drain a machine, only while all other nodes count for the majority.
+{{- /* `helm template` prints no notes. */}}
+{{- include "stele.warnings" . }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
