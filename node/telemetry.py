@@ -192,7 +192,7 @@ class Metrics:
         self._group_bytes.inc(size_bytes)
 
     def exposition(self, *, with_ledgers: bool) -> bytes:
-        """The text format of Prometheus, optionally without the series that name a ledger."""
+        """The text format of Prometheus, optionally without the series that name a ledger or principal."""
         return generate_latest(self.registry if with_ledgers else _WithoutLedgers(self.registry))
 
 
@@ -202,7 +202,7 @@ class _WithoutLedgers(Collector):
 
     def collect(self) -> Iterator[Metric]:
         for family in self._collector.collect():
-            if not any("ledger" in sample.labels for sample in family.samples):
+            if not any(sample.labels.keys() & {"ledger", "principal"} for sample in family.samples):
                 yield family
 
 

@@ -16,6 +16,7 @@ from node.access.aws_credentials import AwsCredentials
 from node.access.cluster_wide import ClusterWide
 from node.access.deletions import Deletions
 from node.access.erasure_switch import refuse_erasure
+from node.access.expiries import credential_readings
 from node.access.http_tls import HttpTls
 from node.access.node_requests import NodeRequests
 from node.access.people import People
@@ -390,6 +391,7 @@ class Services:
         yield series_reading(self.store, self.clocks.now_us())
         yield expiry_reading(self.expiry_pause.waiting())
         yield overdue_reading(self.expiring.overdue_s())
+        yield from credential_readings(self.registry, self.gate.certificate_ends_s, self.clocks.now_us())
         yield from health_readings(self.health.alarms(), self.expiry)
 
 

@@ -19,17 +19,21 @@ ADMIN_TOKEN = "secret"
 class ApiServer:
     def __init__(self, authority):
         self.port, self._tls = free_port(), ssl.create_default_context()
+        self.authority = authority
         authority.configure_trust(self._tls)
 
     def ask(self, method, path, manifest=None):
         """The status of a request by the user `admin`."""
+        return self.exchange(method, path, manifest)[0]
+
+    def exchange(self, method, path, manifest=None):
+        """As `ask`, with the body."""
         headers = {"Authorization": f"Bearer {ADMIN_TOKEN}", "Content-Type": "application/json"}
         connection = http.client.HTTPSConnection("127.0.0.1", self.port, context=self._tls, timeout=HANG_S)
         with closing(connection):
             connection.request(method, path, manifest and json.dumps(manifest), headers)
             response = connection.getresponse()
-            response.read()
-            return response.status
+            return response.status, response.read()
 
     def is_ready(self):
         try:
@@ -57,7 +61,9 @@ def control_plane(folder, *options):
         f"kube-apiserver --etcd-servers {etcd} --bind-address 127.0.0.1 --secure-port {api.port} "
         f"--tls-cert-file {tls} --tls-private-key-file {tls} --token-auth-file {tokens} "
         f"--service-account-key-file {key} --service-account-signing-key-file {key} "
-        "--service-account-issuer test --disable-admission-plugins ServiceAccount"
+        f"--service-account-issuer https://127.0.0.1:{api.port} "
+        f"--service-account-jwks-uri https://127.0.0.1:{api.port}/openid/v1/jwks "
+        "--disable-admission-plugins ServiceAccount"
     )
     with ExitStack() as running, (folder / "kubernetes.log").open("w") as log:
         for command in (database.split(), [*server.split(), *options]):

@@ -37,6 +37,24 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} alarms"
           action: "GET /readyz lists them"
+      - alert: SteleTokenExpiresSoon
+        expr: min by (job, principal, token) (stele_token_expiry_timestamp_seconds) - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The token {{ $labels.token }} of {{ $labels.principal }} expires within two weeks, or has expired"
+          action: "Replace the token, then revoke it (docs/operate/access.md, Renew a token)"
+      - alert: SteleCertificateExpiresSoon
+        expr: stele_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} for {{ $labels.use }}, or its authority, expires within two weeks, or has expired"
+          action: "Renew it (docs/operate/tls.md)"
+      - alert: SteleClientCertificateExpiresSoon
+        expr: max by (job, principal) (stele_client_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The client certificate of {{ $labels.principal }} expires within two weeks, or has expired"
+          action: "Issue another one with steled certificates client (docs/operate/tls.md)"
       - alert: SteleExpiryPaused
         expr: max by (job) (stele_expiry_paused_ledgers) > 0
         for: 5m
@@ -51,6 +69,14 @@ groups:
         annotations:
           summary: "A period of {{ $labels.series }} is open after its time"
           action: "Start the timer or CronJob of stele period rotate, and read its log"
+      # A node may have sent a backup that the job could not store.
+      - alert: SteleJobFailed
+        expr: kube_cronjob_status_last_schedule_time{cronjob=~".+-backup|.+-rotate-.+"} > (kube_cronjob_status_last_successful_time or kube_cronjob_created) unless kube_cronjob_status_active > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last job of {{ $labels.cronjob }} has failed"
+          action: "Read the log of its pod, and run the job again"
       - alert: SteleRotationStopped
         # systemd unloads a disabled timer, so its past is compared with the present.
         expr: count by (name, cronjob) ((max_over_time(node_systemd_unit_state{name=~"stele-rotate@.+timer", state="active"}[1d]) == 1 unless on (name) node_systemd_unit_state{state="active"} == 1) or avg_over_time(node_systemd_unit_state{name=~"stele-rotate@.+service", state="failed"}[1h]) > 0.5 or time() - (kube_cronjob_status_last_successful_time{cronjob=~".+-rotate-.+"} or kube_cronjob_created{cronjob=~".+-rotate-.+"}) > 86400)
@@ -273,6 +299,12 @@ groups:
         annotations:
           summary: "The comparison of ledger {{ $labels.ledger }} with its database has the result {{ $labels.result }}"
           action: "Keep the log of stele source compare, and find the cause before you reconcile"
+      - alert: SteleSourceBypassed
+        expr: increase(stele_source_bypasses_total[1h]) > 0 or (stele_source_bypasses_total > 0 unless stele_source_bypasses_total offset 1h)
+        labels: {severity: warning}
+        annotations:
+          summary: "A table of the source {{ $labels.instance }} was {{ $labels.cause }} outside the stream"
+          action: "Its log names the table: check that a known migration is the cause"
       - alert: SteleSourceCompareFailed
         expr: stele_compare_result{result=~"incomplete|failed"} == 1
         labels: {severity: warning}

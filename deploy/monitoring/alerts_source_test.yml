@@ -94,3 +94,17 @@ tests:
               action: "Keep the log of its pod, and find the cause before you reconcile"
       - {alertname: SteleSourceCompareJobFailed, eval_time: 50m, exp_alerts: []}
       - {alertname: SteleSourceCompareJobFailed, eval_time: 70m, exp_alerts: *failed}
+  - name: a resumption alerts without differences
+    interval: 5m
+    input_series:
+      - {series: 'stele_source_bypasses_total{instance="shop", cause="resumed"}', values: "1x60"}
+      - {series: 'stele_source_bypasses_total{instance="shop", cause="rewritten"}', values: "0x60"}
+    alert_rule_test:
+      - alertname: SteleSourceBypassed
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: shop, cause: resumed}
+            exp_annotations:
+              summary: "A table of the source shop was resumed outside the stream"
+              action: "Its log names the table: check that a known migration is the cause"
+      - {alertname: SteleSourceBypassed, eval_time: 2h, exp_alerts: []}

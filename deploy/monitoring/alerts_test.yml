@@ -408,3 +408,20 @@ tests:
             exp_annotations:
               summary: "A sync takes 400ms on n0"
               action: "If it leads, run stele cluster transfer. Check the volume (docs/runbooks/README.md, A disk is slow or hangs)"
+  - name: a backup job fails, and is repeated
+    interval: 5m
+    input_series:
+      - {series: 'kube_cronjob_created{cronjob="bank-backup"}', values: "0x20"}
+      - {series: 'kube_cronjob_status_last_schedule_time{cronjob="bank-backup"}', values: "1x20"}
+      - {series: 'kube_cronjob_status_active{cronjob="bank-backup"}', values: "1x4 0x15"}
+      - {series: 'kube_cronjob_status_last_successful_time{cronjob="bank-backup"}', values: "_x12 3600x8"}
+    alert_rule_test:
+      - {alertname: SteleJobFailed, eval_time: 20m, exp_alerts: []}
+      - alertname: SteleJobFailed
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: {severity: warning, cronjob: bank-backup}
+            exp_annotations:
+              summary: "The last job of bank-backup has failed"
+              action: "Read the log of its pod, and run the job again"
+      - {alertname: SteleJobFailed, eval_time: 70m, exp_alerts: []}

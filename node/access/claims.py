@@ -20,6 +20,9 @@ _VERIFICATION_CLAIMS = ("email_verified", "xms_edov")
 _TRUE = (True, "true", "True", "1")
 """Some providers send booleans as text."""
 
+_AUTH0_PROGRAM = re.compile(r"[A-Za-z0-9_-]+@clients")
+"""The subject that Auth0 gives to a program. It is not an address."""
+
 _STEP = re.compile(r'"([^"]+)"|([^.]+)')
 
 
@@ -35,6 +38,7 @@ def name_in(config: Config, *sources: Claims, may_be_program: bool = False) -> s
     name = _claim(sources, path)
     if not isinstance(name, str) or not is_provided(PERSON_PREFIX + name):
         raise TokenRefused(f"needs the claim {path!r}, with {PROVIDED_NAME_RULE}")
+    is_subject |= path == "sub" and _AUTH0_PROGRAM.fullmatch(name) is not None
     # The provider assigns a subject, even if it is an address.
     verdicts = None if is_subject else _verdicts(name, sources)
     if verdicts is not None and not all(verdicts):

@@ -18,8 +18,9 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from consensus.errors import CredentialsInvalid, CredentialsOutOfDate
-from consensus.wire.credentials import Reloaded, load_authority, load_certificate, read_certificate
+from consensus.wire.credentials import load_authority, load_certificate, read_certificate
 from node.config import Config
+from stele.key_files.reloaded import Reloaded
 
 _CIPHERS = "ECDHE+AESGCM:ECDHE+CHACHA20"
 """Cipher suites for TLS 1.2 with forward secrecy and authenticated encryption, which TLS 1.3 always has (RFC
@@ -81,6 +82,7 @@ class HttpTls:
             [each for each in (certificate, key, authority, client_authority) if each is not None],
             partial(_load, certificate, key, authority, client_authority, host),
             _check_dates,
+            invalid=CredentialsInvalid,
         )
 
     def server_context(self) -> ssl.SSLContext:
@@ -204,13 +206,15 @@ def expiry_s(certificate: Mapping[str, Any]) -> float:
     return _expires_s(certificate["notAfter"])
 
 
-def certified_principal(certificate: Mapping[str, Any], cluster: str) -> str | None:
+def certified_principal(
+    certificate: Mapping[str, Any], cluster: str, *, may_be_expired: bool = False
+) -> str | None:
     """The principal that a verified client certificate names.
 
     The certificate has the format of ssl.SSLSocket.getpeercert. None unless it names exactly one principal of
     this cluster, and if it has expired since the connection was made.
     """
-    if time() >= expiry_s(certificate):
+    if time() >= expiry_s(certificate) and not may_be_expired:
         return None
     prefix = principal_uri(cluster, "")
     names = certificate.get("subjectAltName", ())

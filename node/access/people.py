@@ -59,6 +59,10 @@ class KeyUnknown(TokenRefused):
     """The token may be signed with a key that is newer than the cached ones."""
 
 
+class TokenExpired(TokenRefused):
+    """The token states an expiry time that has passed."""
+
+
 class Person(NamedTuple):
     """What a verified token says. `name` and `groups` are principals; `warning` explains missing groups."""
 
@@ -116,7 +120,7 @@ class People:
         """
         return await self._with_keys(lambda: self.verify_known(token))
 
-    def verify_known(self, token: str) -> Person:
+    def verify_known(self, token: str, *, may_be_expired: bool = False) -> Person:
         """The person that a token or a session names now. Raises TokenRefused."""
         log_key = self._log_key()
         if self._keys is not self._provider.keys or self._used_log_key is not log_key:
@@ -125,11 +129,12 @@ class People:
         digest = sha256(token.encode()).digest()
         person = self._verified.get(digest)
         if person is None:
-            person = self._verify(token)
+            person = self._verify(token, may_be_expired)
             if len(self._verified) >= VERIFIED_MAX:
                 del self._verified[next(iter(self._verified))]
             self._verified[digest] = person
-        self._check_expiry(person.expires_at_s)
+        if not may_be_expired:
+            self._check_expiry(person.expires_at_s)
         return person
 
     def warning(self, token: str | None) -> str | None:
@@ -182,11 +187,11 @@ class People:
             await self._provider.fetch_again()
         return verify()
 
-    def _verify(self, token: str) -> Person:
+    def _verify(self, token: str, may_be_expired: bool) -> Person:
         signed, claims = _parsed(token)
         if signed.headers() == _SESSION_HEADER:
             return self._of_session(signed)
-        return self._person(claims, self._of_provider(signed, claims)[0])
+        return self._person(claims, self._of_provider(signed, claims, may_be_expired)[0])
 
     def _person(self, claims: Claims, stated: _Standard) -> Person:
         config = self._config
@@ -211,12 +216,16 @@ class People:
         # The last secret is the same for a key in a file and in hardware.
         return OctKey.import_key(secrets[-1]) if secrets else None
 
-    def _of_provider(self, signed: jws.CompactSignature, claims: Claims) -> tuple[_Standard, PublicKey]:
+    def _of_provider(
+        self, signed: jws.CompactSignature, claims: Claims, may_be_expired: bool = False
+    ) -> tuple[_Standard, PublicKey]:
         """The standard claims of a valid token, and the key that signed it. Raises TokenRefused."""
         if signed.headers()["alg"] not in ALGORITHMS:
             raise TokenRefused(f"must be signed with one of {', '.join(ALGORITHMS)}")
         # The claims come first, so that tokens for other services cause no fetch of keys.
         stated = self._standard(claims)
+        if not may_be_expired:
+            self._check_expiry(stated.exp)
         key_id = signed.headers().get("kid")
         keys = [each for each in self._provider.keys if key_id is None or each.kid == key_id]
         for each in keys:
@@ -236,7 +245,6 @@ class People:
             raise TokenRefused("is of another issuer than oidc_issuer")
         if self._audiences.isdisjoint(stated.audiences):
             raise TokenRefused("is for another audience than oidc_audiences")
-        self._check_expiry(stated.exp)
         if self._clock_us() / 1_000_000 + NOT_BEFORE_LEEWAY_S < stated.nbf:
             raise TokenRefused("is not valid yet: compare the clocks of provider and cluster")
         if "events" in claims:
@@ -245,7 +253,7 @@ class People:
 
     def _check_expiry(self, expires_at_s: float) -> None:
         if self._clock_us() / 1_000_000 >= expires_at_s:
-            raise TokenRefused("has expired: sign in again")
+            raise TokenExpired("has expired: sign in again")
 
 
 def _parsed(token: str) -> tuple[jws.CompactSignature, Claims]:

@@ -118,7 +118,7 @@ class Provider:
             connector=aiohttp.TCPConnector(ssl=self._tls, force_close=True),
             timeout=aiohttp.ClientTimeout(total=REQUEST_TIMEOUT_S),
             cookie_jar=aiohttp.DummyCookieJar(),
-            headers={"Accept": "application/json", "Accept-Encoding": "identity"},
+            headers={"Accept": "application/json, application/jwk-set+json", "Accept-Encoding": "identity"},
             auto_decompress=False,
         ) as self._session:
             while True:

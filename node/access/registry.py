@@ -143,7 +143,7 @@ class Registry:
         self._catch_up()
         return self._grants
 
-    def authenticated(self, token: str) -> Principal | None:
+    def authenticated(self, token: str, *, may_be_expired: bool = False) -> Principal | None:
         """The principal of a token; None if it is invalid, expired or revoked."""
         self._catch_up()
         digest = token_hash(token)
@@ -154,7 +154,7 @@ class Registry:
                 return None
             holder = self._holders[digest] = self.principal(known.principal), parse_time(known.expires_at)
         principal, expires_at_us = holder
-        return principal if self._clock_us() < expires_at_us else None
+        return principal if may_be_expired or self._clock_us() < expires_at_us else None
 
     def valid_token(self, key_id: str) -> Token | None:
         """The token with this key id; None if it is unknown, expired or revoked."""
@@ -163,9 +163,11 @@ class Registry:
             return None
         return known
 
-    def is_void(self, key_id: str) -> bool:
+    def is_void(self, key_id: str, *, may_be_expired: bool = False) -> bool:
         """Whether the token with this key id is known to be expired or revoked."""
-        return key_id in self.tokens() and self.valid_token(key_id) is None
+        if (known := self.tokens().get(key_id)) is None:
+            return False
+        return known.revoked if may_be_expired else self.valid_token(key_id) is None
 
     def principal(self, name: str) -> Principal:
         """A principal with its grants, if any."""

@@ -20,7 +20,7 @@ from node.console.as_of import AsOf, parse_as_of
 from node.console.contents import preview
 from node.console.csv_files import query_csv
 from node.console.own_api import OwnApi, Refused, address
-from node.console.pages import FORM, HTML, ROOT, check_own_form, page, show_of_ledger
+from node.console.pages import FORM, HTML, ROOT, check_own_form, page, render
 from node.console.sign_in import read_form
 from node.problems import Problem
 from stele.query.syntax.tokens import first_word, may_change
@@ -63,7 +63,7 @@ class StatementQuery(Query, kw_only=True, frozen=True):
 @page
 async def show_query(call: Call, query: StatementQuery, api: OwnApi) -> web.Response:
     """Show the query editor, without running a statement."""
-    return await _show(call, api, query.statement)
+    return await _show(await _surroundings(call, api), query.statement)
 
 
 @ROUTES(
@@ -81,13 +81,13 @@ async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
     """Run or explain a statement, and show the rows or send them as CSV."""
     check_own_form(call)
     # Refuse unknown senders before their form is read, which may be large.
-    await api.get(call, "access", "whoami")
+    surroundings = await _surroundings(call, api)
     form = await read_form(call, bodies)
     statement, parameters = form.get("statement", ""), form.get("parameters", "").strip()
     (ledger,) = call.names
     typed = form.get("as_of", "").strip()
     seconds = form.get("timeout_s", "").strip()
-    show = partial(_show, call, api, statement, parameters, typed, seconds)
+    show = partial(_show, surroundings, statement, parameters, typed, seconds)
     if seconds and not _SECONDS.fullmatch(seconds):
         return await show(refused=_NO_SECONDS)
     timeout_s = float(seconds) if seconds else None
@@ -119,9 +119,21 @@ async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
     return await show(answer=answer, as_of=as_of, took_ms=took_ms, is_read=is_read)
 
 
+async def _surroundings(call: Call, api: OwnApi) -> dict[str, Any]:
+    """The page around the editor. It is read first, because a statement may outlast the session."""
+    (ledger,) = call.names
+    reader = await api.get(call, "access", "whoami")
+    tables = await api.get(call, "ledgers", ledger, "tables")
+    return {
+        "reader": reader,
+        "ledger": ledger,
+        "described": await api.get(call, "ledgers", ledger),
+        "tables": [each["name"] for each in tables["tables"] if each["state"] == "active"],
+    }
+
+
 async def _show(
-    call: Call,
-    api: OwnApi,
+    surroundings: dict[str, Any],
     statement: str,
     parameters: str = "",
     typed: str = "",
@@ -133,13 +145,10 @@ async def _show(
     took_ms: float = 0.0,
     is_read: bool = False,
 ) -> web.Response:
-    (ledger,) = call.names
-    tables = await api.get(call, "ledgers", ledger, "tables")
-    return await show_of_ledger(
-        call,
-        api,
+    rendering = partial(
+        render,
         "query.html",
-        tables=[each["name"] for each in tables["tables"] if each["state"] == "active"],
+        **surroundings,
         statement=statement,
         parameters=parameters,
         typed=typed,
@@ -150,6 +159,7 @@ async def _show(
         took_ms=took_ms,
         is_read=is_read,
     )
+    return await on_thread(rendering)
 
 
 def _table(answered: bytes) -> dict[str, Any]:

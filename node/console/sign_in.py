@@ -14,7 +14,7 @@ from node.api.edge.parameters import Query, RawQuery
 from node.api.edge.route import Call, Routes
 from node.config import Config
 from node.console import code_flow
-from node.console.cookies import TOKEN_LENGTH_MAX, store_token
+from node.console.cookies import TOKEN_LENGTH_MAX, store_token, stored_token
 from node.console.own_api import OwnApi, Refused
 from node.console.pages import FORM, HTML, ROOT, SIGN_IN, check_own_form, page, redirect, render
 from node.problems import Problem
@@ -33,7 +33,9 @@ class SignInQuery(Query, kw_only=True, frozen=True):
 @page
 async def show_sign_in(call: Call, query: SignInQuery, config: Config) -> web.Response:
     """Show the sign-in page."""
-    return _sign_in_page(config, _own_page(query.next))
+    has_ended = stored_token(call) and call.raw_path != SIGN_IN
+    reason = Problem("unauthenticated", "Your session has ended. Sign in to continue.") if has_ended else None
+    return _sign_in_page(config, _own_page(query.next), refused=reason)
 
 
 @ROUTES(

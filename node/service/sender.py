@@ -21,7 +21,7 @@ class Sender(Protocol):
         """What the request has read, if the node keeps a log of reads."""
 
     async def check(self) -> None:
-        """Authenticate the sender again. Raises an error if its access has ended."""
+        """Authenticate the sender again. Raises an error after a revocation, but not after an expiry."""
 
     def unless_gone(self) -> AbstractAsyncContextManager[None]:
         """Cancel read-only work when the sender leaves. Raises Problem (client-gone) then."""

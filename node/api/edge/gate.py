@@ -17,9 +17,9 @@ import structlog
 from consensus.errors import NotLeader, ReadFailed
 from consensus.replica import Replica
 from node.access.claims import TokenRefused
-from node.access.http_tls import certified_principal
+from node.access.http_tls import certified_principal, expiry_s
 from node.access.node_requests import HARDWARE_MAC, SCHEME, NodeRequests
-from node.access.people import People
+from node.access.people import People, TokenExpired
 from node.access.rate_limit import RateLimit
 from node.access.registry import Registry
 from node.access.roles import (
@@ -47,6 +47,8 @@ from stele.format.api_token import is_sign_in_token
 
 DENIALS_WAITING_MAX = 64
 """Requests with credentials unknown to this node that may wait for the leader's check at the same time."""
+
+CERTIFICATES_NOTED_MAX = 1_024
 
 _log = structlog.get_logger("node.access")
 
@@ -90,6 +92,8 @@ class Gate:
         self._forwarder = forwarder
         self._rate_limit = RateLimit(config.requests_per_s)
         self._in_progress = Shares()
+        self.certificate_ends_s: dict[str, float] = {}
+        """When the last client certificate of each principal expires."""
         self._asking = 0
         self._has_heard = False
         """Whether a leader has confirmed since the start that there is no access control."""
@@ -155,6 +159,8 @@ class Gate:
             return None
         try:
             person = await self._people.verify(token)
+        except TokenExpired as refusal:
+            raise _expired(f"the sign-in token {refusal}") from refusal
         except TokenRefused as refusal:
             raise Problem("unauthenticated", f"the sign-in token {refusal}", headers=_CHALLENGE) from refusal
         return self._registry.person(person.name, person.groups)
@@ -293,7 +299,7 @@ class Gate:
             call.principal = principal or NOBODY
             return
         if principal is None:
-            raise self._unauthenticated()
+            raise self._unauthenticated(call)
         call.principal = principal
         ledger = None if route.scope == "cluster" else call.names[0]
         table = call.named("table") if route.scope == "table" else None
@@ -322,11 +328,12 @@ class Gate:
         scheme, _, credentials = header.partition(" ")
         if scheme.lower() == "bearer":
             token = credentials.strip()
-            return self._registry.authenticated(token) or self._known_person(token)
+            holder = self._registry.authenticated(token, may_be_expired=call.may_be_expired)
+            return holder or self._known_person(call, token)
         if scheme == SCHEME:
-            if self._registry.is_void(call.header(FORWARDED_KEY) or ""):
+            if self._registry.is_void(call.header(FORWARDED_KEY) or "", may_be_expired=call.may_be_expired):
                 return None  # The node that checked the signature did not know this yet.
-            expires = call.header(FORWARDED_EXPIRY) or ""
+            expires = "" if call.may_be_expired else call.header(FORWARDED_EXPIRY) or ""
             if expires.isascii() and expires.isdecimal() and time() >= float(expires):
                 return None
             signed = call if (request := carried(call)) is None else request.carrier
@@ -336,12 +343,12 @@ class Gate:
             return None if name is None else _WITH_LOG_KEY.get(name) or self._named(name)
         return None
 
-    def _known_person(self, token: str) -> Principal | None:
+    def _known_person(self, call: Call, token: str) -> Principal | None:
         """The person of a sign-in token that a cached key has signed."""
         if not self._people.is_enabled or not is_sign_in_token(token):
             return None
         try:
-            person = self._people.verify_known(token)
+            person = self._people.verify_known(token, may_be_expired=call.may_be_expired)
         except TokenRefused:
             return None
         return self._registry.person(person.name, person.groups)
@@ -349,8 +356,15 @@ class Gate:
     def _certified(self, call: Call) -> Principal | None:
         """The principal that the client certificate names."""
         certificate = cast(Connection, call.request.protocol).certificate
-        name = None if certificate is None else certified_principal(certificate, self._cluster)
-        return None if name is None else self._named(name)
+        if certificate is None:
+            return None
+        name = certified_principal(certificate, self._cluster, may_be_expired=call.may_be_expired)
+        if name is None:
+            return None
+        self.certificate_ends_s[name] = expiry_s(certificate)
+        if len(self.certificate_ends_s) > CERTIFICATES_NOTED_MAX:
+            del self.certificate_ends_s[next(iter(self.certificate_ends_s))]
+        return self._named(name)
 
     def allows(self, name: str, permission: Permission, ledger: str, table: str) -> bool:
         """Whether a principal, who need not be the sender, has the permission on a table now."""
@@ -367,8 +381,12 @@ class Gate:
         if self._has_first_token and not self.is_open and not self._registry.tokens():
             raise Problem("starting", _STILL_STARTING)
 
-    def _unauthenticated(self) -> Problem:
-        """The 401 answer, which does not reveal what is wrong with the credentials."""
+    def _unauthenticated(self, call: Call) -> Problem:
+        """The 401 answer. Only the holder of an expired token learns what is wrong with the credentials."""
+        token = bearer_token(call) or ""
+        holder = self._registry.authenticated(token, may_be_expired=True)
+        if holder is not None and self._registry.authenticated(token) is None:
+            return _expired(f"the API token has expired: replace it with stele token create {holder.name}")
         detail = "send a valid API token: Authorization: Bearer stele_…"
         if self._people.is_enabled:
             detail += ", or a JSON Web Token of the sign-in provider"
@@ -377,6 +395,10 @@ class Gate:
                 return Problem("starting", _STILL_STARTING)
             detail = "there is no API token yet; make the first one on a node's host, with steled token"
         return Problem("unauthenticated", detail, headers=_CHALLENGE)
+
+
+def _expired(detail: str) -> Problem:
+    return Problem("unauthenticated", detail, headers=_CHALLENGE, rule="expired")
 
 
 def too_fast(call: Call) -> Problem:

@@ -53,6 +53,7 @@ class Call:
         "is_legacy_repeat",
         "is_postgres",
         "ledger_id",
+        "may_be_expired",
         "method",
         "names",
         "principal",
@@ -86,6 +87,9 @@ class Call:
 
         self.principal = ANONYMOUS
         """The sender, set by node.api.edge.gate."""
+
+        self.may_be_expired = False
+        """Whether its statement is running, which only a revocation stops, not the credentials' expiry."""
 
         self.counted_for: str | None = None
         """The principal among whose requests in progress this one counts."""

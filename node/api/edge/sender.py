@@ -66,6 +66,7 @@ class HttpSender(Sender):
         return self.call.read_notes
 
     async def check(self) -> None:
+        self.call.may_be_expired = True
         await self.authenticate(self.call)
 
     def unless_gone(self) -> AbstractAsyncContextManager[None]:

@@ -243,6 +243,22 @@ function keepFresh() {
   }, 1000 * Number(place.dataset.freshS));
 }
 
+// --- drafts -------------------------------------------------------------------------------------
+
+// A statement that is sent after the session has ended leads to the sign-in page, and then to an empty editor.
+function keepDraft() {
+  const [editor, reader] = [document.querySelector("#statement")?.form, document.querySelector("form.reader")];
+  reader?.addEventListener("submit", () => sessionStorage.removeItem("draft"));
+  if (!editor || !reader) return;
+  const owner = `${editor.action} ${reader.querySelector("span").textContent}`;
+  const draft = JSON.parse(sessionStorage.getItem("draft"));
+  sessionStorage.removeItem("draft");
+  if (draft?.owner === owner && !editor.elements.statement.value) {
+    for (const [name, value] of draft.fields) editor.elements[name].value = value;
+  }
+  editor.addEventListener("submit", () => sessionStorage.setItem("draft", JSON.stringify({ owner, fields: [...new FormData(editor)] })));
+}
+
 // --- keys ---------------------------------------------------------------------------------------
 
 document.addEventListener("keydown", (event) => {
@@ -264,3 +280,4 @@ skipSignIn();
 keepFresh();
 showTrust();
 checkBadges();
+keepDraft();

@@ -39,6 +39,9 @@ class ConstraintViolation(Invalid):
 class Unauthenticated(SteleError):
     """The cluster has access control, and the client sent no valid API token."""
 
+    awaits_renewal = False
+    """Whether the token has expired, and came from a function or file that may give a new one later."""
+
 
 class Forbidden(SteleError):
     """The principal lacks a permission, which problem.permission names."""

@@ -37,6 +37,14 @@ class DatabaseDown(SideDown):
     side = "database"
 
 
+def _is_temporary(error: SteleError) -> bool:
+    if any(isinstance(each, Unauthenticated) and each.awaits_renewal for each in (error, error.__cause__)):
+        return True
+    # A proxy's refusal of a write is also OutcomeUnknown, and so Unavailable.
+    is_refused = isinstance(error, Invalid | Unauthenticated | Forbidden)
+    return error.retryable or (not is_refused and isinstance(error, Unavailable | ServerFailed))
+
+
 async def retrying(
     attempt: Callable[[], Awaitable[Result]],
     metrics: RunMetrics,
@@ -53,9 +61,7 @@ async def retrying(
         try:
             return await attempt()
         except SteleError as error:
-            # A proxy's refusal of a write is also OutcomeUnknown, and so Unavailable.
-            is_refused = isinstance(error, Invalid | Unauthenticated | Forbidden)
-            if not error.retryable and (is_refused or not isinstance(error, Unavailable | ServerFailed)):
+            if not _is_temporary(error):
                 raise
             if failed_at != position():
                 failed_at = position()

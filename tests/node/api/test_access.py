@@ -86,6 +86,7 @@ def no_good(node: Guarded) -> dict[str, str | None]:
         "unknown": f"Bearer {new_token()}",
         "wrong secret": f"Bearer {node.admin[:-4]}0000",
         "expired": f"Bearer {expired}",
+        "wrong secret of an expired token": f"Bearer {expired[:-8]}00000000",
         "revoked": f"Bearer {revoked}",
         "no token": "Bearer admin",
         "other scheme": f"Basic {node.admin}",
@@ -117,7 +118,9 @@ def test_credentials_that_do_not_count(node: Guarded, no_good: dict[str, str | N
         answer = node.ask(route.method, target(route) + "?nonsense=1", b"{", headers)
         assert (answer.status, answer.slug) == (401, "unauthenticated"), what
         assert answer.headers["WWW-Authenticate"] == 'Bearer realm="stele"'
-        answers.append({**answer.json, "request_id": ""})
+        assert ("expired" in answer.json["detail"]) == (what == "expired")
+        if what != "expired":
+            answers.append({**answer.json, "request_id": ""})
     assert all(answer == answers[0] for answer in answers)
     assert node.journals() == before
 

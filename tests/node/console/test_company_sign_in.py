@@ -85,6 +85,30 @@ async def test_a_person_with_many_groups_signs_in_and_out(node, provider, monkey
         await page.wait_for_url(node.url + "/console")
 
 
+async def test_a_statement_survives_the_end_of_the_session(node, provider, monkeypatch):
+    editor, people = node.url + "/console/ledgers/shop/query", node.node.services.people
+    statement = "SELECT *\nFROM cars WHERE a = ?"
+    async with started_browser() as browser:
+        page = await browser.new_page()
+
+        async def sign_in(hours):
+            await page.fill("#token", provider.token(groups=["sales"], exp=time.time() + hours * 3600))
+            await page.keyboard.press("Enter")
+            await page.wait_for_url(editor)
+
+        await page.goto(editor)
+        await sign_in(1)
+        await page.fill("#statement", statement)
+        await page.fill("#parameters", '"Zoe"')
+        monkeypatch.setattr(people, "_clock_us", lambda: (time.time() + 7200) * 1e6)
+        await page.get_by_role("button", name="Run").click()
+        await page.wait_for_selector(".sign-in [role=alert]")
+        await sign_in(3)
+        assert await page.input_value("#statement") == statement
+        await page.get_by_role("button", name="Run").click()
+        assert "Zoe" in await page.inner_text("#result")
+
+
 def begin(node, following=DOCUMENT):
     """The parameters for the provider, and the cookie, of a browser behind a proxy with TLS."""
     headers = {"Origin": "https://stele.test", "Host": "stele.test"}

@@ -637,6 +637,8 @@ class Transport:
             # The problem may be of this node alone: partitioned, or removed from the cluster.
             self.route.failed(url, time.monotonic())
         error = error_of(problem)
+        if isinstance(error, Unauthenticated):
+            error.awaits_renewal = self.may_renew(error) and problem.rule == "expired"
         error.ledger_id = response.headers.get(LEDGER_ID)
         after_s = retry.retry_after_s(response.headers.get("Retry-After"))
         if error.retryable and after_s is not None and problem.slug not in _PASSES_SOON:
