@@ -185,6 +185,7 @@ class ProblemDocument(msgspec.Struct, kw_only=True, omit_defaults=True, rename={
     position: int | UnsetType = UNSET
     table: str | UnsetType = UNSET
     constraint: str | UnsetType = UNSET
+    duplicate: str | UnsetType = UNSET
 
 
 class Members(TypedDict, total=False):
@@ -206,6 +207,7 @@ class Members(TypedDict, total=False):
     position: int | UnsetType
     table: str | UnsetType
     constraint: str | UnsetType
+    duplicate: str | UnsetType
 
 
 class Problem(Exception):

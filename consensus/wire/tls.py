@@ -17,7 +17,8 @@ from pathlib import Path
 from typing import Any
 
 from consensus.errors import CredentialsInvalid, CredentialsOutOfDate, IdentityRefused
-from consensus.wire.credentials import Reloaded, load_authority, load_certificate
+from consensus.wire.credentials import load_authority, load_certificate
+from stele.key_files.reloaded import Reloaded
 
 _PREFIX = "urn:stele:"
 _OUT_OF_DATE = (9, 10)
@@ -74,6 +75,7 @@ class MutualTls:
         self._contexts = Reloaded(
             (files.certificate, files.key, files.authority),
             partial(_load, files, member_uri(cluster, node_id)),
+            invalid=CredentialsInvalid,
         )
 
     def server_context(self) -> ssl.SSLContext:

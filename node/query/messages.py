@@ -186,6 +186,7 @@ class Refusal(msgspec.Struct, frozen=True, tag=True):
     position: int | UnsetType = UNSET
     table: str | UnsetType = UNSET
     constraint: str | UnsetType = UNSET
+    duplicate: str | UnsetType = UNSET
 
 
 encode = msgspec.msgpack.encode

@@ -75,7 +75,11 @@ def with_sqlstate(refusal: Refusal, error: Exception) -> Refusal:
         return replace(refusal, sqlstate=error.sqlstate, position=error.at + 1 if error.at else UNSET)
     if isinstance(error, Violation):
         refusal = replace(
-            refusal, table=error.table, constraint=error.constraint or UNSET, field=error.column or UNSET
+            refusal,
+            table=error.table,
+            constraint=error.constraint or UNSET,
+            field=error.column or UNSET,
+            duplicate=error.duplicate or UNSET,
         )
     return replace(refusal, sqlstate=error.sqlstate) if isinstance(error, Failed) else refusal
 

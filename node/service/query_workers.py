@@ -144,6 +144,7 @@ class QueryWorkers:
                 position=found.position,
                 table=found.table,
                 constraint=found.constraint,
+                duplicate=found.duplicate,
             )
         return found
 

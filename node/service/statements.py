@@ -7,6 +7,7 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import NamedTuple
 
 from msgspec import UNSET
@@ -212,7 +213,7 @@ class Statements:
     def _in_transaction(self, transaction: Transaction, ask: StatementRequest) -> StatementRequest:
         if ask.postgres is None:
             return ask
-        transaction.postgres_now_us = transaction.postgres_now_us or self.writer.stamps.now_us()
+        transaction.postgres_now_us = transaction.postgres_now_us or ask.now or self.writer.stamps.now_us()
         return replace(ask, now=transaction.postgres_now_us)
 
     async def run_in(self, sender: Sender, transaction: Transaction, ask: StatementRequest) -> Done:
@@ -260,11 +261,25 @@ class Statements:
         check_permissions(sender.principal, transaction)
         if ask.postgres is not None:
             _check_write_once(transaction, found.writes)
+            if transaction.replayed_seq is None:
+                self._check_moves(ask.ledger, found.writes)
         with nullcontext() if ask.postgres is None else transaction.unless_full():
             for each in found.writes:
                 transaction.write(each.table, each.key, each.document)
             _record(transaction, ask, found)
         return found
+
+    def _check_moves(self, ledger: str, writes: Sequence[Write]) -> None:
+        """Raise Problem if a row leaves a hold. A new primary key is a delete that a put follows."""
+        moves = [(old, new) for old, new in pairwise(writes) if old.document is None and new.document]
+        if not moves:
+            return
+        table, store = moves[0][0].table, self.views.store
+        for hold in store.table_rules(ledger, store.table_rules(ledger, table).table_id).holds:
+            if any(hold.covers(old.key) and not hold.covers(new.key) for old, new in moves):
+                raise Problem(
+                    "held", f"a row of {table} is under a hold, so its primary key cannot change", table=table
+                )
 
     async def commit(self, sender: Sender, ask: StatementRequest, wanted: Commit) -> Done:
         """Run a statement, and commit its writes as one block.

@@ -58,6 +58,12 @@ WRITTEN = [
     [f"SELECT relname {PUBLIC} AND relname = ANY($1) ORDER BY 1", '{accounts,"Free\'s",NULL}'],
     [f"SELECT relname {PUBLIC} AND relname = $1", "x' OR true --"],
     [
+        "SELECT udt_name::regtype, upper(udt_name)::regtype, ('\"pg_catalog\".\"' || udt_name || '\"')::regtype, "
+        "('\"' || table_catalog || '\".public.' || table_name)::regclass FROM information_schema.columns "
+        "WHERE table_name = 'accounts' ORDER BY ordinal_position"
+    ],
+    ["""SELECT '"pg_catalog"."int4"'::regtype, 'PG_CATALOG."text"[]'::regtype, '"char"'::regtype"""],
+    [
         "SELECT to_regclass('\"Free''s\"'), to_regclass('nothing'), to_regtype('integer[]'), 'varchar'::regtype"
     ],
     [

@@ -179,7 +179,28 @@ ZONES = [
     [Bind("", "s", [], [b"2026-01-01"], [1]), Execute(), Bind("", "s", [1], [bytes(8)]), Execute(), Sync()],
     [Parse("", "SELECT $1::timestamptz"), Bind("", "", [], [b"1800-01-01"], [1]), Execute(), Sync()],
 ]
+FAILING_CURSOR = "DECLARE h CURSOR WITH HOLD FOR SELECT 1 / (g - 20000) FROM generate_series(1, 20000) g"
+LATE_ROWS = [
+    *("CREATE TABLE a (id int)", f"BEGIN; INSERT INTO a VALUES (1); {FAILING_CURSOR}", "COMMIT"),  # noqa: S608
+    *("TABLE a", "FETCH h", FAILING_CURSOR, "FETCH h"),
+    "BEGIN; DECLARE c CURSOR FOR SELECT t, ARRAY[t] FROM "
+    "(VALUES ('2026-07-01 12:00Z'::timestamptz), (NULL)) v (t)",
+    "SET TIME ZONE 'Asia/Tokyo'; FETCH ALL c; COMMIT",
+]
+FULL_PART = ", ".join(f"({n})" for n in range(1000))
+UPSERT = f"INSERT INTO b VALUES {FULL_PART}, (%s) ON CONFLICT (id) DO UPDATE SET v = 1"  # noqa: S608
+PARTS = [
+    *("CREATE TABLE a (id int, seen timestamptz)", "CREATE TABLE b (id int PRIMARY KEY, v int)"),
+    "SET client_min_messages = warning; SET stele.commit_in_parts = on",
+    "BEGIN; INSERT INTO a SELECT g, now() FROM generate_series(1, 600) g",
+    "INSERT INTO b SELECT g FROM generate_series(1, 600) g",
+    "DELETE FROM a WHERE seen <> now(); CREATE TABLE c (id int)",
+    "SELECT count(*) FROM a WHERE seen = now(); END",
+    *("DELETE FROM a WHERE seen < now()", UPSERT % 0, "SELECT count(*) FROM b", UPSERT % 1000),
+]
 CONVERSATIONS = {
+    "late rows": LATE_ROWS,
+    "parts": PARTS,
     "session": SESSION,
     "ledger": LEDGER,
     "cursors": CURSORS,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from functools import partial
 from typing import Annotated, TypeVar
@@ -37,7 +38,7 @@ from stele.query.postgres import tokens as postgres_tokens
 from stele.query.syntax.tokens import may_change
 from stele.query.values.parameters import exact_request
 from stele.wire.documents import QueryRows
-from stele.wire.postgres import DEFAULT_ZONE, DIALECT, USER_HEADER, Description, TextRows
+from stele.wire.postgres import DEFAULT_ZONE, DIALECT, NOW_HEADER, USER_HEADER, Description, TextRows
 from stele.wire.query_time import PROGRESS
 from storage.commands import SignedOperation
 
@@ -146,7 +147,7 @@ async def post_query(
         digest = b"" if repeat_key is None else request_digest(call, canonical)
         signed, context = signatures_of(asked.signed), sent_context(call)
         wanted = Commit(call.names[0], query.wanted_ledger, signed, repeat_key, digest, context)
-        ask = msgspec.structs.replace(ask, now=asked.now_us, new_keys=asked.new_keys)
+        ask = msgspec.structs.replace(ask, now=ask.now or asked.now_us, new_keys=asked.new_keys)
         return answer_rows(await statements.commit(sender, ask, wanted), in_lines=in_lines)
     view = await views.view(call.reading(query))
     if isinstance(query.as_of, str):
@@ -227,6 +228,9 @@ def ask_of(call: Call, body: QueryBody, timeout_s: float | None = None) -> State
         Postgres(body.parameter_types, body.time_zone or DEFAULT_ZONE) if body.dialect == DIALECT else None
     )
     stated = unquote(call.request.headers.get(USER_HEADER, "")).replace("\0", "")
+    now_us = None if postgres is None else call.request.headers.get(NOW_HEADER)
+    if now_us is not None and not re.fullmatch("[1-9][0-9]{0,15}", now_us):
+        raise Problem("invalid-header", f"{NOW_HEADER} must be a time in microseconds since 1970")
     return StatementRequest(
         body.statement,
         list(body.parameters),
@@ -234,6 +238,7 @@ def ask_of(call: Call, body: QueryBody, timeout_s: float | None = None) -> State
         strict=body.strict,
         types=body.types or None,
         postgres=postgres,
+        now=None if now_us is None else int(now_us),
         timeout_s=timeout_s,
         user=stated if stated and call.principal.name == ANONYMOUS.name else call.principal.name,
         ledger=call.names[0],

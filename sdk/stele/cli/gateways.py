@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import re
 import socket
-import ssl
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -21,11 +20,9 @@ from stele.client import Client
 from stele.client.limits import TIMEOUT_S_DEFAULT
 from stele.client.transport.credentials import TokenSource
 from stele.client.trust.memory import InProcessMemory
-from stele.common.text import NotText
 from stele.format.errors import InvalidName
 from stele.format.names import check_ledger_name, check_table_name
 from stele.gateway.limits import CONNECTIONS_MAX_DEFAULT
-from stele.key_files.pem import openssl_file
 from stele.receiver import limits as receiver_limits
 from stele.receiver.records import TIME_FIELDS, UID_FIELD, KeyRules
 from stele.runner.listening import TlsMissing
@@ -52,6 +49,7 @@ def postgres(
         int, Parameter(env_var="STELE_GATEWAY_CONNECTIONS_MAX")
     ] = CONNECTIONS_MAX_DEFAULT,
     commit_in_parts: Annotated[bool, Parameter(env_var="STELE_GATEWAY_COMMIT_IN_PARTS")] = False,
+    cosigned: Annotated[bool, Parameter(env_var="STELE_GATEWAY_COSIGNED")] = False,
     metrics_listen: Annotated[str | None, Parameter(env_var="STELE_GATEWAY_METRICS_LISTEN")] = None,
     endpoints: Annotated[str, Parameter(env_var="STELE_ENDPOINTS")] = ENDPOINTS_DEFAULT,
     policy: Annotated[Path | None, Parameter(env_var="STELE_POLICY")] = None,
@@ -77,12 +75,14 @@ def postgres(
     commit_in_parts
         Begin every connection with stele.commit_in_parts = on. A transaction with CREATE,
         ALTER or DROP, or beyond the limits of a transaction, is then not atomic.
+    cosigned
+        Begin every connection with stele.cosigned = on, so that its reads are verified. Needs --policy.
     metrics_listen
         Serve Prometheus metrics at this HOST:PORT.
     endpoints
         Addresses of one or more nodes, separated by commas.
     policy
-        A trust policy. It verifies receipts, and the reads of connections that SET stele.cosigned = on.
+        A trust policy. It verifies receipts, and cosigned reads.
     verifier_key
         Key of the log, which verifies receipts without a policy.
     ca_file
@@ -93,8 +93,11 @@ def postgres(
     with needing_extra("gateway"):
         import uvloop
 
+        from stele.cli.server_tls import ServerTls
         from stele.gateway.server import Gateway
     _check_listener(connections_max, tls_certificate_file, tls_key_file)
+    if cosigned and policy is None:
+        raise UsageError("--cosigned needs --policy")
     connection = Connection(policy=policy, verifier_key=verifier_key, ca_file=ca_file)
     trust, cluster_tls = connection.trust(first_use=True), connection.tls()
     # A key that is trusted on first use must not outlive its ledger.
@@ -112,14 +115,17 @@ def postgres(
         )
 
     client_of(None, {})  # Raises Invalid for malformed endpoints.
-    tls = _server_tls(tls_certificate_file, tls_key_file, "postgresql")
+    tls = ServerTls(tls_certificate_file, tls_key_file, "postgresql") if tls_certificate_file else None
     gateway = Gateway(
         client_of,
-        tls,
+        tls.context if tls else None,
         has_policy=policy is not None,
         connections_max=connections_max,
         commits_in_parts=commit_in_parts,
+        is_cosigned=cosigned,
     )
+    if tls:
+        tls.export_expiry(gateway.metrics.registry, "gateway")
     logging.basicConfig(format="stele: %(message)s")
     serving = _serve(gateway, listen, "127.0.0.1:5432")
     uvloop.run(run_until_stopped(serving, gateway.metrics, metrics_listen, once=False))
@@ -197,6 +203,7 @@ def logs(
     with needing_extra("logs"):
         import uvloop
 
+        from stele.cli.server_tls import ServerTls
         from stele.receiver.allocator import release_large_buffers
         from stele.receiver.destination import Destination
         from stele.receiver.server import Receiver
@@ -221,9 +228,11 @@ def logs(
             endpoints, token=token, tls=cluster_tls, timeout_s=timeout_s, typed=False, batch_writes=False
         )
 
-    tls = _server_tls(tls_certificate_file, tls_key_file, "http/1.1")
+    tls = ServerTls(tls_certificate_file, tls_key_file, "http/1.1") if tls_certificate_file else None
     destination = Destination(client_of, ledger, table, is_series=series)
-    receiver = Receiver(destination, rules, tls, connections_max=connections_max)
+    receiver = Receiver(destination, rules, tls.context if tls else None, connections_max=connections_max)
+    if tls:
+        tls.export_expiry(receiver.metrics.registry, "receiver")
     logging.basicConfig(format="stele: %(message)s")
     release_large_buffers()
     serving = _serve(receiver, listen, "127.0.0.1:4318")
@@ -251,20 +260,3 @@ async def _serve(gateway: Gateway | Receiver, listen: str, example: str) -> None
     host, port = server.sockets[0].getsockname()[:2]
     complain(f"listening on {f'[{host}]' if ':' in host else host}:{port}")
     await gateway.serve(server)
-
-
-def _server_tls(certificate_file: Path | None, key_file: Path | None, protocol: str) -> ssl.SSLContext | None:
-    if certificate_file is None:
-        return None
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
-    context.set_alpn_protocols([protocol])
-    try:
-        with openssl_file(certificate_file) as certificate, openssl_file(key_file or certificate_file) as key:
-            # An empty password, because OpenSSL would prompt for that of an encrypted key.
-            context.load_cert_chain(certificate, key, password="")
-    except (OSError, NotText) as error:
-        raise InputError(
-            f"{certificate_file} is not a PEM certificate with an unencrypted private key: {error}"
-        ) from error
-    return context

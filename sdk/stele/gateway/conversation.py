@@ -80,6 +80,7 @@ class Conversation:
             except EXPECTED as error:
                 refusal = self._session.transactions.committed.explain(refusal_of(error, self._offset))
                 if refusal.sqlstate == _UNAUTHENTICATED:  # A pool must replace the connection.
+                    self._session.cancellation.is_committing = False  # A refusal is a known outcome.
                     raise Fatal(refusal.sqlstate, str(refusal), **refusal.fields) from error
                 self._metrics.count_error(refusal.sqlstate)
                 self._described, skips = None, kind not in "QSF"
@@ -174,6 +175,7 @@ class Conversation:
         await self._registry.close_portal("")
         statements = split(text)
         if not statements:
+            await self._session.ping()
             await self._end_implicit()
             self._channel.send(pg.EmptyQueryResponse())
         for offset, each in statements[1:]:  # The first one fails before anything has run.
@@ -275,10 +277,12 @@ class Conversation:
         if described is not None and described is not portal:
             await self._send_portal_description(described)
         if not portal.statement.text:
+            await self._session.ping()
             self._channel.send(pg.EmptyQueryResponse())
             return
         self._offset = portal.statement.offset
         self._executor.check_runnable(portal.statement)
+        self._executor.check_cosigned(portal)
         if portal.tag is not None and not portal.columns:
             raise Refusal("55000", f'portal "{name}" cannot be run')
         is_last = not self._session.transactions.in_block and await self._channel.next_kind() == "S"

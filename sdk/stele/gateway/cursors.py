@@ -19,12 +19,16 @@ from stele.gateway.errors import (
 )
 from stele.gateway.limits import EARLY_ROWS_MEMORY_BYTES_MAX
 from stele.gateway.memory import Account
-from stele.gateway.prepared import Batch, Declare, Fetch, Portal, Prepared, Row
+from stele.gateway.prepared import Batch, Columns, Declare, Fetch, Portal, Prepared, Row
 from stele.gateway.session import Session
 from stele.gateway.words import Words
+from stele.query.postgres import text_forms, zones
+from stele.query.postgres.sqlstates import Failed
 from stele.query.postgres.tokens import may_change
+from stele.query.postgres.types import TIMESTAMPTZ
 
 _QUERIES = ("select", "values", "table", "with", "(")
+_ZONED = {"timestamptz": TIMESTAMPTZ, "_timestamptz": TIMESTAMPTZ.array}
 _COUNT_DIGITS_MAX = 18
 _decode = msgspec.msgpack.Decoder(Batch).decode
 
@@ -110,8 +114,25 @@ class Cursors:
             wanted = len(cursor.rows) if fetch.rows_max is None else fetch.rows_max - count
             rows = [cursor.rows.popleft() for _ in range(min(wanted, len(cursor.rows)))]
             count += len(rows)
+            if cursor.sent and cursor.sent.time_zone != (zone := self.session.settings["TimeZone"]):
+                rows = _in_zone(rows, cursor.columns or (), zone)
             tag = f"{fetch.verb} {count}" if count == fetch.rows_max or cursor.tag is not None else None
             yield Batch(cursor.columns or (), rows, tag) if fetch.verb == "FETCH" else Batch(tag=tag)
+
+
+def _in_zone(rows: list[Row], columns: Columns, zone: str) -> list[Row]:
+    """The rows with their instants written in another time zone."""
+    changed = [list(row) for row in rows]
+    for place, column in enumerate(columns):
+        if column.type in _ZONED:
+            with zones.planning_in(zone):
+                read, write = text_forms.reader(_ZONED[column.type]), text_forms.writer(_ZONED[column.type])
+            try:
+                for row in changed:
+                    row[place] = None if (text := row[place]) is None else write(read(text))
+            except Failed as error:
+                raise Refusal(error.sqlstate, str(error)) from error
+    return [*changed]
 
 
 async def read_ahead(portal: Portal, memory: Account, *, must_end: bool) -> None:

@@ -50,6 +50,7 @@ def refusal_of(error: Refusal | SteleError | CatalogueError, offset: int = 0) ->
         fields |= {code: text for code, text in (("c", error.field), ("n", error.rule)) if text}
     if (problem := error.problem) is not None and problem.table is not None:
         names = {"s": "public", "t": problem.table, "c": problem.field, "n": problem.constraint}
+        names["D"] = problem.duplicate
         fields |= {code: text for code, text in names.items() if text}
     if sqlstate == OUTCOME_UNKNOWN:
         tx = error.tx if isinstance(error, OutcomeUnknown) else None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
@@ -24,18 +25,19 @@ from stele.gateway.errors import (
     unsupported,
 )
 from stele.gateway.limits import PARAMETERS_MAX
-from stele.gateway.parts import ADVICE, parts_of
+from stele.gateway.parts import ADVICE, parts_of, proposed_keys
 from stele.gateway.prepared import Batch, Columns, Declare, Fetch, Portal, Prepared, Row, memory_bytes_of
 from stele.gateway.scanning import parameter_count
 from stele.gateway.session import Session
 from stele.gateway.settings import COSIGNED
 from stele.gateway.transactions import DEFINITION_NOT_ALONE, IN_TRANSACTION
 from stele.query.errors import QueryInvalid
+from stele.query.postgres.quoting import quote_ident
 from stele.query.postgres.session import SESSION_FUNCTIONS
 from stele.query.postgres.statement import locks_table, parse, reads_table
 from stele.query.postgres.syntax import Query
 from stele.query.postgres.tokens import may_change
-from stele.query.postgres.write_parser import Write
+from stele.query.postgres.write_parser import Insert, Write
 from stele.query.syntax.tokens import DEFINING, first_word
 from stele.wire import postgres as wire
 
@@ -99,6 +101,13 @@ class Executor:
             self._transactions.check_not_failed()
         if prepared.text and prepared.command is None and self._transactions.definition is not None:
             raise Refusal(IN_TRANSACTION, DEFINITION_NOT_ALONE)
+
+    def check_cosigned(self, portal: Portal) -> None:
+        """Refuse rows that were read before stele.cosigned was set."""
+        if self._settings[COSIGNED] == "off" or portal.sent is None or portal.is_cosigned:
+            return
+        if first_word(portal.sent.text) != "EXPLAIN" and _returns_stored_rows(portal.statement):
+            raise Refusal("55000", f"the cursor was opened without {COSIGNED}: open it again")
 
     async def describe(self, prepared: Prepared) -> Columns:
         """Fix the types of the statement's parameters and columns."""
@@ -165,6 +174,7 @@ class Executor:
             await self._cursors.declare(prepared.of_cursor, portal.parameters, is_alone=is_alone)
             yield Batch(tag="DECLARE CURSOR")
         elif isinstance(prepared.of_cursor, Fetch):
+            self.check_cosigned(self._cursors.named(prepared.of_cursor.name))
             async with aclosing(self._cursors.fetched(prepared.of_cursor)) as batches:
                 async for batch in batches:
                     yield batch
@@ -184,9 +194,10 @@ class Executor:
         is_cosigned = self._settings[COSIGNED] == "on" and first_word(prepared.text) != "EXPLAIN"
         if self._settings["transaction_read_only"] == "on" and _locks_rows(prepared):
             raise Refusal("25006", "cannot execute SELECT FOR UPDATE or FOR SHARE in a read-only transaction")
-        portal.sent = statement
+        portal.sent, portal.is_cosigned = statement, is_cosigned
         if not is_alone:
             await self._free_transaction()
+            await transactions.fix_time()
             portal.is_in_transaction = True
         if is_cosigned and is_alone:
             yield await self._statements.cosigned(statement, timeout_s=timeout_s)
@@ -203,11 +214,16 @@ class Executor:
                 async for part in parts:
                     yield part
 
-    async def begin_write(self, command: str) -> None:
-        """Check that the transaction may write, and get the results that must not see the write."""
+    async def begin_write(self, command: str, *, is_whole: bool = False) -> None:
+        """Check that the transaction may write, and get the results that must not see the write.
+
+        `is_whole`: the write is all of the transaction, and has one part.
+        """
         if self._settings["transaction_read_only"] == "on":
             raise Refusal("25006", f"cannot execute {command} in a read-only transaction")
         await self._free_transaction()
+        if not is_whole:
+            await self._transactions.fix_time()
         for each in self._session.registry.unread_portals():
             if each.batches is None and each.statement.is_query and not each.statement.is_of_catalogue:
                 each.batches = self._run(each, is_last=False)
@@ -224,8 +240,9 @@ class Executor:
         command, in_parts = first_word(statement.text), self._settings.commits_in_parts
         if self._settings[COSIGNED] == "on" and _returns_stored_rows(portal.statement):
             raise Refusal(NOT_SUPPORTED, "RETURNING cannot be cosigned: commit, and then SELECT the rows")
-        await self.begin_write(command)
-        if command == "INSERT" and in_parts and (parts := parts_of(statement)):
+        parts = parts_of(statement) if command == "INSERT" and in_parts else []
+        await self.begin_write(command, is_whole=is_alone and not parts)
+        if parts:
             return await self._insert_parts(portal, parts)
         try:
             return await self._write_whole(portal, statement, is_alone=is_alone)
@@ -255,6 +272,7 @@ class Executor:
 
     async def _insert_parts(self, portal: Portal, statements: Sequence[Statement]) -> Part:
         await self._description(statements[0])
+        await self._check_keys_differ(statements)
         rows, count = [], 0
         for each in statements:
             part = await self._transactions.write_part(each)
@@ -262,6 +280,22 @@ class Executor:
             count += int(str(part.tag).rpartition(" ")[2])
             self._session.registry.memory.add(portal.rows, memory_bytes_of(part.rows))
         return part._replace(rows=rows, tag=wire.command_tag("INSERT", count))
+
+    async def _check_keys_differ(self, parts: Sequence[Statement]) -> None:
+        """Refuse an upsert that has one key in two parts. A node sees only one part."""
+        seen: set[object] = set()
+        for part in parts if "conflict" in parts[0].text.lower() else ():
+            upsert = await asyncio.to_thread(_syntax, Prepared(part.text, 0, []))
+            if not isinstance(upsert, Insert) or not (upsert.on_conflict and upsert.on_conflict.assignments):
+                return
+            columns = [each.text for each in upsert.columns]
+            if not columns:
+                table = await self._statements.describe(f"TABLE {quote_ident(upsert.table.name.text)}")
+                columns = [each.name for each in table.columns]
+            keys = proposed_keys(upsert, columns, part.parameters)
+            if keys & seen:
+                raise Refusal("21000", "ON CONFLICT DO UPDATE command cannot affect row a second time")
+            seen |= keys
 
     def _batch(self, part: Part) -> Batch:
         for warning in part.warnings:

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from stele.client.errors import counted
 from stele.client.queries.postgres import Statement
 from stele.gateway.errors import Refusal
 from stele.gateway.settings import COMMIT_IN_PARTS
+from stele.query.postgres import syntax
 from stele.query.postgres.tokens import spans
+from stele.query.postgres.write_parser import Insert
+from stele.query.syntax.tree import Node
 from stele.wire.postgres import OUTCOME_UNKNOWN, SERIALIZATION_FAILURE
 
 ADVICE = f"SET {COMMIT_IN_PARTS} = on, which commits in parts"
@@ -104,6 +108,29 @@ def parts_of(insert: Statement) -> list[Statement]:
         _with_text(insert, head + text[starts[first] : ends[first : first + step][-1]] + tail)
         for first in range(0, len(starts), step)
     ]
+
+
+def proposed_keys(upsert: Insert, columns: Sequence[str], parameters: Sequence[str | None]) -> set[object]:
+    """The keys that a part of an upsert gives as constants or parameters, as they are written."""
+    conflict = upsert.on_conflict
+    if conflict is None or not conflict.assignments or conflict.where or not isinstance(upsert.rows, tuple):
+        return set()
+
+    def text_of(node: Node | None) -> object:
+        match node:
+            case syntax.Cast():
+                return text_of(node.operand)
+            case syntax.Parameter():
+                return parameters[node.index]
+            case syntax.Constant():
+                return node.value
+            case syntax.Number():
+                return node.text
+        return None
+
+    rows = [dict(zip(columns, row, strict=False)) for row in upsert.rows]
+    keys = [tuple([text_of(row.get(each.text)) for each in conflict.columns]) for row in rows]
+    return {key for key in keys if key and None not in key}
 
 
 def _with_text(statement: Statement, text: str) -> Statement:

@@ -18,6 +18,8 @@ from stele.gateway.memory import Account
 from stele.query.postgres.tokens import may_change
 from stele.query.syntax.tokens import first_word
 
+_DATA_ERROR_CLASSES = ("21", "22")
+
 Row = Sequence[str | None]
 Columns = tuple[Column, ...]
 
@@ -93,6 +95,7 @@ class Portal:
     tag: str | None = None
     owes_description: bool = False
     is_committed: bool = False
+    is_cosigned: bool = False
     ahead: deque[bytes | Refusal] = field(default_factory=deque)
     """Encoded batches that were read before the client has asked for them, and the error after them."""
     is_read: bool = False
@@ -140,6 +143,12 @@ class StatementRegistry:
 
     def cursors(self) -> dict[str, Portal]:
         return {name: each for name, each in self._portals.items() if each.scope != "portal"}
+
+    def held_failure(self) -> Refusal | None:
+        """An error in the rows of a new cursor WITH HOLD. PostgreSQL computes these rows at the commit."""
+        ends = [each.ahead[-1] for each in self._portals.values() if each.scope == "held" and each.ahead]
+        failures = (each for each in ends if isinstance(each, Refusal))
+        return next((each for each in failures if each.sqlstate.startswith(_DATA_ERROR_CLASSES)), None)
 
     def keep_cursors(self) -> None:
         """Follow a commit."""

@@ -20,7 +20,7 @@ from stele.gateway.login import ClientOf, Logins, apply_parameters, ask_password
 from stele.gateway.memory import Account, Budget
 from stele.gateway.metrics import Metrics
 from stele.gateway.session import Session
-from stele.gateway.settings import Settings
+from stele.gateway.settings import COSIGNED, Settings
 from stele.runner.listening import BACKLOG, Address, TlsMissing, needs_tls
 from stele.wire.postgres import OUTCOME_UNKNOWN
 
@@ -38,10 +38,12 @@ class Gateway:
         has_policy: bool = False,
         connections_max: int = limits.CONNECTIONS_MAX_DEFAULT,
         commits_in_parts: bool = False,
+        is_cosigned: bool = False,
     ) -> None:
         self._logins, self._tls, self._has_policy = Logins(client_of), tls, has_policy
         self._connections_max, self._commits_in_parts = connections_max, commits_in_parts
         self._catalogue, self._budget = Catalogue(), Budget()
+        self._is_cosigned = is_cosigned
         self._needs_tls = True
         self._tasks: set[asyncio.Task[None]] = set()
         self._logging_in: dict[Channel, asyncio.Task[None]] = {}
@@ -147,12 +149,16 @@ class Gateway:
             raise self._too_many()
         channel.send(pg.AuthenticationOk())
         settings = Settings(user, has_policy=self._has_policy, commits_in_parts=self._commits_in_parts)
+        if self._is_cosigned:
+            settings.set(COSIGNED, "on")
         apply_parameters(parameters, settings)
         process_id, secret = 1 + secrets.randbelow((1 << 31) - 1), secrets.token_bytes(4)
         channel.send(pg.BackendKeyData(process_id, secret))
         memory = Account(self._budget)
         stack.callback(memory.close)
-        session = Session(ledger, settings, process_id, memory, channel.send_error)
+        session = Session(
+            ledger, settings, process_id, memory, channel.send_error, has_token=token is not None
+        )
         stack.push_async_callback(session.registry.close_portals)
         stack.push_async_callback(session.transactions.end, commit=False)
         key = process_id.to_bytes(4) + secret

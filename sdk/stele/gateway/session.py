@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import NamedTuple
 from urllib.parse import unquote
 
-from stele.client import Ledger
+from stele.client import Ledger, Unavailable
 from stele.client.tables.key_values import key_of_values
 from stele.gateway.cancellation import Cancellation
 from stele.gateway.errors import INVALID_VALUE, NOT_SUPPORTED, Refusal
 from stele.gateway.memory import Account
 from stele.gateway.prepared import Batch, Columns, Row, StatementRegistry
-from stele.gateway.settings import Settings
+from stele.gateway.settings import COSIGNED, Settings
 from stele.gateway.transactions import Transactions
 from stele.rules.keys import key_fields
+
+_PING_TIMEOUT_S = 2.0
 
 _HIDDEN = {"warning": ("NOTICE",), "error": ("NOTICE", "WARNING")}
 """By client_min_messages."""
@@ -31,9 +35,11 @@ class Session:
         process_id: int,
         memory: Account,
         send_notice: Callable[[Refusal, str], None],
+        *,
+        has_token: bool = False,
     ) -> None:
         self.ledger, self.statements = ledger, ledger.postgres()
-        self._send_notice = send_notice
+        self._send_notice, self._has_token = send_notice, has_token
         self.database, self.user, self.process_id = ledger.name, settings["session_authorization"], process_id
         self.settings, self.registry, self.cancellation = settings, StatementRegistry(memory), Cancellation()
         self.transactions = Transactions(
@@ -43,6 +49,20 @@ class Session:
     def notify(self, severity: str, sqlstate: str, message: str) -> None:
         if severity not in _HIDDEN.get(self.settings["client_min_messages"], ()):
             self._send_notice(Refusal(sqlstate, message), severity)
+
+    def reset_settings(self) -> None:
+        was_cosigned = self.settings[COSIGNED] == "on"
+        self.settings.reset_all()
+        if was_cosigned and self.settings[COSIGNED] == "off":
+            advice = "set it again, or start the gateway with --cosigned"
+            self.notify("WARNING", "01000", f"{COSIGNED} is now off, so reads are not verified: {advice}")
+
+    async def ping(self) -> None:
+        """Raise Unauthenticated if the token has ended. Pools test a connection with an empty query."""
+        if self._has_token:
+            with suppress(TimeoutError, Unavailable):  # A new connection would not help in an outage.
+                async with asyncio.timeout(_PING_TIMEOUT_S):
+                    await self.statements.check_token()
 
     async def receipt(self, table: str, key: str, version: int | None) -> str:
         if self.transactions.writes:

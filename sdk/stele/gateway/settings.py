@@ -236,6 +236,13 @@ class Settings:
         kept = {name: self[name] for name in OF_TRANSACTION}
         self.values = Values({**self._initial, **kept}, self._initial)
 
+    def roll_back(self, earlier: Values) -> None:
+        """Restore earlier values. stele.cosigned stays on, or the retry of a read would be unverified."""
+        pairs = zip(earlier, self.values, strict=True)
+        self.values = Values(
+            *[{**old, COSIGNED: "on"} if new[COSIGNED] == "on" else old for old, new in pairs]
+        )
+
     def end_transaction(self, values: Values) -> None:
         self.values = Values(values.lasting, values.lasting)
 

@@ -26,6 +26,7 @@ from stele.query.syntax.tokens import DEFINING, first_word
 NO_TRANSACTION = "25P01"
 IN_TRANSACTION = "25001"
 DEFINITION_NOT_ALONE = f"CREATE, ALTER and DROP must be alone in a transaction: commit first, or {ADVICE}"
+_NOW_US = Statement("SELECT (extract(epoch FROM now()) * 1000000)::bigint")
 
 
 class _Savepoint(NamedTuple):
@@ -108,12 +109,16 @@ class Transactions:
     async def end(self, *, commit: bool, chain: bool = False) -> bool:
         """End a block or implicit transaction. Returns whether it has committed."""
         commit = commit and self.status is not TransactionStatus.ERROR_TRANSACTION
+        failure = self._registry.held_failure() if commit else None
+        commit = commit and failure is None
+        self._statements.now_us = None
         values, settings = self._settings.values, self._settings
         await self._registry.close_portals_of_transaction(keeps_held=commit)
         ended, self._open, self._savepoints = self._open, None, []
         definition, self.definition = self.definition, None
         self.status, self._uncommitted = TransactionStatus.IDLE, Tally()
-        settings.end_transaction(self._settings_before)
+        settings.roll_back(self._settings_before)
+        settings.end_transaction(settings.values)
         if ended is not None and commit:
             self._cancellation.begin_commit()
             await ended.commit()
@@ -122,6 +127,8 @@ class Transactions:
         elif definition is not None and commit:
             for warning in (await self.run_alone(definition)).warnings:
                 self._notify("WARNING", "01000", warning)
+        if failure is not None:
+            raise failure
         self.committed = Tally()  # After a failed commit, `fail` does this, when the error has its text.
         if commit:
             settings.end_transaction(values)
@@ -131,6 +138,14 @@ class Transactions:
             self.begin()
             self.set_modes({name: values.current[name] for name in OF_TRANSACTION})
         return commit
+
+    async def fix_time(self) -> None:
+        """Give all parts of the transaction one now(), by the cluster's clock."""
+        if self._settings.commits_in_parts and self._statements.now_us is None:
+            [[now_us]] = [
+                row async for part in (self._open or self._statements).run(_NOW_US) for row in part.rows
+            ]
+            self._statements.now_us = int(str(now_us))
 
     async def run_alone(self, write: Statement) -> Part:
         """Commit a statement as a transaction of its own."""
@@ -234,7 +249,7 @@ class Transactions:
             )
         del self._savepoints[place + 1 :]
         self.committed.failure = ""
-        self._settings.values = self._savepoints[place].settings
+        self._settings.roll_back(self._savepoints[place].settings)
         for each, cursor in self._registry.cursors().items():
             if self._savepoints[place].cursors.get(each) is not cursor:
                 await self._registry.close_portal(each)

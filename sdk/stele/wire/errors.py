@@ -36,6 +36,7 @@ class Problem(msgspec.Struct, frozen=True, omit_defaults=True):
     position: int | None = None
     table: str | None = None
     constraint: str | None = None
+    duplicate: str | None = None
 
     @property
     def slug(self) -> str:

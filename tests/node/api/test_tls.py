@@ -19,7 +19,6 @@ from urllib.parse import urlencode
 import pytest
 
 from consensus.errors import CredentialsInvalid
-from consensus.wire import credentials
 from node import certificates
 from node.access import http_tls
 from node.access.http_tls import HttpTls
@@ -40,6 +39,7 @@ from node.upkeep import open_files
 from node.upkeep.certificate_expiry import CertificateExpiry
 from stele.client import BlockingClient, Forbidden, Unauthenticated, Unavailable
 from stele.common.files import write_private
+from stele.key_files import reloaded
 from tests.node.api.test_writes import outcomes, put
 from tests.node.guarded import Guarded
 from tests.ports import free_port
@@ -388,7 +388,7 @@ def test_a_certificate_that_is_out_of_date_replaces_no_valid_one(
         assert tls.refused in alarm
         with monkeypatch.context() as patched:
             patched.setattr(http_tls, "time", lambda: (now + timedelta(days=2)).timestamp())
-            patched.setattr(credentials, "monotonic", lambda: time.monotonic() + credentials.REFUSED_AGAIN_S)
+            patched.setattr(reloaded, "monotonic", lambda: time.monotonic() + reloaded.REFUSED_AGAIN_S)
             assert tls.server_context() is not former, "the certificate has become valid"
             assert tls.refused == ""
     certificates.renew(tmp_path, "stele", ["n0"], days=1, within_days=99)

@@ -14,6 +14,7 @@ from stele.client.documents.approvals import Approvals
 from stele.client.documents.single import Documents
 from stele.client.erasure.inventory import Inventories, concurrently
 from stele.client.erasure.kept_keys import kept_keys_warning
+from stele.client.erasure.moved_rows import moved_rows_warning
 from stele.client.erasure.plans import Place, PlannedDocument, Selection, has_version, system_table
 from stele.client.errors import Forbidden, Gone, Invalid, NotFound, ServerFailed, counted
 from stele.client.files.attachments import Attachments
@@ -405,6 +406,11 @@ class Survey:
             fields = await primary_key(self.search.session, table.id)
             if keys and (warning := kept_keys_warning(self.selection, table.id, fields, keys)):
                 self.warnings.append(warning)
+            # A mirrored table is declared, but without its primary key.
+            if keys and (fields or (await self.search.tables.table(table_name(table.id))).declaration):
+                selected = {key: each for (of, key), each in self.stored.items() if of == table.id}
+                if warning := await moved_rows_warning(self.search.session, table.id, selected):
+                    self.warnings.append(warning)
             self.warnings += [
                 f"the prefix may miss documents of {table.id}, whose primary key gives {each!r} for it"
                 for each in meant_keys(fields, prefix, is_prefix=True)

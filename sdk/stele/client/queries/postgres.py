@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Iterator, Sequence
 from contextlib import AsyncExitStack, aclosing, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 import aiohttp
@@ -42,6 +42,7 @@ from stele.query.syntax.tokens import DEFINING, first_word
 from stele.verify.entry import Moment
 from stele.wire.postgres import (
     DEFAULT_ZONE,
+    NOW_HEADER,
     OUTCOME_UNKNOWN,
     PAGE_RULE,
     SERIALIZATION_FAILURE,
@@ -125,6 +126,18 @@ class PostgresStatements:
 
     _session: LedgerSession
     _reads: ProvedReads
+    now_us: int | None = None
+    """If set, the now() of writes and of new transactions."""
+
+    def dated(self, request: Request) -> Request:
+        """The request with `now_us`."""
+        if self.now_us is None:
+            return request
+        return replace(request, headers={**(request.headers or {}), NOW_HEADER: str(self.now_us)})
+
+    async def check_token(self) -> None:
+        """Raise Unauthenticated if the token has expired or was revoked."""
+        await self._session.whoami()
 
     async def describe(
         self, text: str, parameter_types: Sequence[str | None] = (), *, time_zone: str = DEFAULT_ZONE
@@ -181,7 +194,7 @@ class PostgresStatements:
             attempt_timeout_s=QUERY_TIMEOUT_S,
         ).with_timeout(timeout_s)
         with _doubting():
-            found = await self._session.fetch(request, TextRows)
+            found = await self._session.fetch(self.dated(request), TextRows)
         self._session.note_written(found.read_seq)
         return _whole(found)
 
@@ -227,7 +240,12 @@ class PostgresTransaction:
     def __init__(self, session: LedgerSession, statements: PostgresStatements) -> None:
         self._session, self._statements = session, statements
         self._seq_min = session.written.get(session.name, 0)
-        self._open = Transaction(session.call, session.path, Habits(), session.note_written)
+        self._open = Transaction(
+            lambda request: session.call(statements.dated(request)),
+            session.path,
+            Habits(),
+            session.note_written,
+        )
         self._has_begun = False
 
     async def run(self, statement: Statement) -> AsyncGenerator[Part, None]:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from stele.gateway.catalogue.rows import SCHEMAS, Rows
+from stele.gateway.catalogue.system_types import TYPES
+from stele.gateway.catalogue.values import TYPE_SPELLINGS
 from stele.query.postgres.key_names import ACTIONS
 from stele.query.postgres.quoting import quote_ident
 
@@ -17,15 +19,22 @@ def add_derived(rows: Rows) -> None:
 
 
 def _add_spellings(rows: Rows) -> None:
-    """The names under which a computed text, such as `format('%I.%I', …)`, finds a relation."""
+    """The names under which a computed text, such as `format('%I.%I', …)`, finds a relation or type."""
 
     def forms(name: str) -> list[str]:
         return [quote_ident(name), '"' + name.replace('"', '""') + '"']
 
     for (schema, name), oid in rows.relations.items():
-        prefixes = [f"{each}." for each in forms(schema)] + [""] * (rows.texts["visible", oid, 0] == "True")
+        prefixes = [f"{each}." for each in forms(schema)]
+        prefixes += [f"{database}.{each}" for database in forms(rows.contents.database) for each in prefixes]
+        prefixes += [""] * (rows.texts["visible", oid, 0] == "True")
         spellings = dict.fromkeys(prefix + each for prefix in prefixes for each in forms(name))
-        rows.texts |= {("spelling", oid, number): each for number, each in enumerate(spellings)}
+        rows.texts |= {("regclass spelling", oid, number): each for number, each in enumerate(spellings)}
+    types = dict(TYPE_SPELLINGS)
+    for schema in forms("pg_catalog"):
+        types |= {f"{schema}.{each}": name for name in TYPES for each in (name, f'"{name}"')}
+    for number, (spelling, name) in enumerate(types.items()):
+        rows.texts["regtype spelling", TYPES[name].oid, number] = spelling
 
 
 def _add_statistics(rows: Rows) -> None:

@@ -29,9 +29,17 @@ from stele.query.postgres.sqlstates import Failed
 UNKNOWN = "unknown"
 _BOOLEANS = dict.fromkeys(("t", "true", "y", "yes", "on", "1"), "true")
 _BOOLEANS |= dict.fromkeys(("f", "false", "n", "no", "off", "0"), "false")
-_TYPE_NAMES = {name: name for name in TYPES} | {format_type(name): name for name in TYPES}
-_TYPE_NAMES |= {f"{name}[]": f"_{name}" for name in TYPES if f"_{name}" in TYPES}
-_TYPE_NAMES |= {"int": "int4", "int[]": "_int4", "decimal": "numeric", "char": "bpchar"}
+TYPE_SPELLINGS = {name: name for name in TYPES} | {format_type(name): name for name in TYPES}
+TYPE_SPELLINGS |= {f"{name}[]": f"_{name}" for name in TYPES if f"_{name}" in TYPES}
+TYPE_SPELLINGS |= {
+    "int": "int4",
+    "int[]": "_int4",
+    "decimal": "numeric",
+    "char": "bpchar",
+    "char[]": "_bpchar",
+}
+TYPE_SPELLINGS |= {f'"{name}"': name for name in TYPES}
+TYPE_SPELLINGS |= {f'"{name}"[]': f"_{name}" for name in TYPES if f"_{name}" in TYPES}
 
 
 class Value(NamedTuple):
@@ -67,8 +75,8 @@ def lookup(function: str, oid: str, number: str = "0") -> str:
 
 
 def type_named(text: str) -> str | None:
-    text = text.strip().removeprefix("pg_catalog.")
-    return _TYPE_NAMES.get(text.lower()) or (text[1:-1] if text[1:-1] in TYPES and text[0] == '"' else None)
+    text = re.sub(r'^((?i:pg_catalog)|"pg_catalog")\s*\.\s*', "", text.strip())
+    return TYPE_SPELLINGS.get(text if '"' in text else text.lower())
 
 
 def oid_named(rows: Rows, kind: str, text: str) -> int | None:
@@ -80,7 +88,7 @@ def oid_named(rows: Rows, kind: str, text: str) -> int | None:
         case "regclass", (name,):
             places = [(schema, name) for schema in ("pg_catalog", *rows.contents.schemas)]
             return next((rows.relations[each] for each in places if each in rows.relations), None)
-        case "regclass", (schema, name):
+        case "regclass", (schema, name) | (rows.contents.database, schema, name):
             return rows.relations.get((schema, name))
         case "regnamespace", (name,):
             return SCHEMAS.get(name)
@@ -142,8 +150,12 @@ def converted(rows: Rows, value: Value, kind: str, *, explicit: bool = False) ->
             f"coalesce({lookup(source, sql)}, CASE {sql} WHEN 0 THEN '-' ELSE {sql}::VARCHAR END)", kind
         )
     if explicit and source in STRINGS and kind in REFERENCES:
-        names = "'regclass', 'spelling'" if kind == "regclass" else f"'{kind}'"
-        found = f"(SELECT min(oid) FROM texts WHERE function IN ({names}) AND text = {sql})"
+        names = f"'{kind}', '{kind} spelling'"
+        # Names without quotes are folded, and a type's modifier does not change its OID.
+        plain = """trim(CASE WHEN regexp_matches(x, '"|[^ -~]') THEN x ELSE lower(x) END)"""
+        plain = f"regexp_replace({plain}, '[(][0-9, ]+[)]', '')" if kind == "regtype" else plain
+        plain = f"list_transform([{sql}], lambda x: {plain})[1]"  # Each copy of a subquery costs memory.
+        found = f"(SELECT min(oid) FROM texts WHERE function IN ({names}) AND text = {plain})"
         return Value(f"coalesce({found}, CASE WHEN {sql} IS NOT NULL THEN error('unknown {kind}') END)", kind)
     is_plain = (source in INTEGERS and kind in NUMBERS) or (source, kind) == ("float4", "float8")
     is_plain |= explicit and source in INTEGERS and kind in ("name", "varchar", "text")

@@ -91,7 +91,7 @@ class Insertion:
             if holder is None:
                 for each in keyed:
                     if key in written or stored:
-                        raise each.violated(table)
+                        raise each.violated(constraints.table, valid.typed)
             else:
                 new = updated(Change(table, *holder), Change(table, key, valid.typed))
                 if new is None or new is MISSING:

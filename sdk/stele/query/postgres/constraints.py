@@ -12,8 +12,11 @@ from stele.format.errors import CanonicalError
 from stele.query.execute import run
 from stele.query.execute.run import Row
 from stele.query.plan.changes import Change
+from stele.query.postgres import text_forms
 from stele.query.postgres.key_names import key_name, noted_names
+from stele.query.postgres.quoting import quote_ident
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, Failed, Violation
+from stele.query.postgres.types import of_field
 from stele.query.syntax.schema import Table, path_of
 from stele.query.values.answers import Encoded, document_of
 from stele.query.values.documents import read
@@ -40,9 +43,15 @@ class Unique(NamedTuple):
     columns: tuple[str, ...]
     is_key: bool = False
 
-    def violated(self, table: str) -> Violation:
+    def violated(self, table: Table, document: Mapping[str, Value]) -> Violation:
+        fields = {each.name: each for each in (table.declaration or Declaration()).fields}
+        duplicate = ""
+        if table.may_read and fields:
+            names = ", ".join(map(quote_ident, self.columns))
+            texts = [text_forms.writer(of_field(fields[each]))(document.get(each)) for each in self.columns]
+            duplicate = f"Key ({names})=({', '.join(map(str, texts))}) already exists."
         message = f'duplicate key value violates unique constraint "{self.name}"'
-        return Violation(UNIQUE_VIOLATION, message, table, self.name)
+        return Violation(UNIQUE_VIOLATION, message, table.name, self.name, duplicate=duplicate)
 
 
 class Valid(NamedTuple):
@@ -161,13 +170,13 @@ class Constraints:
             key = change.key if known else document_key(self._declaration, valid.stored) or change.key
             self._check_key(key, valid)
             if self._declaration.primary_key and (change.table, key) in written:
-                raise self.uniques[0].violated(self.table.name)
+                raise self.uniques[0].violated(self.table, valid.typed)
             if key != change.key:
-                self._check_moved(key, row)
+                self._check_moved(key, valid, row)
             for unique in uniques:
                 holder, mark = self.holder(unique, valid, row), mark_of(unique, valid.typed)
                 if (holder is not None and holder[0] != change.key) or (mark is not None and mark in marks):
-                    raise unique.violated(self.table.name)
+                    raise unique.violated(self.table, valid.typed)
                 marks.add(mark)
             written.add((change.table, key))
             if put := self._references.referring(self._entry, "", valid.stored):
@@ -190,12 +199,12 @@ class Constraints:
         except ConstraintViolated as error:
             raise self._failed(error) from None
 
-    def _check_moved(self, key: str | None, row: Row) -> None:
+    def _check_moved(self, key: str | None, valid: Valid, row: Row) -> None:
         """A row gets another primary key by a delete and an insert."""
         if self._references.referrers.get(self.table.name):
             raise Failed(NOT_SUPPORTED, "the primary key of a referenced table cannot be updated")
         if any(row[0].tables[self.table.name].document(key)):
-            raise self.uniques[0].violated(self.table.name)
+            raise self.uniques[0].violated(self.table, valid.typed)
         row[0].context.warn(
             f"a row of {self.table.name} has a new key; its history, holds and files stay under the old key"
         )

@@ -44,10 +44,17 @@ class Violation(Failed):
     """A row breaks a `constraint` of a table, or NOT NULL of a `column`."""
 
     def __init__(
-        self, sqlstate: str, message: str, table: str, constraint: str = "", column: str = ""
+        self,
+        sqlstate: str,
+        message: str,
+        table: str,
+        constraint: str = "",
+        column: str = "",
+        duplicate: str = "",
     ) -> None:
         super().__init__(sqlstate, message)
         self.table, self.constraint, self.column = table, constraint, column
+        self.duplicate = duplicate
 
 
 def unsupported(what: str, at: int = 0) -> Invalid:
