@@ -19,10 +19,12 @@ from prometheus_client.registry import Collector
 from consensus.config import ReplicaStatus, Role
 from node.stderr_queue import dropped_lines, queue_stderr
 from stele.format.api_token import without_secrets
+from stele.format.times import parse_time
 from stele.period.names import CLOSED_QUOTA_SIZE_BYTES, list_name, scheduled_end
 
 if TYPE_CHECKING:
     from consensus.replica import Replica
+    from node.access.registry import Registry
     from node.ledger.committer import Committer
     from node.ledger.sessions import Sessions
     from node.trust.cosigning import Cosigning
@@ -31,6 +33,9 @@ if TYPE_CHECKING:
     from node.upkeep.disk_space import DiskSpace
     from node.upkeep.scrubbing import Scrubbing
     from storage.store import Store
+
+SHOWN_AFTER_EXPIRY_S = 7 * 86_400
+"""An alert must not end at the moment when the outage begins."""
 
 _LATENCY_BUCKETS_S = (0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0)
 _COMMANDS_BUCKETS = (1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024)
@@ -387,6 +392,31 @@ def health_readings(alarms: Sized, expiry: CertificateExpiry) -> list[Measuremen
             "When a certificate of this node expires, in seconds since 1970.",
             ("use",),
             [((use,), end_s) for use, end_s in expiry.ends_s().items()],
+        ),
+    ]
+
+
+def credential_readings(
+    registry: Registry, certificate_ends_s: dict[str, float], now_us: int
+) -> list[Measurement]:
+    """Gauges of API tokens, and of client certificates by principal."""
+    oldest_s = now_us / 1e6 - SHOWN_AFTER_EXPIRY_S
+    return [
+        Measurement(
+            "stele_token_expiry_timestamp_seconds",
+            "When an API token that is not revoked expires, in seconds since 1970.",
+            ("principal", "token"),
+            [
+                ((token.principal, key_id), end_s)
+                for key_id, token in registry.tokens().items()
+                if not token.revoked and (end_s := parse_time(token.expires_at) / 1e6) > oldest_s
+            ],
+        ),
+        Measurement(
+            "stele_client_certificate_expiry_timestamp_seconds",
+            "When the certificate that a principal last sent to this node expires, in seconds since 1970.",
+            ("principal",),
+            [((name,), end_s) for name, end_s in certificate_ends_s.items() if end_s > oldest_s],
         ),
     ]
 

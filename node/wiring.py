@@ -16,7 +16,6 @@ from node.access.aws_credentials import AwsCredentials
 from node.access.cluster_wide import ClusterWide
 from node.access.deletions import Deletions
 from node.access.erasure_switch import refuse_erasure
-from node.access.expiries import credential_readings
 from node.access.http_tls import HttpTls
 from node.access.node_requests import NodeRequests
 from node.access.people import People
@@ -85,6 +84,7 @@ from node.telemetry import (
     Measurement,
     Metrics,
     Readings,
+    credential_readings,
     expiry_reading,
     health_readings,
     node_readings,

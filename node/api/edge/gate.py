@@ -44,6 +44,7 @@ from node.ledger.reads import Reads
 from node.problems import Problem
 from node.upkeep.open_files import connections_max
 from stele.format.api_token import is_sign_in_token
+from stele.wire.problem_rules import EXPIRED_RULE
 
 DENIALS_WAITING_MAX = 64
 """Requests with credentials unknown to this node that may wait for the leader's check at the same time."""
@@ -398,7 +399,7 @@ class Gate:
 
 
 def _expired(detail: str) -> Problem:
-    return Problem("unauthenticated", detail, headers=_CHALLENGE, rule="expired")
+    return Problem("unauthenticated", detail, headers=_CHALLENGE, rule=EXPIRED_RULE)
 
 
 def too_fast(call: Call) -> Problem:

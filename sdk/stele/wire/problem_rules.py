@@ -9,6 +9,9 @@ from stele.wire.errors import Problem
 ANSWER_RULE: Final = "answer"
 """Of query-too-large: the answer has too many rows or bytes, and streaming it is not possible."""
 
+EXPIRED_RULE: Final = "expired"
+"""Of unauthenticated: the token has expired."""
+
 GRAMMAR_RULE: Final = "grammar"
 """Of query-invalid: the statement cannot be parsed. SQLSTATE 42601 is also that of other errors."""
 

@@ -44,6 +44,7 @@ from stele.client.transport.response import Answer, read_body
 from stele.client.transport.route import Route
 from stele.client.transport.write_order import DocumentName, Turn, WriteOrder
 from stele.wire.cluster import ClusterStatus
+from stele.wire.problem_rules import EXPIRED_RULE
 from stele.wire.query_time import LONGEST, TIMEOUT, TIMEOUT_S_MAX, extra_wait_s
 
 LEDGER_ID = "Stele-Ledger-Id"
@@ -638,7 +639,7 @@ class Transport:
             self.route.failed(url, time.monotonic())
         error = error_of(problem)
         if isinstance(error, Unauthenticated):
-            error.awaits_renewal = self.may_renew(error) and problem.rule == "expired"
+            error.awaits_renewal = self.may_renew(error) and problem.rule == EXPIRED_RULE
         error.ledger_id = response.headers.get(LEDGER_ID)
         after_s = retry.retry_after_s(response.headers.get("Retry-After"))
         if error.retryable and after_s is not None and problem.slug not in _PASSES_SOON:
