@@ -22,11 +22,12 @@ def test_a_role_without_ownership_follows_the_others_when_one_table_loses_its_ke
     mirror.follow("--table", "t", "--table", "u")
     mirror.sql("ALTER TABLE u DROP CONSTRAINT u_pkey; INSERT INTO t VALUES (4)")
     assert "DROP TABLE" in mirror.follow("--table", "t", "--table", "u").err
-    assert ("4" in mirror.rows(), [*mirror.compare()["not_followed"]]) == (True, ['"public"."u"'])
+    assert ("4" in mirror.rows(), [*mirror.compare(5)["not_followed"]]) == (True, ['"public"."u"'])
     removed = mirror.run("remove", "--table", "u", "-o", "json")
     mirror.sql("\n".join(removed.json["advice"]))
     mirror.follow()
     assert mirror.published == {"t"}
+    assert mirror.compare()["result"] == "equal"
 
 
 def test_tables_in_trouble_do_not_prevent_the_first_start(mirror):

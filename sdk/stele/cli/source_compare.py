@@ -39,7 +39,7 @@ def compare_database(
 ) -> Exit:
     """Compare the database with the verified journal.
 
-    Ends with exit code 6 if rows differ, 9 at a gap, and 5 if a followed table could not be compared.
+    Ends with exit code 6 if rows differ, 9 at a gap, and 5 if a recorded table could not be compared.
 
     Parameters
     ----------

@@ -40,7 +40,7 @@ class SourceOptions:
     """Follow this table, or all of SCHEMA.*; may be repeated. The ledger remembers it."""
 
     exclude: Names = ()
-    """Never record this TABLE.COLUMN; may be repeated. The ledger remembers it."""
+    """Never record this TABLE.COLUMN, which may be a future one; may be repeated. The ledger remembers it."""
 
     include: Names = ()
     """Undo the exclusion of this TABLE.COLUMN; may be repeated."""
@@ -59,6 +59,9 @@ class SourceOptions:
 
     By default, they are kept under a hold or retention, and in a ledger that release 0.3.0 has mirrored.
     """
+
+    sparse_columns: bool | None = None
+    """Write no revisions for the nulls of a new column. The ledger remembers it."""
 
     slot: str | None = None
     """The name of the replication slot and the publication, at the first start."""
@@ -204,6 +207,7 @@ def _options(dsn: str, how: SourceOptions) -> Options:
         how.include,
         how.upgrade_types,
         how.keep_dropped,
+        how.sparse_columns,
     )
 
 

@@ -8,10 +8,12 @@ from psycopg2.extensions import connection as Connection
 
 from stele.source.catalogue import Catalogue, Definition
 from stele.source.database import query
+from stele.source.sensitive import is_secret_key
 from stele.source.tables import Table, UnfitTable, identifier
 
 VERSION_MIN = 14_00_00
 _GENERATED_IN_IDENTITY_FROM_VERSION = 18_00_00
+_INDEX_RISK = "-- Prefer a primary key: updates fail once this index is replaced, or a partition is added."
 
 _standby_name = re.compile(r'"((?:[^"]|"")*)"|([^\s,()"]+)')
 
@@ -83,6 +85,7 @@ def identity_advice(catalogue: Catalogue, table: Table) -> list[str]:
 
 
 def _key_advice(root: Definition, table: Table) -> list[str]:
+    warnings = []
     for index in sorted(root.indexes, key=lambda each: len(each.columns)):
         if (
             index.is_valid
@@ -90,9 +93,13 @@ def _key_advice(root: Definition, table: Table) -> list[str]:
             and index.is_not_null
             and table.fields.keys() >= {*index.columns}
         ):
-            return [f"ALTER TABLE {table.sql_name} REPLICA IDENTITY USING INDEX {identifier(index.name)};"]
+            if not is_secret_key(table, index.columns):
+                using = f"USING INDEX {identifier(index.name)}"
+                return [f"ALTER TABLE {table.sql_name} REPLICA IDENTITY {using}; {_INDEX_RISK}"]
+            shown = ", ".join(index.columns)
+            warnings.append(comment(f"Do not make {shown} the key: it looks like a secret."))
     other = comment("Or, if its rows are only ever inserted, name it with --insert-only.")
-    return [f"ALTER TABLE {table.sql_name} ADD PRIMARY KEY (…); {other}"]
+    return [*warnings, f"ALTER TABLE {table.sql_name} ADD PRIMARY KEY (…); {other}"]
 
 
 def _identity_columns(table: Definition) -> set[str]:

@@ -177,7 +177,7 @@ class _Run:
     async def _compare(self, look: _Look, tables: dict[str, Followed]) -> dict[str, str]:
         """Compare tables with one snapshot. Returns why some could not be compared."""
         result = self._result
-        with Differences() as differences:
+        with Differences(sparse=look.settings.sparse_fields) as differences:
             lsn, failed = await self._read_database(look, tables, differences)
             if look.gap is None:
                 await self._await_source(lsn)
@@ -270,6 +270,8 @@ def _classify(look: _Look, catalogue: Catalogue, name: str, known: Followed, now
     trouble = known.trouble or now.trouble
     if trouble and not (now.is_published or was_followed):
         look.not_followed[now.sql_name] = trouble
+        if now.is_recorded:
+            look.stuck[name] = "it is no longer followed: resolve that, or give the source --exclude-table"
     elif lacking := reading_advice(catalogue, table):
         look.stuck[name] = " ".join(lacking)
     elif look.gap is not None and known.is_recorded:

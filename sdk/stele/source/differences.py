@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from hashlib import sha256
@@ -11,6 +11,7 @@ from typing import Any, Literal, NamedTuple, Self, TypeVar
 
 from stele.client import Ledger
 from stele.common.temporary_database import file_errors, temporary_database
+from stele.format.canonical import canonicalize
 from stele.source import erasures
 from stele.source.database import blocking, in_thread
 from stele.source.pgoutput import Texts
@@ -123,11 +124,12 @@ class Differences:
     """Read both sides, in any order; call `find`; then iterate. All methods raise OSError.
 
     `keeps_data` keeps all documents, not only their digests, in the temporary file.
+    `sparse` is as `Settings.sparse_fields`.
     """
 
-    def __init__(self, *, keeps_data: bool = False) -> None:
+    def __init__(self, *, keeps_data: bool = False, sparse: Mapping[str, set[str]] = {}) -> None:
         self.rows: dict[str, int] = {}
-        self._keeps_data = keeps_data
+        self._keeps_data, self._sparse = keeps_data, sparse
         with file_errors(_WHAT):
             database = temporary_database(
                 self, "CREATE TABLE snapshot (name, key, digest, data, partition_oid)"
@@ -181,14 +183,27 @@ class Differences:
     def add_recorded(self, revisions: Iterable[Recorded]) -> None:
         """Add revisions of the ledger, each key's oldest first."""
         rows = []
-        for name, key, is_put, data in revisions:
-            is_marked = data is not None and erasures.is_marked(data)
+        for name, key, is_put, stored in revisions:
+            is_marked = stored is not None and erasures.is_marked(stored)
+            # In a marked document, an absent field may be the new name of an erased one.
+            fields = None if is_marked else self._sparse.get(name)
+            data = _with_nulls(stored, fields) if stored and fields else stored
             digest = _digest(data) if data is not None else None if is_put else b""
             rows.append(
                 (name, key, is_put, digest, is_marked, data if is_marked or self._keeps_data else None)
             )
         with file_errors(_WHAT):
             self._database.executemany("INSERT INTO ledger VALUES (?, ?, ?, ?, ?, ?)", rows)
+
+    def row_keys(self) -> list[str]:
+        """The keys of the snapshot's rows."""
+        with file_errors(_WHAT):
+            return [key for (key,) in self._database.execute("SELECT key FROM snapshot")]
+
+    def forget_unread(self) -> None:
+        """Drop the differences without a row, after `find` on a part of a table."""
+        with file_errors(_WHAT):
+            self._database.execute("DELETE FROM found WHERE place IS NULL")
 
     def forget_recorded(self, name: str) -> None:
         with file_errors(_WHAT):
@@ -240,6 +255,11 @@ def _sort_key(
         return digest or b""
     kept = {name: value for name, value in json.loads(data).items() if name not in reason.fields}
     return bytes([partition_oid in reason.partitions]) + ascii(kept).encode()
+
+
+def _with_nulls(data: bytes, fields: set[str]) -> bytes:
+    document = json.loads(data)
+    return data if fields <= document.keys() else canonicalize(dict.fromkeys(fields) | document)
 
 
 def _digest(data: bytes) -> bytes:

@@ -45,6 +45,14 @@ class Metrics(RunMetrics):
             registry=self.registry,
         )
         self.reconciled_rows = {cause: rows.labels(ledger, cause) for cause in CAUSES}
+        bypasses = Counter(
+            "stele_source_bypasses",
+            "Times that a table returned to the stream, or that a rewrite changed its values.",
+            ["ledger", "cause"],
+            registry=self.registry,
+        )
+        self.resumptions = bypasses.labels(ledger, "resumed")
+        self.rewrites = bypasses.labels(ledger, "rewritten")
         self._gauge(
             "tables_not_followed",
             "Tables that are wanted and not followed.",

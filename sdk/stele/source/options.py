@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from difflib import get_close_matches
 from typing import NamedTuple
 
 import psycopg2
@@ -35,6 +36,7 @@ class Options:
     included: Sequence[str] = ()
     upgrades_types: bool = False
     keeps_dropped: bool | None = None
+    has_sparse_columns: bool | None = None
 
     def __repr__(self) -> str:
         return "Options(…)"
@@ -45,6 +47,7 @@ class Chosen(NamedTuple):
 
     settings: Settings
     added: set[str]
+    warnings: Sequence[str] = ()
 
 
 def with_options(connection: Connection, settings: Settings, options: Options) -> Chosen:
@@ -56,6 +59,10 @@ def with_options(connection: Connection, settings: Settings, options: Options) -
         schemas=tuple(dict.fromkeys([*settings.schemas, *schemas])),
         excluded_prefixes=tuple(dict.fromkeys([*settings.excluded_prefixes, *prefixes])),
     )
+    if options.has_sparse_columns is not None:
+        if not options.has_sparse_columns and settings.has_sparse_columns:
+            settings = settings.with_reason(Reason("schema", ("--no-sparse-columns was given",)))
+        settings = replace(settings, has_sparse_columns=options.has_sparse_columns)
     keyed = [quoted_name(connection, each) for each in options.tables if not each.endswith(".*")]
     insert_only = [quoted_name(connection, each) for each in options.insert_only]
     removed = [quoted_name(connection, each) for each in options.excluded_tables if not each.endswith("*")]
@@ -80,7 +87,7 @@ def with_options(connection: Connection, settings: Settings, options: Options) -
     if options.upgrades_types:
         choice.upgrade_types()
     known = {name for name, each in settings.tables.items() if each.is_kept or not each.is_removed}
-    return Chosen(replace(settings, tables=choice.entries), named - known)
+    return Chosen(replace(settings, tables=choice.entries), named - known, choice.warnings)
 
 
 class _Choice:
@@ -88,6 +95,7 @@ class _Choice:
 
     def __init__(self, catalogue: Catalogue, settings: Settings) -> None:
         self.entries = dict(settings.tables)
+        self.warnings: list[str] = []
         self._catalogue, self._settings = catalogue, settings
 
     def remove(self, table: str) -> None:
@@ -101,11 +109,16 @@ class _Choice:
             is_insert_only |= entry.is_insert_only
         elif is_insert_only and not entry.is_insert_only and found.key.is_immediate:
             raise UsageError(f"{table} has a key, so that all its changes can be recorded: use --table")
-        self.entries[name] = replace(entry, is_removed=False, is_insert_only=is_insert_only)
+        self.entries[name] = replace(
+            entry,
+            is_removed=False,
+            is_insert_only=is_insert_only,
+            is_key_accepted=entry.is_key_accepted or not entry.is_recorded,
+        )
         return name
 
     def exclude(self, table: str, column: str) -> None:
-        name = self._entry_with(table, column)
+        name = self._entry_with(table, column, may_come_later=True)
         if column not in (entry := self.entries[name]).excluded:
             self.entries[name] = replace(entry, excluded=(*entry.excluded, column))
 
@@ -126,7 +139,7 @@ class _Choice:
             if entry.type_map != TYPE_MAP:
                 self.entries[name] = replace(entry, type_map=TYPE_MAP, reason=merged(entry.reason, reason))
 
-    def _entry_with(self, table: str, column: str) -> str:
+    def _entry_with(self, table: str, column: str, *, may_come_later: bool = False) -> str:
         known = {*self.entries}
         name, found = self._entry(table), self._catalogue.by_name.get(table)
         entry = self.entries[name]
@@ -134,7 +147,16 @@ class _Choice:
             raise UsageError(f"{table} is not followed, so it has no column to choose: add --table")
         present = [each.name for each in found.attributes] if found else []
         if column not in (*present, *entry.excluded, *entry.columns):
-            raise UnfitTable(f"table {table} has no column {column}")
+            problem = f"table {table} has no column {column}"
+            if not may_come_later:
+                raise UnfitTable(problem)
+            # After a typing error, the first copy would record the intended column.
+            others = {each.lower(): each for each in present if each not in entry.excluded}
+            if not entry.is_recorded and (similar := get_close_matches(column.lower(), others, cutoff=0.75)):
+                raise UnfitTable(
+                    f"{problem}: name {identifier(others[similar[0]])}, or exclude it after the first copy"
+                )
+            self.warnings.append(f"{problem} yet: it will be excluded if it is added, so check the spelling")
         return name
 
     def _entry(self, table: str) -> str:

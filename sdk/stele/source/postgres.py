@@ -192,6 +192,8 @@ class _Run:
             raise gap
         if start.advice:
             raise NotReady(start.advice)
+        for warning in start.warnings:
+            self._source.notify(warning)
         for name in start.added:
             if not start.settings.tables[name].is_recorded:
                 await declarations.check_unused(self._ledger, name)

@@ -47,7 +47,7 @@ async def preview(ledger: Ledger, options: Options) -> Preview:
     surveyed = start.surveyed
     rows = {each: Previewed(each, "not followed", advice) for each, advice in surveyed.troubles.items()}
     rows |= {each: Previewed(each, "excluded", surveyed.troubles.get(each, "")) for each in surveyed.excluded}
-    warnings = [str(each) for each in start.gaps]
+    warnings = [*map(str, start.gaps), *start.warnings]
     for name, entry in surveyed.settings.tables.items():
         if (table := surveyed.tables.get(name)) is not None:
             attributes = start.catalogue.tables[entry.oid].attributes

@@ -23,7 +23,7 @@ class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
     It explains all differences, or else those in `fields`, the rows of `partitions`, and possibly deletes.
     Until the reconcile, the stream omits the `withheld` names, which an excluded column may have had.
     If keys have moved, a `hold` is "possible". A reconcile that could then restore erased rows is "held",
-    until a request has "lifted" that.
+    until a request has "lifted" that. The fields in `rewritten` may have other values of the same type.
     """
 
     cause: Cause
@@ -34,6 +34,11 @@ class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
     partitions: tuple[int, ...] = ()
     withheld: tuple[str, ...] = ()
     hold: Hold = ""
+    rewritten: tuple[str, ...] = ()
+
+    @property
+    def only_adds_partitions(self) -> bool:
+        return self.texts == PARTITION_WRITTEN.texts and not self.explains_deletes
 
     def after(self, other: Reason) -> Reason:
         """This reason, once a person has given another."""
@@ -43,6 +48,8 @@ class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
         return "; ".join(self.texts)
 
 
+PARTITION_WRITTEN = Reason("schema", ("a partition was attached",), explains_deletes=True)
+"""The stream had rows of a new partition, which may have been truncated or detached since."""
 PARTITION_REMOVED = Reason("schema", ("a partition was detached or dropped",), explains_deletes=True)
 
 
@@ -68,9 +75,10 @@ def _both(first: Reason, second: Reason) -> Reason:
     if len(texts) > _TEXTS_MAX:
         texts = (*texts[:_TEXTS_MAX], "…")
     withheld = tuple(sorted({*first.withheld, *second.withheld}))
+    rewritten = tuple(sorted({*first.rewritten, *second.rewritten}))
     if first.explains_all or second.explains_all:
         hold = max(first.hold, second.hold, key=get_args(Hold).index)
-        return Reason(cause, texts, explains_all=True, withheld=withheld, hold=hold)
+        return Reason(cause, texts, explains_all=True, withheld=withheld, hold=hold, rewritten=rewritten)
     return Reason(
         cause,
         texts,
@@ -78,6 +86,7 @@ def _both(first: Reason, second: Reason) -> Reason:
         fields=tuple(sorted({*first.fields, *second.fields})),
         partitions=tuple(sorted({*first.partitions, *second.partitions})),
         withheld=withheld,
+        rewritten=rewritten,
     )
 
 
@@ -146,6 +155,8 @@ def _of_columns(before: Shape, after: Shape) -> Iterator[Reason]:
         each.file != before.partitions.get(oid, each).file for oid, each in after.partitions.items()
     )
     for name, column in after.columns.items():
+        if (old := before.columns.get(name)) and old.number != column.number and old.type == column.type:
+            yield Reason("schema", (), rewritten=(name,))
         if (former := names.pop(column.number, None)) is None:
             yield of_fields(f"column {name} was added", [name], key)
             continue
@@ -154,7 +165,7 @@ def _of_columns(before: Shape, after: Shape) -> Iterator[Reason]:
         if column.type != before.columns[former].type:
             yield of_fields(f"the type of column {name} was changed", [name], key)
         elif column.version != before.columns[former].version and is_rewritten:
-            yield of_fields(f"column {name} was rewritten", [name], key)
+            yield replace(of_fields(f"column {name} was rewritten", [name], key), rewritten=(name,))
     for name in names.values():
         yield of_fields(f"column {name} was dropped or excluded", [name], ())
 
@@ -163,10 +174,10 @@ def _of_partitions(before: Shape, after: Shape) -> Iterator[Reason]:
     if before.partitions.keys() - after.partitions.keys():
         yield PARTITION_REMOVED
     for oid, partition in after.partitions.items():
-        if (former := before.partitions.get(oid)) is None or former.version != partition.version:
-            # It may have been truncated or detached since the stream had its rows.
-            cause: Cause = "schema" if former is None else "resumed"
-            yield Reason(cause, ("a partition was attached",), explains_deletes=True, partitions=(oid,))
+        if (former := before.partitions.get(oid)) is None:
+            yield replace(PARTITION_WRITTEN, explains_deletes=False, partitions=(oid,))
+        elif former.version != partition.version:
+            yield replace(PARTITION_WRITTEN, cause="resumed", partitions=(oid,))
         elif former.file != partition.file:
             yield Reason("schema", ("a partition was truncated or rewritten",), explains_deletes=True)
 

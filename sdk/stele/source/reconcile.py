@@ -23,7 +23,7 @@ from stele.source.metrics import Metrics
 from stele.source.options import Options
 from stele.source.pgoutput import lsn_text
 from stele.source.reasons import Reason
-from stele.source.recorded import read_present
+from stele.source.recorded import read_by_keys, read_present
 from stele.source.recorder import Recorder
 from stele.source.revisions import MarkedBlocks, copy_table
 from stele.source.snapshots import POLL_S, Snapshot, Unread, snapshot
@@ -40,6 +40,7 @@ _WAIT_MAX_S = 60.0
 
 _BLOCKER_NAMED_AFTER_S = 1.0
 _ROWS_PER_TURN = 1_000
+_LOOKUPS_MAX = 1_000
 _NAMED_KEYS_MAX = 10
 _NAME_TYPES = (24, 2202, 2203, 2204, 2205, 2206, 3734, 3769, 4089, 4096, 4191)
 
@@ -153,17 +154,18 @@ class Reconciler:
             rows = await copy_table(taken, entry, key_secret, blocks, self._observer)
             self._observer.warn(f"copied {rows:,} rows of {name}")
         else:
-            with Differences(keeps_data=True) as differences:
-                if table is not None:
-                    await differences.read_table(taken, name, entry, key_secret, past.has_erasures)
-                await read_present(ledger, differences, name, entry.relatives, past.has_erasures)
-                await differences.find(ledger, {name: entry})
+            with Differences(keeps_data=True, sparse=self._watcher.settings.sparse_fields) as differences:
+                await self._find(differences, taken, name, entry, past.has_erasures)
                 if past.has_erasures and await self._is_held(differences, name, reason):
                     return False
                 reason = _with_volatile(reason, table) if table else reason
                 # PostgreSQL sends no updates of an insert-only table. Compare reports those.
                 if not entry.is_insert_only:
                     await self._check_explained(differences, name, reason)
+                rewrites = (_is_rewrite(each, reason, entry) for each in differences)
+                if reason.rewritten and await differences.in_thread(any, rewrites):
+                    self._metrics.rewrites.inc()
+                    self._observer.warn(f"a migration changed values of {name}, and not their type")
                 counts = await self._record(differences, blocks, reason, past.has_erasures)
             self._counts.update(counts)
             shown = ", ".join(f"{count:,} {kind}" for kind, count in sorted(counts.items()))
@@ -173,6 +175,21 @@ class Reconciler:
         if table is not None:
             await declarations.complete(ledger, name, table)
         return True
+
+    async def _find(
+        self, differences: Differences, taken: Snapshot, name: str, entry: Followed, has_erasures: bool
+    ) -> None:
+        ledger, is_partial = self._recorder.ledger, bool(taken.new_partitions(entry))
+        if entry.oid:
+            await differences.read_table(taken, name, entry, self._options.key_secret, has_erasures)
+        lookups_max = 0 if has_erasures or entry.is_insert_only else _LOOKUPS_MAX
+        if is_partial and differences.rows[name] <= lookups_max:
+            await read_by_keys(ledger, differences, name)
+        else:
+            await read_present(ledger, differences, name, entry.relatives, has_erasures)
+        await differences.find(ledger, {name: entry})
+        if is_partial:
+            await differences.in_thread(differences.forget_unread)
 
     async def _is_held(self, differences: Differences, name: str, reason: Reason) -> bool:
         """Hold the reconcile if a missing row may be an erased one under a key that cannot be traced."""
@@ -239,6 +256,12 @@ def _is_explained(difference: Difference, reason: Reason) -> bool:
     return recorded is not None and _changed_fields(data, recorded) <= {*reason.fields}
 
 
+def _is_rewrite(difference: Difference, reason: Reason, entry: Followed) -> bool:
+    data, recorded = difference.data, difference.recorded
+    fields = _changed_fields(data, recorded) if data and recorded else {*entry.key}
+    return difference.kind != "erased" and not fields.isdisjoint(reason.rewritten)
+
+
 def _changed_fields(data: bytes, recorded: bytes) -> set[str]:
     """The fields that differ, without those whose unchanged large value the stream could not know."""
     new, old = _with_notes(data), _with_notes(recorded)
@@ -248,7 +271,11 @@ def _changed_fields(data: bytes, recorded: bytes) -> set[str]:
 def _with_notes(data: bytes) -> dict[str, tuple[Any, Any]]:
     document = msgspec.json.decode(data)
     notes = document.pop(UNFIT) if isinstance(document.get(UNFIT), dict) else {}
-    return {name: (document.get(name), notes.get(name)) for name in document | notes}
+    return {
+        name: (document.get(name), notes.get(name))
+        for name in document | notes
+        if name in notes or document[name] is not None
+    }
 
 
 moved(__name__)

@@ -76,6 +76,14 @@ async def read_present(
     differences.add_recorded(page)
 
 
+async def read_by_keys(ledger: Ledger, differences: Differences, name: str) -> None:
+    """Read only the documents of the snapshot's rows, in a table without erasures."""
+    for key in differences.row_keys():
+        with suppress(NotFound):
+            document = await ledger.get(name, key, verify=False)
+            differences.add_recorded([Recorded(name, key, True, canonicalize(document.data))])
+
+
 async def _erased(ledger: Ledger, table: str) -> AsyncIterator[list[Recorded]]:
     """The last revisions of each document whose last content was erased."""
     kept: list[Recorded] = []

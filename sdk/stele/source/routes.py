@@ -16,7 +16,16 @@ from stele.source import declarations
 from stele.source.catalogue import Catalogue
 from stele.source.database import blocking
 from stele.source.pgoutput import Column, Relation
-from stele.source.reasons import PARTITION_REMOVED, Reason, displaced, of_fields, of_keys, whole
+from stele.source.reasons import (
+    PARTITION_REMOVED,
+    PARTITION_WRITTEN,
+    Reason,
+    displaced,
+    of_fields,
+    of_keys,
+    whole,
+)
+from stele.source.rekeyed import Rekeyed
 from stele.source.rows import Converter
 from stele.source.state import Followed, Settings
 from stele.source.tables import Table, UnfitTable, identifier
@@ -35,6 +44,7 @@ class Target(NamedTuple):
     converter: Converter | None
     columns: dict[int, str]
     is_pending: bool
+    rekeyed: Rekeyed | None = None
 
 
 class Routes:
@@ -84,6 +94,8 @@ class Routes:
         catalogue, entry = watcher.catalogue, watcher.settings.tables[name]
         if partition_oid and entry.shape and entry.shape.partitions.get(partition_oid) is None:
             await watcher.add_reason(name, PARTITION_REMOVED)
+        elif entry.reason and partition_oid in entry.reason.partitions:
+            await watcher.add_reason(name, PARTITION_WRITTEN)
         present = catalogue.table(entry) if entry.oid else None
         permitted = _permitted(entry, relation, is_seen) if entry.excluded else relation.columns
         table = await blocking(self._connection, _table_of, catalogue, entry, present, relation, permitted)
@@ -97,7 +109,8 @@ class Routes:
                 await watcher.add_reason(name, reason)
             await declarations.relax(self._ledger, name, table)
         columns = {at: each.name for at, each in enumerate(relation.columns) if each.name in table.fields}
-        target = Target(name, converter, columns, watcher.settings.tables[name].reason is not None)
+        rekeyed = _rekeyed(entry, relation, converter) if converter else None
+        target = Target(name, converter, columns, watcher.settings.tables[name].reason is not None, rekeyed)
         self.known[oid] = target
         return target
 
@@ -137,13 +150,31 @@ def _table_of(
     if columns != table.columns:
         table = table.with_columns(connection, columns)
     names = [each.name for each in table.columns]
+    recorded = () if entry.is_insert_only else entry.recorded_key or entry.key
     if entry.is_insert_only or relation.identity == "f" or not relation.key:
-        keys = (table.key, entry.key, *reversed(entry.former_keys))
+        keys = (recorded, table.key, entry.key, *reversed(entry.former_keys))
         key = next((each for each in keys if each and {*names}.issuperset(each)), ())
         key = key or (tuple(names) if entry.is_insert_only else ())
+    elif recorded and {*recorded} <= {*relation.key}:
+        key = recorded
     else:
         key = next((each for each in (table.key, entry.key) if {*each} == {*relation.key}), relation.key)
     return replace(table, key=key, is_key_deferrable=False)
+
+
+def _rekeyed(entry: Followed, relation: Relation, converter: Converter) -> Rekeyed | None:
+    """None if the documents have the key that identifies the stream's rows."""
+    recorded, key = entry.recorded_key or entry.key, converter.table.key
+    columns = relation.key if relation.key and relation.identity != "f" else entry.key
+    if entry.is_insert_only or (key == recorded == entry.key and {*columns} == {*key}):
+        return None
+    if (
+        not entry.recorded_key
+        and key in entry.former_keys[-1:]
+        and not {*recorded} & converter.table.fields.keys()
+    ):
+        return None  # The key's columns were only renamed.
+    return Rekeyed(converter, (*key, *columns), is_strict=bool(entry.recorded_key) and key != recorded)
 
 
 def _permitted(entry: Followed, relation: Relation, is_seen: bool) -> tuple[Column, ...]:
@@ -153,9 +184,17 @@ def _permitted(entry: Followed, relation: Relation, is_seen: bool) -> tuple[Colu
     if relation.oid != entry.oid or not entry.is_published or not is_seen:
         # Its shape is not known, so the excluded columns must be in their known places.
         end = max((at + 1 for at, each in enumerate(entry.columns) if each in entry.excluded), default=0)
-        if tuple(each.name for each in relation.columns[:end]) != entry.columns[:end]:
+        is_in_place = tuple(each.name for each in relation.columns[:end]) == entry.columns[:end]
+        if not (is_in_place or (is_seen and _precedes_exclusions(entry, relation))):
             names &= {*entry.key, *relation.key} if relation.identity != "f" else {*entry.key}
     return tuple(each for each in relation.columns if each.name in names)
+
+
+def _precedes_exclusions(entry: Followed, relation: Relation) -> bool:
+    """Whether the rows have only the table's first columns, none of which is dropped or excluded."""
+    columns = entry.shape.columns if entry.shape and relation.oid == entry.oid else {}
+    numbers = {name: each.number for name, each in columns.items()}
+    return all(numbers.get(each.name) == number for number, each in enumerate(relation.columns, 1))
 
 
 def _reason(then: Table, present: Table, relation: Relation) -> Reason | None:

@@ -79,7 +79,10 @@ class Converter:
                 with suppress(Unfit):
                     value = convert(value)
             values.append(value)
-        key = derived_key(values)
+        return self.concealed(derived_key(values))
+
+    def concealed(self, key: str) -> str:
+        """The stored form of a key: a hash if there is a key secret, or if the key is too long."""
         if self._key_secret is not None:
             return hmac.digest(self._key_secret, key.encode(), "sha256").hex()
         if len(encoded := key.encode()) > DOCUMENT_KEY_SIZE_BYTES_MAX:

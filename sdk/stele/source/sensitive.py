@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from stele.source.tables import Table, identifier
 
@@ -11,24 +11,35 @@ _SECRETS = (
     "pass(?:word|wd|phrase|code)s?|pwd|secrets?|tokens?|credentials?|(?:api|access|private|session)_?key"
     "|session_data|cookies?|t?otp|salt|ssn|cv[cv]|card_?(?:number|no)"
 )
+_HARMLESS_TYPES = ("BOOL", "DATE", "TIMESTAMP")
 _is_secret = re.compile(f"(?:^|_)(?:{_SECRETS})(?:_(?:hash|digest|data|value|encrypted))?$").search
 _holds_secrets = re.compile("(?:session|token|api_?key)s?$").search
 _is_personal = re.compile("(?:^|_)(?:e?_?mail|phone|username|passport|iban)(?:_address|_number)?$").search
 
 
-def warnings(table: Table, *, has_key_secret: bool) -> Iterator[str]:
-    """What the ledger would record of a table, and probably should not."""
-    for column, (_, kind) in table.fields.items():
+def warnings(table: Table, *, has_key_secret: bool, known: Collection[str] = ()) -> Iterator[str]:
+    """What the ledger would record of a table, and probably should not. Skips `known` fields."""
+    for column, (field, kind) in table.fields.items():
         name, shown = _snake_case(column), f"{table.sql_name}.{identifier(column)}"
-        if kind.field.type in ("BOOL", "DATE", "TIMESTAMP"):
+        if field in known or kind.field.type in _HARMLESS_TYPES:
             continue
         if column not in table.key or table.is_insert_only:
             if _is_secret(name):
                 yield f"{shown} looks like a secret: leave it out with --exclude"
-        elif _is_secret(name) or (kind.field.type == "STRING" and _holds_secrets(_snake_case(table.name))):
+        elif is_secret_key(table, [column]):
             yield f"the key {shown} looks like a secret, and no erasure removes a key: use --exclude-table"
         elif _is_personal(name) and not has_key_secret:
             yield f"the key {shown} looks personal, and no erasure removes a key: use --key-secret-file"
+
+
+def is_secret_key(table: Table, key: Collection[str]) -> bool:
+    """Whether these columns, as the table's key, would look like a secret."""
+    return any(
+        _is_secret(_snake_case(column))
+        or (kind.field.type == "STRING" and _holds_secrets(_snake_case(table.name)))
+        for column, (_, kind) in table.fields.items()
+        if column in key and kind.field.type not in _HARMLESS_TYPES
+    )
 
 
 def _snake_case(name: str) -> str:

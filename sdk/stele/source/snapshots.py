@@ -12,7 +12,7 @@ from psycopg2.extensions import connection as Connection
 
 from stele.runner.retries import DatabaseDown
 from stele.source import slots
-from stele.source.catalogue import Catalogue, Scope, read_catalogue
+from stele.source.catalogue import Catalogue, Definition, Scope, read_catalogue
 from stele.source.database import blocking, connect, query
 from stele.source.pgoutput import Texts
 from stele.source.reasons import between
@@ -64,6 +64,16 @@ class Snapshot:
                 return table
         raise Unread("its definition has just changed")
 
+    def new_partitions(self, entry: Followed) -> list[Definition]:
+        """The partitions that `read` confines itself to; empty if it reads the whole table."""
+        reason = entry.reason
+        # Without the excluded columns, rows of two partitions can be equal.
+        if not (reason and reason.only_adds_partitions) or (entry.is_insert_only and entry.excluded):
+            return []
+        found = [each for each in self.catalogue.partitions(entry.oid) if each.oid in reason.partitions]
+        may_read = all(each.may_read and each.may_use_schema and not each.has_row_security for each in found)
+        return found if may_read else []
+
     def read(self, entry: Followed, add: Callable[[Texts], None], *, with_partitions: bool = False) -> None:
         """Give each row to `add`, possibly with its partition's OID at the end. Raises Unread and Yielded.
 
@@ -71,7 +81,9 @@ class Snapshot:
         """
         connection, table = self.connection, self.table(entry)
         names = [identifier(each.name) for each in table.columns] + ["tableoid"] * with_partitions
-        rows = f"SELECT {', '.join(names)} FROM {'' if table.is_partitioned else 'ONLY '}{table.sql_name}"  # noqa: S608
+        parts = [f"ONLY {each.sql_name}" for each in self.new_partitions(entry)]
+        parts = parts or [table.sql_name if table.is_partitioned else f"ONLY {table.sql_name}"]
+        rows = " UNION ALL ".join(f"SELECT {', '.join(names)} FROM {each}" for each in parts)  # noqa: S608
         lines = _Lines(lambda line: add(copied_texts(line, table.encoding)))
         query(connection, "SAVEPOINT reading")
         try:
@@ -102,6 +114,7 @@ class Snapshot:
             found is None
             or found.sql_name != table.sql_name
             or now.shape(found) != self.catalogue.shape(table)
+            or any(now.tables[each.oid].sql_name != each.sql_name for each in self.new_partitions(entry))
         ):
             raise Unread("it was altered or rewritten after the snapshot")
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import closing
 from typing import NamedTuple
 
@@ -32,6 +33,7 @@ class Start(NamedTuple):
     added: set[str]
     gaps: list[Gap]
     advice: list[str]
+    warnings: Sequence[str] = ()
 
 
 def slot_name(connection: Connection, ledger: str, state: State | None, given: str | None) -> str:
@@ -64,7 +66,7 @@ def planned_start(
             settings, system_id=server.system_id, database_oid=server.database_oid, timeline=server.timeline
         )
     known = upgraded(connection, settings)
-    settings, added = with_options(connection, known, options)
+    settings, added, warnings = with_options(connection, known, options)
     if not (settings.tables or settings.schemas):
         raise UsageError("the ledger follows no table yet: run `stele source postgres` with --table")
     catalogue = read_catalogue(connection, scope_of(settings))
@@ -78,6 +80,7 @@ def planned_start(
         added,
         gaps,
         [*dict.fromkeys(advice + _lacking(catalogue, surveyed, added, state))],
+        warnings,
     )
 
 

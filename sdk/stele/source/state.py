@@ -51,6 +51,10 @@ class Followed(msgspec.Struct, frozen=True, omit_defaults=True):
     relatives: tuple[str, ...] = ()
     """The tables of the ledger that have recorded the same rows. Their erasures count here too."""
     key: tuple[str, ...] = ()
+    recorded_key: tuple[str, ...] = ()
+    """The key that the documents have until the next reconcile, if `key` has changed."""
+    is_key_accepted: bool = False
+    """A person has chosen the table, so its first copy does not wait if its key looks like a secret."""
     former_keys: tuple[tuple[str, ...], ...] = ()
     excluded: tuple[str, ...] = ()
     """Every name of the columns `excluded_numbers`."""
@@ -130,12 +134,19 @@ class Settings(msgspec.Struct, frozen=True, omit_defaults=True):
     is_rewound: bool = False
     on_drop: Literal["", "keep", "keep-protected", "delete"] = ""
     """What happens to the documents of a dropped table. Releases up to 0.4.0 leave it out."""
+    has_sparse_columns: bool = False
     publication_oid: int = 0
     cause: Cause | Literal[""] = ""
 
     @property
     def pending(self) -> list[str]:
         return [name for name, each in self.tables.items() if each.reason is not None]
+
+    @property
+    def sparse_fields(self) -> dict[str, set[str]]:
+        """For each table, the fields that count as null in a document that lacks them."""
+        tables = self.tables if self.has_sparse_columns else {}
+        return {name: {*each.shape.columns} for name, each in tables.items() if each.shape}
 
     @property
     def reconcilable(self) -> list[str]:
@@ -178,9 +189,10 @@ class Settings(msgspec.Struct, frozen=True, omit_defaults=True):
     def with_reconciled(self, entries: Mapping[str, Followed]) -> Settings:
         """After a reconcile of these entries. One that has changed meanwhile stays pending."""
         tables = {
-            name: replace(each, reason=None, columns=() if each.oid else each.columns)
-            for name, each in entries.items()
+            name: replace(each, reason=None, recorded_key=(), columns=() if each.oid else each.columns)
             if self.tables[name] == each
+            else replace(self.tables[name], recorded_key=each.key if self.tables[name].recorded_key else ())
+            for name, each in entries.items()
         }
         settings = replace(self, tables=self.tables | tables)
         return replace(settings, is_rewound=self.is_rewound and bool(settings.pending))

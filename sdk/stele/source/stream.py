@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -256,7 +257,7 @@ class Stream:
     async def _change(self, change: pgoutput.Insert | pgoutput.Update | pgoutput.Delete) -> None:
         if (target := await self._target(change.oid)) is None:
             return
-        name, converter, _, _ = target
+        name, converter = target.name, target.converter
         data = old_key = None
         try:
             if converter is None or (
@@ -267,11 +268,13 @@ class Stream:
                 key, _, data = converter.row(change.new)
                 if converter.table.is_insert_only:
                     key = placed_key(self._open.commit_lsn, self._changes, key)
+                elif target.rekeyed:
+                    key = await self._key(target, converter, change.new)
             elif isinstance(change, pgoutput.Delete):
-                key = converter.key(change.old)
+                key = await self._key(target, converter, change.old)
             else:
-                key = converter.key(change.new)
-                if change.old is not None and (before := converter.key(change.old)) != key:
+                before = None if change.old is None else await self._key(target, converter, change.old)
+                if (key := await self._key(target, converter, change.new, before)) != before:
                     old_key = before
                 data = await self._updated(target, converter, change, old_key or key)
         except ValueMissing as error:
@@ -280,6 +283,14 @@ class Stream:
         if not self._block.add(name, key, data, old_key):
             await self._seal()
             self._block.add(name, key, data, old_key)
+
+    async def _key(
+        self, target: Target, converter: Converter, texts: pgoutput.Texts, own_key: str | None = None
+    ) -> str:
+        if target.rekeyed is None:
+            return converter.key(texts)
+        previous = partial(previous_document, self._recorder, self._block, target.name)
+        return await target.rekeyed.key(texts, previous, own_key)
 
     async def _updated(
         self, target: Target, converter: Converter, update: pgoutput.Update, old_key: str

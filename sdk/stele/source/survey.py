@@ -14,10 +14,14 @@ from stele.source.checks import comment, identity_advice, reading_advice
 from stele.source.identities import identified
 from stele.source.publication import Change
 from stele.source.reasons import Reason, Shape, between, merged, of_keys, whole, withholding
+from stele.source.sensitive import is_secret_key
 from stele.source.state import Followed, Settings
 from stele.source.tables import Table
 
 _FORMER_KEYS_MAX = 16
+_UNACCEPTED = (
+    "Its key looks like a secret, and no erasure removes a key. Name it with --exclude-table or --table."
+)
 _HELD = (
     "Its keys have changed, so rows that the ledger has erased could be recorded again. Delete or anonymize "
     "them in PostgreSQL, then run `stele source reconcile`."
@@ -56,6 +60,11 @@ def survey(catalogue: Catalogue, settings: Settings, refusals: Mapping[str, str]
         table, published_by = catalogue.table(entry), settings.publication_of(entry)
         shape, membership = catalogue.shape(table), publication.membership(catalogue, published_by, entry.oid)
         advice = _unfitness(catalogue, entry, table)
+        if not advice and table.schema in settings.schemas and _needs_acceptance(entry, table):
+            if settings.publications:
+                advice = [comment(_UNACCEPTED)]
+            else:  # A person makes the first start, and gets a warning.
+                entry = replace(entry, is_key_accepted=True)
         if not (advice or entry.is_removed):
             advice = reading_advice(catalogue, table)
             if not membership:
@@ -90,6 +99,11 @@ def _unfitness(catalogue: Catalogue, entry: Followed, table: Table) -> list[str]
     return [comment(entry.refusal)] if entry.refusal else identity_advice(catalogue, table)
 
 
+def _needs_acceptance(entry: Followed, table: Table) -> bool:
+    is_decided = entry.is_recorded or entry.is_removed or entry.is_key_accepted or entry.is_insert_only
+    return not is_decided and is_secret_key(table, table.key)
+
+
 def _ended(before: Followed, entry: Followed) -> Followed:
     """An entry without a table. A reconcile deletes or keeps its documents."""
     entry = replace(entry, is_removed=entry.is_removed or entry.is_kept)
@@ -117,6 +131,9 @@ def _streamed(
         reason = merged(between(before.shape, shape), withholding(before.shape, shape, names))
     if entry.is_recorded and before.shape is not None and before.shape.key_types != shape.key_types:
         reason = merged(reason, of_keys("the key was changed"))
+    # A renamed column leaves the keys as they are.
+    if entry.key != table.key and reason and reason.explains_all:
+        entry = replace(entry, recorded_key=entry.recorded_key or entry.key)
     former_keys = [
         each for each in dict.fromkeys((*entry.former_keys, entry.key)) if each not in ((), table.key)
     ]

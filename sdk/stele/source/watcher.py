@@ -56,6 +56,7 @@ class Watcher:
         self._metrics, self._observer = metrics, observer
         self._lock = asyncio.Lock()
         self._prepared: set[str] = set()
+        self._resuming: set[str] = set()
         self._troubles: dict[str, str] = {}
         self._read_s = self._files_due_s = 0.0
 
@@ -226,12 +227,22 @@ class Watcher:
                 state = "cannot be reconciled" if sql_name in published else "is NOT followed"
                 warn(f"table {sql_name} {state} until this is resolved: {' '.join(advice.splitlines())}")
         self._troubles = troubles
+        resuming = {name for name, each in entries.items() if each.reason and each.reason.cause == "resumed"}
+        self._metrics.resumptions.inc(len({*resumed} | (resuming - self._resuming)))
+        self._resuming = resuming
         if resumed:
             warn(
                 f"the stream lacks the changes of {', '.join(resumed)} since the table was replaced or "
                 "unpublished: only their result is recorded"
             )
         for name, table in self.surveyed.tables.items():
+            if (then := before.tables.get(name)) and then.is_recorded:
+                is_same = then.is_published and then.key == table.key
+                fields = then.shape.columns if then.shape and is_same else ()
+                for each in sensitive.warnings(
+                    table, has_key_secret=bool(before.key_secret_check), known=fields
+                ):
+                    warn(each)
             known = before.tables[name].excluded if name in before.tables else ()
             present = {each.name for each in self.catalogue.tables[table.oid].attributes}
             for column in sorted(present & table.excluded - {*known}):

@@ -6,6 +6,7 @@ from collections import Counter
 
 from stele.cli.exits import Exit
 from tests.source.migrations.schema import SECRET
+from tests.source.migrations.traced import TABLE as TRACED
 
 
 def listed(report, member):
@@ -13,12 +14,16 @@ def listed(report, member):
     return {name.replace('"', "").removeprefix("public.") for name in report[member]}
 
 
-def check_report(code, report, tables):
-    """Compare is clean. Only a table that the source's role cannot read may leave it incomplete."""
+def check_report(code, report, tables, ledger):
+    """Compare is clean. Only an unreadable table, or one that has dropped out, leaves it incomplete."""
     incomplete = listed(report, "not_compared")
-    assert incomplete <= {each.name for each in tables if not each.is_readable}, f"not compared: {report}"
-    assert code == (Exit.UNAVAILABLE if incomplete else Exit.OK), f"compare ends with {code}: {report}"
+    recorded = {each.name for each in ledger.tables() if [*ledger.scan(each.name, limit=1)]}
     not_followed = listed(report, "not_followed")
+    keyless = {each.name for each in tables if not each.is_followable}
+    assert recorded & keyless <= incomplete, f"a table has dropped out unnoticed: {report}"
+    unreadable = {each.name for each in tables if not each.is_readable}
+    assert incomplete <= unreadable | not_followed, f"not compared: {report}"
+    assert code == (Exit.UNAVAILABLE if incomplete else Exit.OK), f"compare ends with {code}: {report}"
     for table in tables:
         if table.must_be_followed:
             assert table.name not in not_followed, f"{table.name} must be followed: {report}"
@@ -31,7 +36,7 @@ def check_rows(database, ledger, round_, report):
     documents = {
         each.name: [document.data for document in ledger.scan(each.name)]
         for each in ledger.tables()
-        if not each.name.startswith("_")
+        if not each.name.startswith("_") and each.name != TRACED
     }
     skipped = listed(report, "not_followed") | listed(report, "not_compared")
     tables = [each for each in round_.tables if each.name not in skipped]

@@ -4,7 +4,7 @@ import random
 from contextlib import suppress
 from copy import deepcopy
 
-from tests.source.migrations import columns, families, hidden, keys, tables, writes
+from tests.source.migrations import columns, families, hidden, keys, tables, traced, writes
 from tests.source.migrations.schema import ROLE, Column, Impossible, Schema
 from tests.source.migrations.steps import Act, Concurrently, Plan, Round, Transaction
 
@@ -21,10 +21,13 @@ def plan_of(seed):
     schema, name = Schema(random.Random(seed)), f"seed{seed}"
     chance = schema.chance
     statements, options = _first_tables(schema)
+    tracer = traced.Tracer(random.Random(seed))
+    statements += traced.CREATE
+    options += [f"--exclude={traced.TABLE}.password_hash"]
     rounds = [_ended(schema, [Transaction(statements), *_first_copy(schema)])]
     hidden_at = chance.randrange(ROUNDS) if seed % 2 else None
     for number in range(ROUNDS):
-        steps = _migrations(schema)
+        steps = tracer.among(_migrations(schema))
         if number == hidden_at:
             victim = _victim(schema, steps)
             # A rewrite that the source has not yet seen would make harmless DDL look like a conversion.

@@ -11,7 +11,7 @@ from contextlib import closing, suppress
 from psycopg2.errors import ObjectNotInPrerequisiteState as UpdateRefused
 
 from stele.cli.exits import Exit
-from tests.source.migrations import checks
+from tests.source.migrations import checks, traced
 from tests.source.migrations.commands import WATCH_INTERVAL_S, Command
 from tests.source.migrations.steps import Act, Concurrently, Forgery, Transaction
 from tests.waiting import eventually
@@ -175,8 +175,9 @@ class Runner:
             raise AssertionError(f"the source ends with {self._source.poll()}")
         checks.check_secrets(self._ledger, self._reports())
         assert report is not None, f"compare ends with {code}, and without a result"
-        checks.check_report(code, report, round_.tables)
+        checks.check_report(code, report, round_.tables, self._ledger)
         self._followers = checks.check_rows(self._database, self._ledger, round_, report)
+        traced.check(self._database, self._ledger, self._reports())
         for table in round_.tables:
             what = f"{table.name} accepts updates"
             eventually(lambda table=table: self._accepts_updates(table), what, within_s=20)

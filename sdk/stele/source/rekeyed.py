@@ -1,0 +1,37 @@
+"""Keep rows apart between the change of a table's key and its reconcile.
+
+Meanwhile, the key of one row can name the document of another. Such a row gets a provisional key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from hashlib import sha256
+from typing import Any, NamedTuple
+
+from stele.source.pgoutput import UNCHANGED, Texts
+from stele.source.rows import Converter
+
+Previous = Callable[[str], Awaitable[dict[str, Any] | None]]
+
+
+class Rekeyed(NamedTuple):
+    """`columns` tell rows apart. If `is_strict`, a document that lacks one belongs to another row."""
+
+    converter: Converter
+    columns: tuple[str, ...]
+    is_strict: bool
+
+    async def key(self, texts: Texts, previous: Previous, own_key: str | None = None) -> str:
+        """The key of a row's document. `own_key` is known to belong to the row."""
+        key = self.converter.key(texts)
+        if key == own_key or not (document := await previous(key)):
+            return key
+        row = self.converter.row([None if each is UNCHANGED else each for each in texts]).document
+        fields = [name for column, (name, _) in self.converter.table.fields.items() if column in self.columns]
+        known = [name for name in fields if self.is_strict or name in document]
+        # As texts, because a bigint is stored as a string and an int as a number.
+        if all(str(document.get(name)) == str(row[name]) for name in known):
+            return key
+        digest = sha256(ascii((key, [row[name] for name in fields])).encode()).hexdigest()
+        return f"%provisional:{self.converter.concealed(digest)}"
