@@ -97,7 +97,7 @@ def start(name, template, command=()):
     script = f'exec >{pod}/log 2>&1; "$@" 3>{pod}/info; echo $? >{pod}/ending; mv {pod}/ending {pod}/exit'
     os.posix_spawnp("sh", ["sh", "-c", script, "sh", *sandbox, *as_container(spec, command)], os.environ)
     wait(lambda: (pod / "info").exists() and "}" in (pod / "info").read_text())
-    wait(lambda: has_ended(name) or os.path.exists(f"/proc/{process_of(name)}/root/mnt/bucket"))
+    wait(lambda: has_ended(name) or Path(f"/proc/{process_of(name)}/root", "mnt/bucket").exists())
 
 
 def process_of(name):
