@@ -61,8 +61,7 @@ def test_a_new_partition_is_read_alone(mirror, monkeypatch):
     mirror.ledger.put("p", "9", {"id": 9, "v": 666})
     monkeypatch.delattr("stele.source.reconcile.read_present")
     mirror.as_role("REVOKE pg_read_all_data FROM {0}; GRANT SELECT ON p, t TO {0}")
-    with mirror.running() as source:
-        source.until_reported("3 missing")
+    mirror.follow()
     assert mirror.rows("p").keys() == {"1", "2", "3", "9"}
     assert mirror.differences() == {("altered", "9")}
 
