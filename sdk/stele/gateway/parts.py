@@ -13,7 +13,6 @@ from stele.gateway.settings import COMMIT_IN_PARTS
 from stele.query.postgres import syntax
 from stele.query.postgres.tokens import spans
 from stele.query.postgres.write_parser import Insert
-from stele.query.syntax.tree import Node
 from stele.wire.postgres import OUTCOME_UNKNOWN, SERIALIZATION_FAILURE
 
 ADVICE = f"SET {COMMIT_IN_PARTS} = on, which commits in parts"
@@ -116,7 +115,7 @@ def proposed_keys(upsert: Insert, columns: Sequence[str], parameters: Sequence[s
     if conflict is None or not conflict.assignments or conflict.where or not isinstance(upsert.rows, tuple):
         return set()
 
-    def text_of(node: Node | None) -> object:
+    def text_of(node: syntax.Node | None) -> object:
         match node:
             case syntax.Cast():
                 return text_of(node.operand)

@@ -163,7 +163,7 @@ class Reconciler:
                 if not entry.is_insert_only:
                     await self._check_explained(differences, name, reason)
                 rewrites = (_is_rewrite(each, reason, entry) for each in differences)
-                if reason.rewritten and await differences.in_thread(any, rewrites):
+                if bool(reason.rewritten) and await differences.in_thread(any, rewrites):
                     self._metrics.rewrites.inc()
                     self._observer.warn(f"a migration changed values of {name}, and not their type")
                 counts = await self._record(differences, blocks, reason, past.has_erasures)
