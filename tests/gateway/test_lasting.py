@@ -133,3 +133,28 @@ def test_a_gateway_cosigns_for_all_and_renews_its_certificate(
                 "stele_certificate_expiry_timestamp_seconds", {"use": "gateway"}
             )
             assert metric == end.timestamp()
+
+
+def test_each_transaction_in_parts_has_its_own_time(connection):
+    connection.execute("SET stele.commit_in_parts = on")
+    for key in (1, 2):
+        connection.execute(f"BEGIN; INSERT INTO t VALUES ({key}); COMMIT")  # noqa: S608
+    assert connection.execute("SELECT count(DISTINCT at) FROM t").fetchone() == (2,)
+
+
+def test_only_a_reader_is_told_the_duplicate_key(stele_start):
+    cluster = stele_start(access_control=True)
+    with (
+        BlockingClient(cluster.endpoints, token=cluster.token) as admin,
+        in_thread(cluster.endpoints[0]) as port,
+    ):
+        admin.create_ledger("bank")
+        token = admin.create_token("ann", datetime.now(UTC) + timedelta(hours=1))
+        admin.add_grant("ann", "writer", ledger="bank")
+        dsn = f"postgresql://me@127.0.0.1:{port}/bank"
+        with psycopg.connect(dsn, password=cluster.token, autocommit=True) as owner:
+            owner.execute("CREATE TABLE t (id int PRIMARY KEY)")
+        with psycopg.connect(dsn, password=token, autocommit=True) as writer:
+            with pytest.raises(psycopg.errors.UniqueViolation) as raised:
+                writer.execute("INSERT INTO t VALUES (1), (1)")
+        assert raised.value.diag.message_detail is None

@@ -73,3 +73,32 @@ def test_a_delete_before_a_new_key_is_recorded_for_its_own_row(mirror):
     mirror.follow()
     streamed = [(key, each.op) for key in "123" for each in mirror.history(key) if "xid" in each.context]
     assert (streamed, mirror.compare()["rows"]) == ([("1", "delete")], 2)
+
+
+def test_an_update_after_a_new_key_leaves_the_documents_of_other_rows(mirror):
+    mirror.sql("UPDATE t SET v = mod(id, 3) + 1")
+    mirror.follow("--table", "t")
+    mirror.sql("ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (v); UPDATE t SET v = v WHERE id = 1")
+    mirror.follow()
+    assert not any("xid" in each.context for each in mirror.history("2"))
+
+
+def test_a_recorded_table_waits_when_it_gets_a_secret_key(mirror):
+    mirror.follow("--table", "public.*")
+    mirror.sql("ALTER TABLE t ADD token text; UPDATE t SET token = 'hidden' || id")
+    mirror.sql("ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (token)")
+    mirror.sql("INSERT INTO t VALUES (4, 4, 'hidden4')")
+    mirror.run("postgres", "--once")
+    assert not [key for key in mirror.rows() if "hidden" in key]
+    mirror.follow("--table", "t")
+    assert mirror.rows().keys() == {f"hidden{number}" for number in "1234"}
+
+
+def test_a_new_scale_of_the_later_key_leaves_changes_with_their_rows(mirror):
+    mirror.sql("ALTER TABLE t REPLICA IDENTITY FULL")
+    mirror.follow("--table", "t")
+    mirror.sql("ALTER TABLE t ALTER v TYPE numeric(8, 2)")
+    mirror.sql("DELETE FROM t WHERE id = 2")
+    mirror.sql("ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (v)")
+    mirror.follow()
+    assert ["xid" in each.context for each in mirror.history("2") if each.op == "delete"] == [True]

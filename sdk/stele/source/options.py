@@ -17,6 +17,7 @@ from stele.source.database import query
 from stele.source.dropped import with_choice
 from stele.source.identities import assigned, enter
 from stele.source.reasons import Reason, merged
+from stele.source.sensitive import needs_acceptance
 from stele.source.state import Settings
 from stele.source.tables import UnfitTable, identifier
 from stele.source.values import TYPE_MAP
@@ -109,12 +110,12 @@ class _Choice:
             is_insert_only |= entry.is_insert_only
         elif is_insert_only and not entry.is_insert_only and found.key.is_immediate:
             raise UsageError(f"{table} has a key, so that all its changes can be recorded: use --table")
-        self.entries[name] = replace(
-            entry,
-            is_removed=False,
-            is_insert_only=is_insert_only,
-            is_key_accepted=entry.is_key_accepted or not entry.is_recorded,
-        )
+        entry = replace(entry, is_removed=False, is_insert_only=is_insert_only)
+        if entry.oid in self._catalogue.tables:
+            present = self._catalogue.table(entry)
+            if needs_acceptance(self._settings, entry, present):
+                entry = replace(entry, accepted_key=present.key)
+        self.entries[name] = entry
         return name
 
     def exclude(self, table: str, column: str) -> None:

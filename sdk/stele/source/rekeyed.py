@@ -6,6 +6,7 @@ Meanwhile, the key of one row can name the document of another. Such a row gets 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from decimal import Decimal, InvalidOperation
 from hashlib import sha256
 from typing import Any, NamedTuple
 
@@ -28,10 +29,23 @@ class Rekeyed(NamedTuple):
         if key == own_key or not (document := await previous(key)):
             return key
         row = self.converter.row([None if each is UNCHANGED else each for each in texts]).document
-        fields = [name for column, (name, _) in self.converter.table.fields.items() if column in self.columns]
+        fields = {
+            name: kind.field.type
+            for column, (name, kind) in self.converter.table.fields.items()
+            if column in self.columns
+        }
         known = [name for name in fields if self.is_strict or name in document]
-        # As texts, because a bigint is stored as a string and an int as a number.
-        if all(str(document.get(name)) == str(row[name]) for name in known):
+        if all(_is_same(str(document.get(name)), str(row[name]), fields[name]) for name in known):
             return key
         digest = sha256(ascii((key, [row[name] for name in fields])).encode()).hexdigest()
         return f"%provisional:{self.converter.concealed(digest)}"
+
+
+def _is_same(recorded: str, streamed: str, field_type: str) -> bool:
+    """Compare texts, because a bigint is stored as a string. A migration may also change a number's scale."""
+    if recorded == streamed or field_type == "STRING":
+        return recorded == streamed
+    try:
+        return Decimal(recorded) == Decimal(streamed)
+    except InvalidOperation:
+        return False

@@ -27,6 +27,7 @@ from stele.source.reasons import (
 )
 from stele.source.rekeyed import Rekeyed
 from stele.source.rows import Converter
+from stele.source.sensitive import needs_acceptance
 from stele.source.state import Followed, Settings
 from stele.source.tables import Table, UnfitTable, identifier
 from stele.source.watcher import Watcher
@@ -100,6 +101,8 @@ class Routes:
         permitted = _permitted(entry, relation, is_seen) if entry.excluded else relation.columns
         table = await blocking(self._connection, _table_of, catalogue, entry, present, relation, permitted)
         try:
+            if needs_acceptance(watcher.settings, entry, table):
+                raise UnfitTable(f"the new key of {table.sql_name} looks like a secret")
             converter = Converter(table, relation.columns, self._key_secret)
         except UnfitTable as error:
             await self.note_unreadable(name, error)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterator
 
+from stele.source.state import Followed, Settings
 from stele.source.tables import Table, identifier
 
 _SECRETS = (
@@ -25,7 +26,7 @@ def warnings(table: Table, *, has_key_secret: bool, known: Collection[str] = ())
             continue
         if column not in table.key or table.is_insert_only:
             if _is_secret(name):
-                yield f"{shown} looks like a secret: leave it out with --exclude"
+                yield f"{shown} looks like a secret: leave it out with --exclude, and erase recorded values"
         elif is_secret_key(table, [column]):
             yield f"the key {shown} looks like a secret, and no erasure removes a key: use --exclude-table"
         elif _is_personal(name) and not has_key_secret:
@@ -40,6 +41,19 @@ def is_secret_key(table: Table, key: Collection[str]) -> bool:
         for column, (_, kind) in table.fields.items()
         if column in key and kind.field.type not in _HARMLESS_TYPES
     )
+
+
+def needs_acceptance(settings: Settings, entry: Followed, table: Table) -> bool:
+    """Whether a table of a whole schema must wait for a person, because its first or new key looks secret."""
+    is_known = table.key in (entry.accepted_key, *entry.former_keys)
+    if is_known or entry.is_removed or entry.is_insert_only or table.schema not in settings.schemas:
+        return False
+    is_new = not entry.is_recorded or (_names_secret(table.key) and not _names_secret(entry.key))
+    return is_new and is_secret_key(table, table.key)
+
+
+def _names_secret(columns: Collection[str]) -> bool:
+    return any(_is_secret(_snake_case(each)) for each in columns)
 
 
 def _snake_case(name: str) -> str:

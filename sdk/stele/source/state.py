@@ -53,8 +53,8 @@ class Followed(msgspec.Struct, frozen=True, omit_defaults=True):
     key: tuple[str, ...] = ()
     recorded_key: tuple[str, ...] = ()
     """The key that the documents have until the next reconcile, if `key` has changed."""
-    is_key_accepted: bool = False
-    """A person has chosen the table, so its first copy does not wait if its key looks like a secret."""
+    accepted_key: tuple[str, ...] = ()
+    """The key with which a person has chosen the table. It is recorded even if it looks like a secret."""
     former_keys: tuple[tuple[str, ...], ...] = ()
     excluded: tuple[str, ...] = ()
     """Every name of the columns `excluded_numbers`."""

@@ -14,7 +14,7 @@ from stele.source.checks import comment, identity_advice, reading_advice
 from stele.source.identities import identified
 from stele.source.publication import Change
 from stele.source.reasons import Reason, Shape, between, merged, of_keys, whole, withholding
-from stele.source.sensitive import is_secret_key
+from stele.source.sensitive import needs_acceptance
 from stele.source.state import Followed, Settings
 from stele.source.tables import Table
 
@@ -60,11 +60,11 @@ def survey(catalogue: Catalogue, settings: Settings, refusals: Mapping[str, str]
         table, published_by = catalogue.table(entry), settings.publication_of(entry)
         shape, membership = catalogue.shape(table), publication.membership(catalogue, published_by, entry.oid)
         advice = _unfitness(catalogue, entry, table)
-        if not advice and table.schema in settings.schemas and _needs_acceptance(entry, table):
+        if not advice and needs_acceptance(settings, entry, table):
             if settings.publications:
                 advice = [comment(_UNACCEPTED)]
             else:  # A person makes the first start, and gets a warning.
-                entry = replace(entry, is_key_accepted=True)
+                entry = replace(entry, accepted_key=table.key)
         if not (advice or entry.is_removed):
             advice = reading_advice(catalogue, table)
             if not membership:
@@ -97,11 +97,6 @@ def _unfitness(catalogue: Catalogue, entry: Followed, table: Table) -> list[str]
     if entry.is_removed:
         return []
     return [comment(entry.refusal)] if entry.refusal else identity_advice(catalogue, table)
-
-
-def _needs_acceptance(entry: Followed, table: Table) -> bool:
-    is_decided = entry.is_recorded or entry.is_removed or entry.is_key_accepted or entry.is_insert_only
-    return not is_decided and is_secret_key(table, table.key)
 
 
 def _ended(before: Followed, entry: Followed) -> Followed:
