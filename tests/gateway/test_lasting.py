@@ -154,7 +154,9 @@ def test_only_a_reader_is_told_the_duplicate_key(stele_start):
         dsn = f"postgresql://me@127.0.0.1:{port}/bank"
         with psycopg.connect(dsn, password=cluster.token, autocommit=True) as owner:
             owner.execute("CREATE TABLE t (id int PRIMARY KEY)")
-        with psycopg.connect(dsn, password=token, autocommit=True) as writer:
-            with pytest.raises(psycopg.errors.UniqueViolation) as raised:
-                writer.execute("INSERT INTO t VALUES (1), (1)")
+        with (
+            psycopg.connect(dsn, password=token, autocommit=True) as writer,
+            pytest.raises(psycopg.errors.UniqueViolation) as raised,
+        ):
+            writer.execute("INSERT INTO t VALUES (1), (1)")
         assert raised.value.diag.message_detail is None

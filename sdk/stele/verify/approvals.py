@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
 from msgspec import UnsetType
 
@@ -28,10 +29,12 @@ from stele.rules.references import References, Referring
 from stele.rules.table import Retention, Table
 from stele.rules.writes import check_revision, check_write, restricts_revisions, restricts_writes
 from stele.verify import shape
-from stele.verify.catalogue import parse_table, rules_checked
+from stele.verify.catalogue import CATALOGUE, parse_table, rules_checked
 from stele.verify.corrections import EndedRetentions
 from stele.verify.errors import BrokenChain, Incomplete, InvalidSignature, Malformed, Unapproved
-from stele.verify.history import CATALOGUE, History
+
+if TYPE_CHECKING:
+    from stele.verify.history import History
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import Final
 
 import msgspec
 
@@ -14,6 +15,9 @@ from stele.rules.errors import RuleBroken, Waiver
 from stele.rules.table import Table, TableEntry
 from stele.verify import shape
 from stele.verify.errors import InvalidSignature, Malformed, Unapproved
+
+CATALOGUE: Final = "$tables@0"
+"""The table of tables. Its documents have the tables' names as keys."""
 
 _entry_decoder = msgspec.json.Decoder(TableEntry)
 

@@ -6,7 +6,7 @@ import msgspec
 
 from stele.rules.holds import is_concealed
 from stele.rules.table import TableEntry
-from stele.verify.history import CATALOGUE
+from stele.verify.catalogue import CATALOGUE
 
 
 def hold_warnings(receipt: bytes) -> list[str]:

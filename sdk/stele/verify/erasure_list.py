@@ -18,10 +18,9 @@ from stele.format.names import table_name
 from stele.rules.holds import open_hold
 from stele.verify import shape
 from stele.verify.approvals import signers_of_erasure
-from stele.verify.catalogue import parse_table, rules_checked
+from stele.verify.catalogue import CATALOGUE, parse_table, rules_checked
 from stele.verify.checkpoint import Checkpoint, Trust, policy_of
 from stele.verify.errors import Incomplete, Malformed, Mismatch
-from stele.verify.history import CATALOGUE
 from stele.verify.merkle import leaf_hash, verify_inclusion
 from stele.verify.proof import ProofVerifier
 from stele.verify.proof_shape import BlockProof, ShownErasure

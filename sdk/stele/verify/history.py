@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Final
 
 from stele.format.names import make_table_id, match_table_id
+from stele.verify.catalogue import CATALOGUE as CATALOGUE
 from stele.verify.errors import BrokenChain
 from stele.verify.replaced_puts import ReplacedPuts
 from stele.verify.shape import Erasure, Leaf
 from stele.verify.store import Map, Store
-
-CATALOGUE: Final = "$tables@0"
-"""The table of tables. Its documents have the tables' names as keys."""
 
 _Newest = tuple[int, int, int | None]
 """The version and block of a key's newest revision, and its time if it is a put."""

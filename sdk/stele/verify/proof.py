@@ -21,7 +21,7 @@ from stele.rules.provable import RootDocument, provable_of, root_key
 from stele.rules.table import Retention, TableEntry
 from stele.verify import shape
 from stele.verify.approvals import RequiredSigners, check_approved, signers_of_leaf
-from stele.verify.catalogue import rules_checked, table_of
+from stele.verify.catalogue import CATALOGUE, rules_checked, table_of
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint, policy_of
 from stele.verify.entry import (
     Fact,
@@ -35,7 +35,6 @@ from stele.verify.entry import (
 )
 from stele.verify.errors import Incomplete, Malformed, Mismatch, NewerFormat, UnknownForm
 from stele.verify.evidence import Evidence
-from stele.verify.history import CATALOGUE
 from stele.verify.index_range import ProvenIndex
 from stele.verify.limits import CHECKPOINTS_CACHED_MAX, TABLES_CACHED_MAX
 from stele.verify.merkle import leaf_hash, verify_inclusion

@@ -16,11 +16,11 @@ from itertools import islice
 from pathlib import Path
 
 import msgspec
+from stele.private_keys import load_or_create_key
 
 from stele.cli.main import run
 from stele.client import ApprovalRule, BlockingClient, Put, SteleError, TrustPolicy, Update, Write
 from stele.format.note import SigningKey, sign_note
-from stele.private_keys import load_or_create_key
 
 FILE = random.Random(1).randbytes(2_000_000)
 WAIT_S = 60
