@@ -149,6 +149,8 @@ def of_casts():
 def of_lists():
     for name, signatures in [*operators.OPERATORS.items(), *functions.FUNCTIONS.items()]:
         for each in signatures:
+            if Type("money") in each.parameters:
+                continue  # Only mirrored columns have this type, and no statement can name it.
             choices = [edges(parameter.name) for parameter in each.parameters]
             if name in ("to_date", "to_timestamp") and len(choices) == 2:
                 continue

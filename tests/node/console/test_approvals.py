@@ -198,7 +198,9 @@ async def test_letters_written_to_the_left_move_no_other_values(
             const texts = document.createTreeWalker(place, NodeFilter.SHOW_TEXT);
             const found = { 100: [], 200: [] };
             while (texts.nextNode()) {
-                for (const { 0: number, index } of texts.currentNode.data.matchAll(/100|200/g)) {
+                // Random ids and hashes may contain these digits too.
+                const numbers = /(?<![\\w.+/-])[12]00(?![\\w+/=-])/g;
+                for (const { 0: number, index } of texts.currentNode.data.matchAll(numbers)) {
                     const range = document.createRange();
                     range.setStart(texts.currentNode, index);
                     range.setEnd(texts.currentNode, index + 3);

@@ -155,7 +155,9 @@ def converted(rows: Rows, value: Value, kind: str, *, explicit: bool = False) ->
         plain = """trim(CASE WHEN regexp_matches(x, '"|[^ -~]') THEN x ELSE lower(x) END)"""
         plain = f"regexp_replace({plain}, '[(][0-9, ]+[)]', '')" if kind == "regtype" else plain
         plain = f"list_transform([{sql}], lambda x: {plain})[1]"  # Each copy of a subquery costs memory.
-        found = f"(SELECT min(oid) FROM texts WHERE function IN ({names}) AND text = {plain})"
+        known = f"SELECT text, min(oid) AS oid FROM texts WHERE function IN ({names}) GROUP BY text"
+        # Nested correlated subqueries would exceed the memory limit.
+        found = f"(SELECT map(list(text), list(oid)) FROM ({known}))[{plain}]"
         return Value(f"coalesce({found}, CASE WHEN {sql} IS NOT NULL THEN error('unknown {kind}') END)", kind)
     is_plain = (source in INTEGERS and kind in NUMBERS) or (source, kind) == ("float4", "float8")
     is_plain |= explicit and source in INTEGERS and kind in ("name", "varchar", "text")
