@@ -198,12 +198,10 @@ async def test_letters_written_to_the_left_move_no_other_values(
             const texts = document.createTreeWalker(place, NodeFilter.SHOW_TEXT);
             const found = { 100: [], 200: [] };
             while (texts.nextNode()) {
-                // Random ids and hashes may contain these digits too.
-                const numbers = /(?<![\\w.+/-])[12]00(?![\\w+/=-])/g;
-                for (const { 0: number, index } of texts.currentNode.data.matchAll(numbers)) {
+                for (const { 0: number, index } of texts.currentNode.data.matchAll(/100|200/g)) {
                     const range = document.createRange();
                     range.setStart(texts.currentNode, index);
-                    range.setEnd(texts.currentNode, index + 3);
+                    range.setEnd(texts.currentNode, index + 1); // The number may wrap.
                     const { x, y } = range.getBoundingClientRect();
                     found[number].push(x + 10000 * y);
                 }
