@@ -4,6 +4,7 @@ import socket
 import ssl
 import struct
 from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
 
 import psycopg
 import pytest
@@ -12,6 +13,8 @@ from prometheus_client import CollectorRegistry
 
 from stele.cli.server_tls import ServerTls
 from stele.client import BlockingClient, TrustPolicy
+from stele.query.postgres.constraints import Unique
+from stele.query.syntax.declarations import parse_declaration
 from tests.gateway.conftest import running_gateway
 from tests.gateway.frontend import Frontend, rows
 from tests.gateway.test_connections import in_thread
@@ -160,3 +163,10 @@ def test_only_a_reader_is_told_the_duplicate_key(stele_start):
         ):
             writer.execute("INSERT INTO t VALUES (1), (1)")
         assert raised.value.diag.message_detail is None
+
+
+@pytest.mark.parametrize("may_read", [True, False])
+def test_a_violation_has_the_duplicate_value_only_for_a_reader(may_read):
+    table = SimpleNamespace(name="t", declaration=parse_declaration(["mail STRING"]), may_read=may_read)
+    violation = Unique("t_mail_key", ("mail",)).violated(table, {"mail": "ann@example.com"})
+    assert ("ann@example.com" in violation.duplicate) == may_read
