@@ -27,6 +27,7 @@ COMMANDS = {
     "ledger": ("ledgers:ledger_app", "Create, list and delete ledgers."),
     "table": ("ledgers:table_app", "Create, declare, list and drop tables."),
     "index": ("indexes:index_app", "Create, list and drop indexes of tables, and get advice on them."),
+    "schema": ("schema:schema_app", "Show a ledger's definitions as a script, or apply scripts."),
     "document": ("documents:document_app", "Write and read documents."),
     "attachment": ("attachments:attachment_app", "Attach files to documents, list and download them."),
     "transaction": ("transactions:transaction_app", "Show transactions."),
@@ -73,7 +74,7 @@ COMMANDS = {
 """Place and summary of each command. Only the command in use is imported, so that all start quickly."""
 
 GROUPS = {
-    "Define ledgers and tables": ("ledger", "table", "index"),
+    "Define ledgers and tables": ("ledger", "table", "index", "schema"),
     "Read and write": ("document", "attachment", "query", "shell", "transact", "transaction", "gateway"),
     "Load, export and stream": ("bulk", "import", "export", "watch", "sink", "source"),
     "Verify": ("verify", "receipt", "audit", "report", "policy", "witness", "drill"),
