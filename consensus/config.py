@@ -134,6 +134,8 @@ class ReplicaConfig:
     listen_host: str | None = None
     listen_port: int | None = None
     join: bool = False
+    listens: bool = True
+    """False for a server that never has peers."""
 
     def __post_init__(self) -> None:
         ids = [peer.id for peer in self.peers]

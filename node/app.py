@@ -11,7 +11,7 @@ import signal
 import socket
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
-from typing import TypeVar
+from typing import TypeVar, cast
 
 import structlog
 from aiohttp import web
@@ -213,18 +213,23 @@ class Node:
         return store
 
     async def _listen(self) -> None:
-        """Bind the HTTP port. Raises ConfigInvalid and StartFailed."""
-        host, port = self.config.http_host, self.config.http_port
-        self._listeners = await _listening("http", host, port, listen(host, port, LISTEN_BACKLOG))
+        """Accept HTTP connections. Raises ConfigInvalid and StartFailed."""
+        self._listeners = await self._bind()
         self._runner = web.ServerRunner(self._http, shutdown_timeout=CANCEL_TIMEOUT_S, handle_signals=False)
         await self._runner.setup()
         for each in self._listeners:
-            site = (
-                web.SockSite(self._runner, each, backlog=LISTEN_BACKLOG)
-                if self._http_tls is None
-                else TlsSite(self._runner, each, self._http_tls)
-            )
-            await site.start()
+            await self._accept_on(each)
+
+    async def _bind(self) -> list[socket.socket]:
+        host, port = self.config.http_host, self.config.http_port
+        return await _listening("http", host, port, listen(host, port, LISTEN_BACKLOG))
+
+    async def _accept_on(self, listener: socket.socket) -> None:
+        runner = cast(web.ServerRunner, self._runner)
+        if self._http_tls is None:
+            await web.SockSite(runner, listener, backlog=LISTEN_BACKLOG).start()
+        else:
+            await TlsSite(runner, listener, self._http_tls).start()
 
     async def stop(self) -> None:
         """Transfer the leadership, drain connections, and shut down all parts.
@@ -401,7 +406,7 @@ def freeze_objects() -> None:
     gc.set_threshold(GARBAGE_THRESHOLD_OBJECTS)
 
 
-async def run(config: Config) -> None:
+async def run(config: Config, make_node: Callable[[Config], Node] = Node) -> None:
     """Serve until SIGTERM or SIGINT, then shut down within limits.SHUTDOWN_TIMEOUT_S.
 
     A signal during the start ends the process at once: no request was acknowledged yet, and the store
@@ -414,7 +419,7 @@ async def run(config: Config) -> None:
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
-    serving = Node(config)
+    serving = make_node(config)
     started, stopped = loop.create_task(serving.start()), loop.create_task(stop.wait())
     await asyncio.wait((started, stopped), return_when=asyncio.FIRST_COMPLETED)
     if not started.done():

@@ -501,6 +501,11 @@ class Config:
         return f"{scheme}://{address(self.http_host, self.http_port)}"
 
     @property
+    def is_local(self) -> bool:
+        """Whether the node serves a local ledger, and so has neither TCP ports nor peers."""
+        return False
+
+    @property
     def other_peers(self) -> tuple[Peer, ...]:
         return tuple(peer for peer in self.peers if peer.id != self.node_id)
 

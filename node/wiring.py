@@ -354,7 +354,7 @@ class Services:
 
     def _dispatcher(self) -> RequestHandler:
         routes = (*ROUTES, *CONSOLE_ROUTES, *QLDB_ROUTES)
-        parts = {type(part): part for part in vars(self).values()}
+        parts = {type(part): part for part in vars(self).values()} | {Config: self.config}
         dispatcher = Dispatcher(
             self.config.node_id,
             Router(routes),
@@ -413,6 +413,7 @@ def _replica_config(config: Config) -> ReplicaConfig:
         join=config.join or directory.was_set_aside(config.data_dir),
         listen_host=config.raft_host,
         listen_port=config.raft_port,
+        listens=not config.is_local,
         catch_up=CatchUp(config.catch_up_rate_mib_s << 20, config.log_retained_mib << 20),
         timing=Timing(start_wait_s=config.start_wait_s),
         read_lease=ReadLease(config.clock_drift_max_ppm) if config.read_lease else None,

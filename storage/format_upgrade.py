@@ -101,14 +101,18 @@ def upgrade(engine: Engine, progress: Progress = silent) -> None:
     engine.write(batch, sync=True)
 
 
-def upgrade_closed(path: Path) -> None:
-    """Like `upgrade`, for the closed database in `path`. Writes nothing if it has another format."""
+def has_previous_format(path: Path) -> bool:
+    """Whether opening the closed database in `path` would convert it."""
     engine = Engine(path, read_only=True)
     try:
-        is_previous = engine.get(keys.FORMAT) in PREVIOUS_FORMATS
+        return engine.get(keys.FORMAT) in PREVIOUS_FORMATS
     finally:
         engine.close()
-    if is_previous:
+
+
+def upgrade_closed(path: Path) -> None:
+    """Like `upgrade`, for the closed database in `path`. Writes nothing if it has another format."""
+    if has_previous_format(path):
         engine = Engine(path)
         try:
             upgrade(engine)

@@ -361,6 +361,8 @@ class TcpTransport:
 
     async def _listen(self) -> list[socket.socket]:
         """Sockets on every address of the host. Raises OSError."""
+        if not self._config.listens:
+            return []
         if self._listen_socket is not None:
             self._listen_socket.listen(limits.HANDSHAKES_MAX)
             self._listen_socket.setblocking(False)

@@ -157,6 +157,8 @@ def check_voters(membership: Membership) -> None:
 
 def _member_of(asked: NewMember, config: Config) -> Member:
     """Build a member from the request. Raises Problem (invalid-field)."""
+    if config.is_local:
+        raise Problem("invalid-field", "a local ledger has one node; see stele ledger move", field="id")
     url = asked.http if "://" in asked.http else f"{config.own_http_url.partition(':')[0]}://{asked.http}"
     try:
         host, port = parse_address("raft", asked.raft)

@@ -20,6 +20,7 @@ _FORMS = {
 
 def check_values(_command: App, _commands: tuple[str, ...], arguments: ArgumentCollection) -> None:
     """For an App's `config`, after all sources of values. Raises CoercionError."""
+    _keep_one_place(arguments)
     for argument in arguments:
         kinds = {argument.hint, *get_args(argument.hint)}
         words = {word for kind in kinds if get_origin(kind) is Literal for word in get_args(kind)}
@@ -28,3 +29,13 @@ def check_values(_command: App, _commands: tuple[str, ...], arguments: ArgumentC
                 if token.value not in words and not form.fullmatch(token.value):
                     why = "it is empty; name a file, or leave it out" if kind is Path else None
                     raise CoercionError(why, argument=argument, token=token, target_type=kind)
+
+
+def _keep_one_place(arguments: ArgumentCollection) -> None:
+    """Of --local and --endpoints, an option overrides the other's variable. Refuse any other pair."""
+    given = [each for each in arguments if each.tokens and each.name in ("--local", "--endpoints")]
+    if len(given) == 2:
+        variables = [each for each in given if each.tokens[0].source == "env"]
+        if len(variables) != 1:
+            raise CoercionError("give either --local (STELE_LOCAL) or --endpoints (STELE_ENDPOINTS)")
+        variables[0].tokens.clear()

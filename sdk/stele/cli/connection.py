@@ -19,7 +19,8 @@ from stele.cli.output import Format, Printer
 from stele.cli.token_file import TokenFile
 from stele.client import BlockingClient, CheckpointFile, Client, TrustPolicy
 from stele.client.limits import TIMEOUT_S_DEFAULT
-from stele.client.transport.route import is_downgrade
+from stele.client.transport.local import endpoint_of
+from stele.client.transport.route import is_downgrade, is_folder
 from stele.client.trust.memory import state_path
 from stele.common.text import NotText
 from stele.key_files.pem import openssl_file
@@ -54,6 +55,10 @@ Unverified = Annotated[
     bool, Parameter(negative="", help="Show unproved answers although a policy or key demands proofs.")
 ]
 KeyText = Annotated[str | None, Parameter(converter=_key_text, n_tokens=1)]
+Local = Annotated[
+    Path | None,
+    Parameter(env_var="STELE_LOCAL", help="The folder of a local ledger, instead of --endpoints."),
+]
 
 
 @Parameter(name="*")
@@ -63,6 +68,8 @@ class Connection:
 
     endpoints: Annotated[str, Parameter(env_var="STELE_ENDPOINTS")] = ENDPOINTS_DEFAULT
     """Addresses of one or more nodes, separated by commas."""
+
+    local: Local = None
 
     verifier_key: Annotated[KeyText, Parameter(env_var="STELE_VERIFIER_KEY")] = None
     """Key of the log, as the operator publishes it. With it, reads are verified."""
@@ -82,6 +89,10 @@ class Connection:
     timeout_s: Annotated[float, Parameter(env_var="STELE_TIMEOUT_S")] = TIMEOUT_S_DEFAULT
     """Deadline of a call, including retries, in seconds."""
 
+    def __post_init__(self) -> None:
+        if self.local is not None:
+            object.__setattr__(self, "endpoints", endpoint_of(self.local))
+
     def open(self, *, first_use: bool = False, typed: bool = False) -> BlockingClient:
         """A client.
 
@@ -100,11 +111,15 @@ class Connection:
 
     def open_one(self, endpoint: str, **options: Any) -> Client:
         """An asynchronous client that uses one endpoint only. `options` are arguments of Client."""
-        return Client(endpoint, only_these=True, **self._how_at(endpoint) | options)
+        return Client(self._reaching(endpoint), only_these=True, **self._how_at(endpoint) | options)
 
     def open_one_blocking(self, endpoint: str, **options: Any) -> BlockingClient:
         """As `open_one`, for calls that wait."""
-        return BlockingClient(endpoint, only_these=True, **self._how_at(endpoint) | options)
+        return BlockingClient(self._reaching(endpoint), only_these=True, **self._how_at(endpoint) | options)
+
+    def _reaching(self, endpoint: str) -> str:
+        """The only node of a local ledger has no address of its own."""
+        return self.endpoints if is_folder(self.endpoints) else endpoint
 
     def _how_at(self, endpoint: str) -> dict[str, Any]:
         """As `_how`, for an address that the cluster has named. The token never leaves TLS."""

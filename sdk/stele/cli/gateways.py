@@ -12,7 +12,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from cyclopts import App, Parameter
 
-from stele.cli.connection import ENDPOINTS_DEFAULT, Connection, KeyText
+from stele.cli.connection import ENDPOINTS_DEFAULT, Connection, KeyText, Local
 from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.key_secret import read_key_secret
 from stele.cli.running import host_and_port, needing_extra, run_until_stopped
@@ -52,6 +52,7 @@ def postgres(
     cosigned: Annotated[bool, Parameter(env_var="STELE_GATEWAY_COSIGNED")] = False,
     metrics_listen: Annotated[str | None, Parameter(env_var="STELE_GATEWAY_METRICS_LISTEN")] = None,
     endpoints: Annotated[str, Parameter(env_var="STELE_ENDPOINTS")] = ENDPOINTS_DEFAULT,
+    local: Local = None,
     policy: Annotated[Path | None, Parameter(env_var="STELE_POLICY")] = None,
     verifier_key: Annotated[KeyText, Parameter(env_var="STELE_VERIFIER_KEY")] = None,
     ca_file: Annotated[Path | None, Parameter(env_var="STELE_CA_FILE")] = None,
@@ -98,14 +99,16 @@ def postgres(
     _check_listener(connections_max, tls_certificate_file, tls_key_file)
     if cosigned and policy is None:
         raise UsageError("--cosigned needs --policy")
-    connection = Connection(policy=policy, verifier_key=verifier_key, ca_file=ca_file)
+    connection = Connection(
+        endpoints=endpoints, local=local, policy=policy, verifier_key=verifier_key, ca_file=ca_file
+    )
     trust, cluster_tls = connection.trust(first_use=True), connection.tls()
     # A key that is trusted on first use must not outlive its ledger.
     memory = InProcessMemory() if connection.trusts else None
 
     def client_of(token: str | None, headers: Mapping[str, str]) -> Client:
         return Client(
-            endpoints,
+            connection.endpoints,
             token=token,
             headers=headers,
             tls=cluster_tls,
@@ -153,6 +156,7 @@ def logs(
     ] = receiver_limits.CONNECTIONS_MAX_DEFAULT,
     metrics_listen: Annotated[str | None, Parameter(env_var="STELE_RECEIVER_METRICS_LISTEN")] = None,
     endpoints: Annotated[str, Parameter(env_var="STELE_ENDPOINTS")] = ENDPOINTS_DEFAULT,
+    local: Local = None,
     ca_file: Annotated[Path | None, Parameter(env_var="STELE_CA_FILE")] = None,
     timeout_s: Annotated[
         float, Parameter(env_var="STELE_TIMEOUT_S")
@@ -221,11 +225,17 @@ def logs(
         ) from error
     secret = read_key_secret(key_secret_file)
     rules = KeyRules(id_field, tuple(time_field or TIME_FIELDS), secret, zone, tuple(records_field or ()))
-    cluster_tls = Connection(ca_file=ca_file).tls()
+    connection = Connection(endpoints=endpoints, local=local, ca_file=ca_file)
+    cluster_tls = connection.tls()
 
     def client_of(token: TokenSource | None) -> Client:
         return Client(
-            endpoints, token=token, tls=cluster_tls, timeout_s=timeout_s, typed=False, batch_writes=False
+            connection.endpoints,
+            token=token,
+            tls=cluster_tls,
+            timeout_s=timeout_s,
+            typed=False,
+            batch_writes=False,
         )
 
     tls = ServerTls(tls_certificate_file, tls_key_file, "http/1.1") if tls_certificate_file else None

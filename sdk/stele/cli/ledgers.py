@@ -7,6 +7,7 @@ from typing import Annotated, Any
 
 from cyclopts import App, Parameter
 
+import stele
 from stele.cli.connection import CONNECTION, SESSION, Connection, Session, Unverified
 from stele.cli.exits import complain
 from stele.cli.output import item_of
@@ -62,6 +63,8 @@ def create_ledger(
     quota_size_bytes
         Maximum bytes of its contents and blocks together; 0 for no limit.
     """
+    if session.local is not None:
+        stele.open(session.local, name=ledger).close()
     with session.open() as client:
         created = client.create_ledger(
             ledger, deletion_protection=deletion_protection, quota_size_bytes=quota_size_bytes

@@ -70,6 +70,7 @@ def move(
     other = replace(
         session,
         endpoints=to,
+        local=None,
         policy=target_policy,
         verifier_key=None,
         token_file=target_token_file or session.token_file,

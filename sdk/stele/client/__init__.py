@@ -24,6 +24,7 @@ from stele.client.errors import (
     Conflict,
     ConstraintViolation,
     DeletionProtected,
+    FolderUnusable,
     Forbidden,
     Gone,
     IdempotencyKeyExpired,
@@ -194,6 +195,7 @@ __all__ = [
     "NotTrusted",
     "ClientOutdated",
     "MemoryDamaged",
+    "FolderUnusable",
 ]
 
 work_out_structures("stele")

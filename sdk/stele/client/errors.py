@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from stele.wire.errors import PROBLEM_PREFIX as PROBLEM_PREFIX
+from stele.wire.errors import FolderUnusable as FolderUnusable
 from stele.wire.errors import Invalid as Invalid
 from stele.wire.errors import NotProvable as NotProvable
 from stele.wire.errors import Problem as Problem

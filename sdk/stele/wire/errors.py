@@ -88,5 +88,11 @@ class NotProvable(Invalid):
         self.missing_index = missing_index
 
 
+class FolderUnusable(SteleError):
+    """The folder of a local ledger cannot be opened, or was deleted."""
+
+    code = "folder-unusable"
+
+
 class ServerFailed(SteleError):
     """The server reported an internal error, or sent a malformed answer."""

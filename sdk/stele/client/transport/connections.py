@@ -14,7 +14,7 @@ import ssl
 import warnings
 import weakref
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import aiohttp
 from aiohttp.abc import AbstractStreamWriter
@@ -23,7 +23,11 @@ from aiohttp.connector import Connection
 from stele import __version__
 from stele.client.errors import SteleError
 from stele.client.limits import CONNECT_TIMEOUT_S, CONNECTIONS_MAX, HANDSHAKE_TIMEOUT_S
+from stele.client.transport.local import FolderConnector
 from stele.client.transport.proxies import proxy_to_cluster
+
+if TYPE_CHECKING:
+    from stele.local.user import FolderUser
 
 
 class _Connector(aiohttp.TCPConnector):
@@ -88,7 +92,10 @@ def _end_unless_connected(opened: socket.socket) -> None:
 class Connections:
     """Opens the session on first use, and again after a fork or in a new event loop."""
 
-    def __init__(self, headers: Mapping[str, str] | None, tls: ssl.SSLContext | None) -> None:
+    def __init__(
+        self, headers: Mapping[str, str] | None, tls: ssl.SSLContext | None, folder: FolderUser | None = None
+    ) -> None:
+        self._folder = folder
         self._tls = tls
         self._headers = dict(headers or {})
         self._session: aiohttp.ClientSession | None = None
@@ -112,14 +119,10 @@ class Connections:
         if self._session is None:
             self._loop = loop
             self._session = aiohttp.ClientSession(
-                connector=_Connector(
-                    limit=CONNECTIONS_MAX,
-                    socket_factory=self._new_socket,
-                    ssl=True if self._tls is None else self._tls,
-                ),
+                connector=self._connector(),
                 # Nodes send less to older clients, which have aiohttp's user agent.
                 headers={"User-Agent": f"stele-python/{__version__}", **self._headers},
-                proxy=proxy_to_cluster(),
+                proxy=None if self._folder else proxy_to_cluster(),
                 request_class=_Request,
                 timeout=aiohttp.ClientTimeout(total=None, sock_connect=HANDSHAKE_TIMEOUT_S),
                 # Acknowledgements and export lines arrive in large reads.
@@ -127,8 +130,19 @@ class Connections:
             )
         return self._session
 
+    def _connector(self) -> aiohttp.BaseConnector:
+        if self._folder is not None:
+            return FolderConnector(self._folder, self._sockets.add)
+        return _Connector(
+            limit=CONNECTIONS_MAX,
+            socket_factory=self._new_socket,
+            ssl=True if self._tls is None else self._tls,
+        )
+
     async def close(self) -> None:
         """Close all connections. Those of an event loop that has ended are dropped."""
+        if self._folder is not None:
+            self._folder.close()
         session = self._session
         if session is None:
             return

@@ -15,6 +15,7 @@ from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanag
 from dataclasses import dataclass, fields, replace
 from operator import attrgetter
 from types import TracebackType
+from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 import aiohttp
@@ -37,6 +38,7 @@ from stele.client.transport.batching import Batches, Destination, Queue, Reply
 from stele.client.transport.connections import Connections, sent_once
 from stele.client.transport.credentials import TokenSource, current_token
 from stele.client.transport.hang_detection import SilenceWatch
+from stele.client.transport.local import user_of
 from stele.client.transport.outcome import NodeHeaders, TunnelRefused, in_doubt, is_refusal
 from stele.client.transport.proxies import reason_of
 from stele.client.transport.request_limit import Window
@@ -46,6 +48,9 @@ from stele.client.transport.write_order import DocumentName, Turn, WriteOrder
 from stele.wire.cluster import ClusterStatus
 from stele.wire.problem_rules import EXPIRED_RULE
 from stele.wire.query_time import LONGEST, TIMEOUT, TIMEOUT_S_MAX, extra_wait_s
+
+if TYPE_CHECKING:
+    from stele.local.user import FolderUser
 
 LEDGER_ID = "Stele-Ledger-Id"
 """The header with the id of the ledger that answered: names of deleted ledgers can be reused."""
@@ -264,10 +269,11 @@ class Transport:
         learns: bool = True,
         token: TokenSource | None = None,
         batch_writes: bool = True,
+        folder: FolderUser | None = None,
     ) -> None:
         """`learns`: also use nodes that the cluster names, and prefer the leader.
 
-        `token` is called before each request.
+        `token` is called before each request. `folder`: the user of a local endpoint, if one exists.
         """
         self._token = token
         self._batch_writes = batch_writes
@@ -275,7 +281,9 @@ class Transport:
         self._request_id = {k: v for k, v in (headers or {}).items() if k.lower() == "x-request-id"}
         self.route = Route(endpoints, learns=learns)
         self.timeout_s = timeout_s
-        self._connections = Connections(headers, tls)
+        if folder is None and self.route.is_local:
+            folder = user_of(self.route.endpoints[0])
+        self._connections = Connections(headers, tls, folder)
         self._watch: SilenceWatch | None = None
         self._window = Window()
         self._order = WriteOrder()

@@ -10,6 +10,14 @@ from stele.client.errors import Invalid
 from stele.client.limits import CLUSTER_REFRESH_S_MIN, ENDPOINT_DOWN_S, ENDPOINTS_MAX
 from stele.wire.cluster import ClusterStatus
 
+_FOLDERS_NODE = "http://localhost"
+"""The URL of requests on the socket of a local ledger."""
+
+
+def is_folder(endpoint: str) -> bool:
+    """Whether the endpoint names the folder of a local ledger."""
+    return endpoint.startswith("file:///")
+
 
 def parse_endpoint(text: str) -> str:
     """ "host:port" or an http(s) URL without a path, as a URL without a trailing slash. Raises Invalid."""
@@ -47,11 +55,14 @@ class Route:
 
     def __init__(self, endpoints: Sequence[str], *, learns: bool = True) -> None:
         """Without `learns`, only the given endpoints are used."""
-        unique = tuple(dict.fromkeys(parse_endpoint(endpoint) for endpoint in endpoints))
+        given = tuple(endpoints)
+        self.is_local = len(given) == 1 and is_folder(given[0])
+        unique = (_FOLDERS_NODE,) if self.is_local else tuple(dict.fromkeys(map(parse_endpoint, given)))
         if not 1 <= len(unique) <= ENDPOINTS_MAX:
             raise Invalid(f"give between 1 and {ENDPOINTS_MAX} endpoints")
-        self.endpoints = unique
-        self._learns = learns
+        self.endpoints = given if self.is_local else unique
+        self._urls = unique
+        self._learns = learns and not self.is_local
         self._url_of_node: dict[str, str] = {}
         self._standby_ids: set[str] = set()
         self._leader_url: str | None = None
@@ -66,7 +77,7 @@ class Route:
         `leader_last`: for requests that any node can answer, to take load off the leader.
         """
         preferred = [url for url in (self._leader_url, self._last_good) if url is not None]
-        urls = dict.fromkeys([*preferred, *self.endpoints, *self._url_of_node.values()])
+        urls = dict.fromkeys([*preferred, *self._urls, *self._url_of_node.values()])
         if not self._down_until_s and not leader_last:
             return list(urls)
         return sorted(

@@ -1,0 +1,85 @@
+"""Checks a folder before its node starts, and creates the keys of a new one."""
+
+from __future__ import annotations
+
+import os
+import secrets
+import subprocess
+from pathlib import Path
+
+import msgspec
+
+from node.trust.keys.signing_keys import create_log_key
+from stele.common.files import write_private
+from stele.local.folder import IDENTITY, KEYS, Identity, read_identity
+from stele.wire.errors import FolderUnusable
+from storage import directory
+from storage.format_upgrade import has_previous_format
+
+HERE = Path()
+LOG_KEY = KEYS / "log-key.pem"
+COSIGNER_KEY = KEYS / "cosigner-key.pem"
+
+_UNFINISHED = Path(".creating.json")
+"""The identity until the store is complete. No write is acknowledged while it exists."""
+
+_MOUNTS = Path("/proc/self/mountinfo")
+_NETWORK_TYPES = frozenset(
+    "9p afs beegfs ceph cifs drvfs fakeowner fuse gpfs lustre nfs nfs4 smb3 smbfs vboxsf virtiofs".split()  # noqa: SIM905
+)
+"""File systems whose locks or syncs may not reach other machines. FUSE serves sshfs and object stores."""
+
+
+def prepare(folder: int, new_ledger: str, convert: bool) -> Identity:
+    """The identity with which the node may start. Raises FolderUnusable, StorageError and OSError."""
+    if _is_on_network():
+        raise FolderUnusable(
+            "it is on a network or shared file system, whose locks and syncs are unreliable; use a local disk"
+        )
+    identity = read_identity(folder)
+    if identity is None:
+        identity = read_identity(folder, _UNFINISHED) or _begin(new_ledger)
+        KEYS.mkdir(exist_ok=True)
+        if not LOG_KEY.exists():
+            create_log_key(LOG_KEY)
+    elif not (directory.holds_database(HERE) and Path(directory.STORE, "CURRENT").exists()):
+        raise FolderUnusable(
+            f"its database, {directory.STORE}/, is missing or incomplete; put it back, or restore a backup"
+        )
+    elif not convert and has_previous_format(Path(directory.STORE)):
+        raise FolderUnusable(
+            "an earlier release wrote it, and could not open it after a conversion. Use that release, or "
+            "copy the folder and then call stele.open(folder, convert=True) once"
+        )
+    return identity
+
+
+def finish(identity: Identity, policy: str) -> None:
+    """Record that a new folder is complete."""
+    write_private(_UNFINISHED, msgspec.json.encode(msgspec.structs.replace(identity, policy=policy)))
+    _UNFINISHED.rename(IDENTITY)
+    for each in (KEYS, HERE, HERE / os.pardir):
+        directory.sync_directory(each)
+
+
+def _begin(new_ledger: str) -> Identity:
+    if directory.holds_database(HERE) or not new_ledger:
+        raise FolderUnusable(f"{IDENTITY} is missing; add your copy of {KEYS}/ to the folder")
+    if found := sorted(each for each in os.listdir() if not each.startswith((".", "lost+found"))):
+        raise FolderUnusable(f"it has other files, such as {found[0]}; name a new or empty folder")
+    HERE.chmod(0o700)
+    identity = Identity(f"local-{secrets.token_hex(6)}", new_ledger)
+    write_private(_UNFINISHED, msgspec.json.encode(identity))
+    return identity
+
+
+def _is_on_network() -> bool:
+    if not _MOUNTS.exists():
+        listed = subprocess.run(["/bin/df", "-l", os.curdir], capture_output=True, check=False)  # noqa: S603
+        return len(listed.stdout.splitlines()) < 2
+    device = HERE.stat().st_dev
+    for line in _MOUNTS.read_text(errors="replace").splitlines():
+        if line.split()[2] == f"{os.major(device)}:{os.minor(device)}":
+            kind = line.partition(" - ")[2].split()[0]
+            return kind.partition(".")[0] in _NETWORK_TYPES and kind != "fuse.fuse-overlayfs"
+    return False

@@ -1,0 +1,133 @@
+"""`stele.open` and `stele.open_async`: a ledger in a folder, without a server to run."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Generator
+from typing import Any, Self, TypedDict, Unpack
+
+from stele.client.blocking import BlockingLedger
+from stele.client.bridge import LoopThread
+from stele.client.errors import Invalid, NotFound
+from stele.client.ledger import Ledger
+from stele.client.limits import TIMEOUT_S_DEFAULT
+from stele.client.transport.http import Request, Transport
+from stele.client.transport.local import endpoint_of, user_of
+from stele.client.trust.memory import CheckpointMemory, InProcessMemory
+from stele.client.trust.policy import TrustPolicy
+from stele.format.errors import InvalidName
+from stele.format.limits import NAME_LENGTH_MAX
+from stele.format.names import check_ledger_name
+from stele.format.note import SigningKey
+from stele.verify.policy import TrustPolicy as Policy
+
+
+class Options(TypedDict, total=False):
+    """The keyword arguments of `open`."""
+
+    name: str | None
+    convert: bool
+    trust: TrustPolicy | Policy | None
+    memory: CheckpointMemory | None
+    signer: SigningKey | None
+    timeout_s: float
+    typed: bool
+
+
+class LocalLedger(Ledger):
+    """A Ledger in a folder. Made by `stele.open_async`."""
+
+    async def close(self) -> None:
+        """Close all connections. The node ends a few seconds after its last user."""
+        await self._session.transport.close()
+
+
+class BlockingLocalLedger(BlockingLedger):
+    """A BlockingLedger in a folder, which threads and forked processes may share. Made by `stele.open`."""
+
+    def close(self) -> None:
+        """As BlockingClient.close. The node ends a few seconds after its last user."""
+        self._loop.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+class Opening:
+    """A ledger that `await` or `async with` opens."""
+
+    def __init__(self, folder: str | os.PathLike[str], options: Options) -> None:
+        if unknown := options.keys() - Options.__annotations__.keys():
+            raise TypeError(f"a local ledger takes no argument {', '.join(sorted(unknown))}")
+        endpoint, timeout_s = endpoint_of(folder), options.get("timeout_s", TIMEOUT_S_DEFAULT)
+        self._options = options
+        self._user = user_of(endpoint)
+        self.transport = Transport([endpoint], timeout_s=timeout_s, headers=None, folder=self._user)
+
+    def __await__(self) -> Generator[Any, None, LocalLedger]:
+        return self.__aenter__().__await__()
+
+    async def __aenter__(self) -> LocalLedger:
+        try:
+            return await self._open()
+        except BaseException:
+            await self.transport.close()
+            raise
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.transport.close()
+
+    async def _open(self) -> LocalLedger:
+        options, name = self._options, self._options.get("name")
+        try:
+            first = _name_after(self._user.path.name) if name is None else check_ledger_name(name)
+        except InvalidName as error:
+            raise Invalid(str(error)) from error
+        identity = await self._user.prepare(first, convert=options.get("convert", False))
+        ledger = LocalLedger(
+            self.transport,
+            name or identity.ledger,
+            TrustPolicy.of(options.get("trust") or TrustPolicy.parse(identity.policy)),
+            options.get("memory") or InProcessMemory(),
+            {},
+            options.get("signer"),
+            typed=options.get("typed", True),
+        )
+        try:
+            await ledger.info()
+        except NotFound:
+            await self.transport.call(Request("PUT", ledger.path, body=b"{}"))
+        return ledger
+
+
+def _name_after(folder_name: str) -> str:
+    return re.sub("[^A-Za-z0-9_]+", "-", folder_name).strip("-")[:NAME_LENGTH_MAX] or "ledger"
+
+
+def open(folder: str | os.PathLike[str], **options: Unpack[Options]) -> BlockingLocalLedger:
+    """Open the ledger in a folder, and create both if necessary.
+
+    Starts a node for the folder, or attaches to the running one. Reads are verified with the folder's keys,
+    unless `trust` names others. `name`: the ledger; by default the folder's first, which is named after the
+    folder. `convert`: allow converting the store of an earlier release. `memory`, `signer`, `timeout_s` and
+    `typed` are as for Client. Raises FolderUnusable.
+
+        with stele.open("books") as ledger:
+            ledger.put("default", "ZH-2048", {"amount": 120})
+    """
+    opening = Opening(folder, options)
+    loop = LoopThread(opening.transport.close, opening.transport.timeout_s)
+    try:
+        return BlockingLocalLedger(loop.run(opening.__aenter__()), loop)
+    except BaseException:
+        loop.close()
+        raise
+
+
+def open_async(folder: str | os.PathLike[str], **options: Unpack[Options]) -> Opening:
+    """As `open`, for `async with`. After a plain `await`, close the ledger yourself."""
+    return Opening(folder, options)

@@ -1,0 +1,57 @@
+"""Connections to the node of a local ledger, whose endpoint is the file: URL of its folder."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+from urllib.parse import unquote_to_bytes
+
+import aiohttp
+from aiohttp.client_proto import ResponseHandler
+
+from stele.client.errors import FolderUnusable
+from stele.client.limits import CONNECTIONS_MAX
+
+if TYPE_CHECKING:
+    from stele.local.user import FolderUser
+
+
+def endpoint_of(folder: str | os.PathLike[str]) -> str:
+    """The endpoint of a folder. Raises FolderUnusable."""
+    if not os.fspath(folder):
+        raise FolderUnusable("the name of the ledger's folder is empty")
+    return Path(os.path.realpath(os.path.expanduser(folder))).as_uri()
+
+
+def user_of(endpoint: str) -> FolderUser:
+    """A user of the endpoint's folder; opens nothing. Raises FolderUnusable."""
+    try:
+        from stele.local.user import FolderUser
+    except ImportError as error:
+        raise FolderUnusable("local ledgers need Linux or macOS; on Windows, use WSL or a cluster") from error
+    return FolderUser(Path(os.fsdecode(unquote_to_bytes(endpoint.removeprefix("file://")))))
+
+
+class FolderConnector(aiohttp.BaseConnector):
+    """Sends all requests to the folder's node. `on_socket` is called with each new socket."""
+
+    def __init__(self, user: FolderUser, on_socket: Callable[[socket.socket], None]) -> None:
+        super().__init__(limit=CONNECTIONS_MAX)
+        self._user = user
+        self._on_socket = on_socket
+        self._connecting = asyncio.Lock()
+
+    def __del__(self, _warnings: Any = None) -> None:
+        return None  # Connections warns of an unclosed client.
+
+    async def _create_connection(self, req: object, traces: object, timeout: object) -> ResponseHandler:
+        # One at a time, or each waiting request would launch a process.
+        async with self._connecting:
+            connected = await self._user.connect()
+        self._on_socket(connected)
+        _, handler = await self._loop.create_unix_connection(self._factory, sock=connected)
+        return handler

@@ -1,0 +1,11 @@
+"""A ledger in a folder: how its users and its node find each other.
+
+Invariants:
+
+- A folder is its inode, not its path. Users keep it open, the node has it as its working directory, and the
+  socket is named after it. So a renamed folder keeps its users, and a copy has a node of its own.
+- The node holds an exclusive kernel lock on the folder. Only that holder creates or removes the socket.
+- Each user holds a shared lock on the file `users` before it connects. The node removes its socket under an
+  exclusive lock on that file, so a new user never reaches a node that is about to end.
+- The identity file appears only after the store is complete. A folder with it never begins empty.
+"""

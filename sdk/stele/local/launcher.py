@@ -1,0 +1,74 @@
+"""The process that becomes a folder's node, unless another process does.
+
+Arguments: the descriptor of the folder, the name of the ledger to create or "", and "convert" or "".
+Standard input is a socket, on which it reports READY or an error. It imports the server only once it has the
+lock, so that many users can open a folder at once.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+import time
+from contextlib import suppress
+from importlib import import_module
+
+from stele import __version__
+from stele.local.folder import POLL_S, READY, START_TIMEOUT_S, locked, read_identity, socket_path
+from stele.wire.errors import FolderUnusable
+
+_SERVER = "node.local.serve"
+
+
+def _report(message: bytes = READY) -> None:
+    with suppress(ConnectionError):  # The user has ended.
+        os.write(0, message)
+
+
+def _wins_lock(folder: int) -> bool:
+    """Take the node's lock for the life of this process; return False if another node serves."""
+    deadline_s = time.monotonic() + START_TIMEOUT_S
+    while locked(folder, os.curdir, shared=False) is None:
+        with socket.socket(socket.AF_UNIX) as probe:
+            # The node of an emptied folder is about to stop.
+            if read_identity(folder) and probe.connect_ex(str(socket_path(folder))) == 0:
+                return False
+        if time.monotonic() > deadline_s:
+            raise FolderUnusable(
+                f"another process has locked it, and does not serve at {socket_path(folder)}. If that "
+                "process has another /tmp, as in a container, give both the same STELE_SOCKET_DIR"
+            )
+        time.sleep(POLL_S)
+    return True
+
+
+def _serve(folder: int, new_ledger: str, convert: bool) -> None:
+    try:
+        server = import_module(_SERVER)
+    except ModuleNotFoundError as error:
+        raise FolderUnusable(
+            f"a local ledger needs the package stele-server {__version__} ({error}); install it with "
+            "`pip install ./sdk .` in a clone of Stele, or from the wheel of the release"
+        ) from error
+    server.serve(folder, new_ledger, convert, _report)
+
+
+def main(folder: int, new_ledger: str, convert: bool) -> None:
+    # The node outlives the user, so it must not remain the user's child.
+    if os.fork():
+        os._exit(0)
+    os.umask(0o077)
+    try:
+        os.fchdir(folder)
+        if _wins_lock(folder):
+            _serve(folder, new_ledger, convert)
+        else:
+            _report()
+    except Exception as error:
+        _report((str(error) or repr(error)).encode(errors="replace"))
+        raise
+
+
+if __name__ == "__main__":
+    main(int(sys.argv[1]), sys.argv[2], bool(sys.argv[3]))
