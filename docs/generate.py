@@ -1,7 +1,12 @@
-"""Copy the manual to build/docs, filling in each `<!-- generated: NAME -->`."""
+"""Copy the manual to build/docs. With `update`, first rewrite the reference pages from the code.
+
+A reference page is written by hand down to its marker, and generated below it. `make docs` does not update
+the pages: CI runs it before the test that looks for stale pages.
+"""
 
 from __future__ import annotations
 
+import argparse
 import ast
 import dataclasses
 import inspect
@@ -9,14 +14,15 @@ import json
 import re
 import shutil
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
-from importlib import import_module
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 from cyclopts import App, Argument
 
 import node
+from docs.markup import code, link, prose, table
+from docs.python_api import python
 from node import telemetry
 from node.api.edge.openapi import build_document
 from node.api.v1.routes import ROUTES
@@ -25,60 +31,51 @@ from node.config import Config
 from node.problems import CATALOGUE
 from stele.cli.main import build_app
 
-PACKAGES = (
-    "stele.client",
-    "stele.verify",
-    "stele.load",
-    "stele.journal",
-    "stele.encryption",
-    "stele.sql",
-    "stele.hardware",
-)
+MANUAL = Path(__file__).parent
+COMMAND = ".venv/bin/python -m docs.generate update"
+MARKER = f"<!-- The rest of this page is generated. Edit the code, and run `{COMMAND}`. -->"
 SETTINGS = {each.name for each in dataclasses.fields(Config)}
 Json = dict[str, Any]
 
 
 def main() -> None:
-    source = Path(__file__).parent
-    target = source.parent / "build" / "docs"
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("action", nargs="?", choices=["update"])
+    if parser.parse_args().action == "update":
+        for name in REFERENCES:
+            path_of(name).write_text(regenerated(name), encoding="utf-8", newline="\n")
+    target = MANUAL.parent / "build" / "docs"
     shutil.rmtree(target, ignore_errors=True)
-    shutil.copytree(source, target, ignore=shutil.ignore_patterns("*.py", "__pycache__"))
-    for page in target.rglob("*.md"):
-        page.write_text(filled(page.read_text(encoding="utf-8")), encoding="utf-8")
+    shutil.copytree(MANUAL, target, ignore=shutil.ignore_patterns("*.py", "__pycache__"))
 
 
-def filled(markdown: str) -> str:
-    """Fill in the references of one page."""
-    references = {each.__name__: each for each in (routes, errors, cli, settings, metrics, python)}
-    return re.sub(r"<!-- generated: (\w+) -->", lambda name: "\n\n".join(references[name[1]]()), markdown)
+def path_of(name: str) -> Path:
+    return MANUAL / "reference" / f"{name}.md"
 
 
-def prose(text: str | None) -> str:
-    """A docstring as Markdown, with `<name>` and `*` escaped outside code."""
-    parts = re.split(r"(`[^`]*`|^    .*)", inspect.cleandoc(text or ""), flags=re.MULTILINE)
-    parts[::2] = [each.replace("<", "&lt;").replace("*", r"\*") for each in parts[::2]]
-    return "".join(parts)
-
-
-def code(names: Iterable[object]) -> str:
-    return ", ".join(f"`{each}`" for each in names)
-
-
-def table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    """A Markdown table; empty without rows."""
-    body = [[" ".join(cell.split()).replace("|", r"\|") for cell in row] for row in rows]
-    return "\n".join(f"| {' | '.join(row)} |" for row in (head, ["---"] * len(head), *body)) if body else ""
+def regenerated(name: str) -> str:
+    """The text that a reference page should have."""
+    introduction, marker, _ = path_of(name).read_text(encoding="utf-8").partition(MARKER)
+    if not marker:
+        raise ValueError(f"{path_of(name)} lacks the line {MARKER}")
+    return introduction + "\n\n".join([MARKER, *filter(None, REFERENCES[name]())]) + "\n"
 
 
 def routes() -> Iterator[str]:
     document = build_document(ROUTES, version=node.__version__)
-    tags: dict[str, list[str]] = defaultdict(list)
+    tags: dict[str, dict[str, Json]] = defaultdict(dict)
     for path, methods in document["paths"].items():
         for method, operation in methods.items():
-            tags[operation["tags"][0]] += route(f"{method.upper()} {path}", operation)
-    for tag, parts in tags.items():
-        yield f"## {tag.capitalize()}"
-        yield from parts
+            tags[operation["tags"][0].capitalize()][f"{method.upper()} {path}"] = operation
+    yield ",\n".join(link(each, each) for each in [*tags, "Schemas"])
+    for tag, operations in tags.items():
+        yield f"## {tag}"
+        index = [
+            (link(each["summary"], each["summary"]), f"`{request}`") for request, each in operations.items()
+        ]
+        yield table(("purpose", "request"), index)
+        for request, operation in operations.items():
+            yield from route(request, operation)
     yield "## Schemas"
     for name, schema in sorted(document["components"]["schemas"].items()):
         yield f"#### Schema {name}"
@@ -109,7 +106,8 @@ def route(request: str, operation: Json) -> Iterator[str]:
             yield f"**{status}** {prose(response['description'])} {content(response)}"
         else:
             problems += re.findall(r"(?:^|; )([a-z0-9-]+):", response["description"])
-    yield f"<small>[Errors](errors.md): {', '.join(problems)}</small>"
+    if problems:
+        yield f"<details><summary>Errors</summary>{', '.join(problems)}</details>"
 
 
 def member(name: str, schema: Json, required: bool, description: str | None) -> tuple[str, str, str]:
@@ -156,6 +154,8 @@ def meaning(argument: Argument) -> str:
         parts.append(f"One of {code(choices)}.")
     if argument.required:
         parts.append("Required.")
+    elif isinstance(default, Path) and not default.is_absolute():
+        parts.append(f"Default: `{default.as_posix()}`.")
     elif isinstance(default, str | int | float) and default != "":
         parts.append(f"Default: `{json.dumps(default)}`.")
     if argument.parameter.env_var:
@@ -163,40 +163,50 @@ def meaning(argument: Argument) -> str:
     return " ".join(parts)
 
 
-def options(app: App) -> list[tuple[str, str]]:
-    return [(code(each.names), meaning(each)) for each in arguments(app)]
+def options(shown: list[Argument]) -> list[tuple[str, str]]:
+    return [(code(each.names), meaning(each)) for each in shown]
 
 
 def cli() -> Iterator[str]:
     stele = build_app()
-    common = options(stele["whoami"])
+    common = options(arguments(stele["whoami"]))
     yield "## Common options"
     yield table(("option", "meaning"), common)
     yield from command("stele", stele, common, "[Common options](#common-options)")
-    serve = [(code(each.names), meaning(each)) for each in setting_arguments()]
+    serve = options(setting_arguments())
     yield from command("steled", steled, serve, "[Settings](settings.md)")
 
 
-def command(name: str, app: App, common: list[tuple[str, str]], link: str) -> Iterator[str]:
-    """A command and its subcommands. `link` stands for the `common` options."""
+def description(app: App) -> str:
+    return prose(re.split(r"Parameters\s+-{4,}", inspect.cleandoc(app.help))[0])
+
+
+def command(name: str, app: App, common: list[tuple[str, str]], common_link: str) -> Iterator[str]:
+    """A command and its subcommands. `common_link` stands for the `common` options."""
     yield f"{'###' if name.count(' ') > 1 else '##'} {name}"
-    yield prose(re.split(r"Parameters\s+-{4,}", app.help)[0])
+    yield description(app)
+    shown = arguments(app)
     if app.default_command is not None:
         words = [
             each.name.lstrip("-").upper() if each.required else f"[{each.name.lstrip('-').upper()}]"
-            for each in arguments(app)
+            for each in shown
             if each.index is not None
         ]
         yield f"`{' '.join([name, *words])} [OPTIONS]`"
-    rows = options(app)
+    rows = options(shown)
     shared = [row for row in rows if row in common]
     # A few equal options are a coincidence, such as the ports of `steled init`.
     if len(shared) > len(common) / 2:
-        rows = [row for row in rows if row not in shared] + [("…", link)]
+        rows = [row for row in rows if row not in shared] + [("…", common_link)]
     yield table(("argument", "meaning"), rows)
-    for each in app:
-        if not each.startswith("-"):
-            yield from command(f"{name} {each}", app[each], common, link)
+    # Sorted, because the order of registration can depend on the order of imports.
+    children = {f"{name} {each}": app[each] for each in sorted(app) if not each.startswith("-")}
+    index = [
+        (link(title, title), description(child).partition("\n\n")[0]) for title, child in children.items()
+    ]
+    yield table(("command", "purpose"), index)
+    for title, child in children.items():
+        yield from command(title, child, common, common_link)
 
 
 def setting_arguments() -> list[Argument]:
@@ -204,7 +214,9 @@ def setting_arguments() -> list[Argument]:
 
 
 def settings() -> Iterator[str]:
-    for each in setting_arguments():
+    shown = setting_arguments()
+    yield ",\n".join(link(name, name) for name in sorted(each.field_info.name for each in shown))
+    for each in shown:
         yield f"## {each.field_info.name}"
         yield meaning(each)
 
@@ -224,49 +236,7 @@ def metrics() -> Iterator[str]:
     yield table(("metric", "type", "labels", "meaning"), sorted(rows))
 
 
-def python() -> Iterator[str]:
-    for package in map(import_module, PACKAGES):
-        yield f"## {package.__name__}"
-        for name in sorted(package.__all__):
-            value = getattr(package, name)
-            yield f"### {name}"
-            yield from definition(name, value)
-            if inspect.isclass(value):
-                bases = [each for each in value.__mro__ if each.__module__.startswith("stele.")]
-                for key in sorted({key for base in bases for key in vars(base) if not key.startswith("_")}):
-                    found = getattr(value, key)
-                    if callable(found) or isinstance(found, property):
-                        yield f"#### {name}.{key}"
-                        yield from definition(key, inspect.unwrap(found) if name == "Ledger" else found)
-
-
-def definition(name: str, value: Any) -> Iterator[str]:
-    """The signature and docstring of an exported name or a member."""
-    if isinstance(value, property):
-        line = f"{name}: {inspect.get_annotations(value.fget or object).get('return', 'Any')}"
-    elif inspect.isclass(value) and issubclass(value, BaseException):
-        line = f"class {name}({', '.join(each.__name__ for each in value.__bases__)})"
-    elif inspect.isclass(value) and value.__module__ != "datetime":
-        line = signature(f"class {name}", value)
-    elif inspect.isroutine(value):
-        is_async = inspect.iscoroutinefunction(value) or inspect.isasyncgenfunction(value)
-        line = signature(f"{'async ' if is_async else ''}def {name}", value)
-        if not is_async and hasattr(value, "__wrapped__"):  # A blocking client's iterator.
-            line = re.sub(r"-> AsyncGenerator\[(?:list\[(.*)\]|(.*)), None\]", r"-> Iterator[\1\2]", line)
-    else:
-        yield f"`{value!r}`"
-        return
-    yield f"```python\n{line}\n```"
-    yield prose(value.__doc__)
-
-
-def signature(start: str, function: Any) -> str:
-    text = str(inspect.signature(function))
-    # Postponed annotations are printed in quotes.
-    text = re.sub(r"""(: | -> )(['"])(.*?)\2""", r"\1\3", re.sub(r"^\(self(, )?", "(", text))
-    if len(start + text) > 80:
-        text = re.sub(r"(^\(|,) ?(?=\*|\w+:)", r"\1\n    ", text)
-    return start + text
+REFERENCES = {each.__name__: each for each in (routes, errors, cli, settings, metrics, python)}
 
 
 if __name__ == "__main__":

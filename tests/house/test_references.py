@@ -1,9 +1,19 @@
-"""The generated references are complete where they do not come from a registry."""
+"""The generated references are up to date, and complete where they do not come from a registry."""
 
 import re
 
+import pytest
+
 from docs import generate
 from tests.house.tree import ROOT
+
+
+@pytest.mark.parametrize("name", generate.REFERENCES)
+def test_the_committed_page_is_up_to_date(name: str) -> None:
+    committed = generate.path_of(name).read_text(encoding="utf-8")
+    # Compared outside the assertion, because pytest takes minutes to show how such long texts differ.
+    is_current = committed == generate.regenerated(name)
+    assert is_current, f"docs/reference/{name}.md is stale: run `{generate.COMMAND}`, and commit the result"
 
 
 def test_every_metric_is_listed() -> None:
