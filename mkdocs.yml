@@ -1,4 +1,4 @@
-# Read by Zensical. `make docs` first copies docs/ to build/docs, with the references filled in.
+# Read by Zensical. `make docs` first copies docs/ to build/docs.
 site_name: Stele
 docs_dir: build/docs
 site_dir: build/site
@@ -33,6 +33,8 @@ nav:
       - concepts/performance.md
   - Build:
       - develop/python.md
+      - develop/local.md
+      - develop/typed.md
       - develop/typescript.md
       - develop/http.md
       - develop/dialects.md
@@ -42,6 +44,7 @@ nav:
       - develop/exactly-once.md
       - develop/failed-writes.md
       - develop/tables.md
+      - develop/schema.md
       - develop/queries.md
       - develop/indexes.md
       - develop/balances.md
@@ -121,10 +124,17 @@ nav:
       - reference/metrics.md
       - reference/python.md
       - reference/limits.md
+      - reference/platforms.md
       - reference/partiql.md
       - reference/postgres-sql.md
       - reference/postgres-types.md
       - reference/formats.md
+  - Releases:
+      - releases/0.5.0.md
+      - releases/0.4.0.md
+      - releases/0.3.0.md
+      - releases/0.2.0.md
+      - releases/0.1.0.md
   - Internals:
       - internals/architecture.md
       - internals/consensus.md

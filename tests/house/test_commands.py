@@ -46,6 +46,7 @@ SHOWN_NODES = 5
 SCRIPT_TIMEOUT_S = 280.0
 
 PAGES = [ROOT / "docs" / name for name in re.findall(r"\S+\.md", (ROOT / "mkdocs.yml").read_text())]
+PAGES = [path for path in PAGES if path.exists()]  # test_documents.py reports a missing page.
 DOCUMENTS = [path for path in [ROOT / "README.md", *PAGES] if BLOCK.search(path.read_text(encoding="utf-8"))]
 GUESTS = {ROOT / "docs/start/postgres.md": (ROOT / "docs/verify/questions.md", "## Clean up")}
 """Pages that run within another page, before one of its headings, because they need its database."""

@@ -1,4 +1,4 @@
-"""Generated statements have the outcomes of each release since 0.2.0, except as the upgrade page says."""
+"""Generated statements have the outcomes of each release since 0.2.0, except as docs/releases says."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from tests.releases import V0_2, V0_3
 from tests.releases.differential import aspects
 from tests.releases.differential.comparison import differences
 from tests.releases.differential.engines import outcomes_of, script_of
-from tests.releases.differential.entries import EXPLAINING, FROM_0_2, SECTIONS
+from tests.releases.differential.entries import EXPLAINING, FROM_0_2, PAGES
 
 SEEDS = (*range(8), 14, 15)
 """They show each of the REGRESSIONS. Choose them again after a change of the generator."""
@@ -52,11 +52,10 @@ def test_a_difference_without_an_entry_is_reported(between):
     }
 
 
-@pytest.mark.parametrize("heading", SECTIONS)
-def test_each_entry_names_a_line_of_the_upgrade_page(heading):
-    page = (ROOT / "docs/operate/upgrade.md").read_text()
-    section = " ".join(page.partition(f"\n## {heading}\n")[2].partition("\n## ")[0].split())
-    assert [each.line for each in SECTIONS[heading] if each.line not in section] == []
+@pytest.mark.parametrize("version", PAGES)
+def test_each_entry_names_a_line_of_its_release_page(version):
+    page = " ".join((ROOT / f"docs/releases/{version}.md").read_text(encoding="utf-8").split())
+    assert [each.line for each in PAGES[version] if each.line not in page] == []
 
 
 OLD = {

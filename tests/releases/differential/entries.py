@@ -1,4 +1,4 @@
-"""The known kinds of difference. Each names its line on the upgrade page, in the section of its release.
+"""The known kinds of difference. Each names its line on the page of the release that made the change.
 
 An entry explains its `aspects` in statements that have all of its `traits`. Keep both as narrow as possible:
 any other change of such a statement in these aspects goes unnoticed.
@@ -92,7 +92,7 @@ FROM_0_2 = [
     *_entries("A likely misspelling", [MORE_WARNINGS], "undeclared", "subquery"),
 ]
 
-SECTIONS = {"From 0.4.0": FROM_0_4, "From 0.3.0": FROM_0_3, "From 0.2.0": FROM_0_2}
+PAGES = {"0.5.0": FROM_0_4, "0.4.0": FROM_0_3, "0.3.0": FROM_0_2}
 EXPLAINING = {
     V0_4: FROM_0_4,
     V0_3: [*FROM_0_4, *FROM_0_3],
