@@ -28,6 +28,7 @@ from bench import (
     gateway,
     instructions,
     limits,
+    local,
     logs,
     move,
     report,
@@ -516,6 +517,12 @@ def disk_command(*, documents: Documents = limits.DISK_DOCUMENTS, data: Path | N
     data: folder for the store; by default a temporary one under var/
     """
     _with_folder(lambda folder: disk.run(min(documents, flights.COUNT), folder, _show), data)
+
+
+@app.command(name="local")
+def local_command(*, rounds: Repeats = 7) -> None:
+    """Measure the first open of a local ledger, and attaching to it, beside a node's start."""
+    _with_folder(lambda folder: local.run(rounds, folder, _show), None)
 
 
 def _with_folder(measured: Callable[[Path], None], data: Path | None) -> None:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from stele.common.extras import install_advice
 from tests.house.tree import ROOT, relative, repository_files
+from tests.local.processes import end_node
 from tests.ports import free_demo_port
 from tests.waiting import eventually
 
@@ -33,9 +34,30 @@ def install(folder):
     return venv / "bin"
 
 
+def code_of(page, language):
+    return "".join(
+        re.findall(rf"^```{language}\n(.*?)^```", (ROOT / page).read_text(), re.MULTILINE | re.DOTALL)
+    )
+
+
+def use_local_ledger(commands):
+    python = commands / "python", "-P", "-c"
+    for page in ("README.md", "docs/develop/local.md"):
+        assert b"120" in subprocess.check_output([*python, code_of(page, "python")])
+    script = """
+        stele policy make books -o local.policy --local books
+        stele receipt get books fees ZH-2048 -o fee.json --local books
+        stele-verify fee.json --policy local.policy
+    """
+    subprocess.run(["/bin/sh", "-ec", script], env={**os.environ, "PATH": str(commands)}, check=True)
+    end_node(Path("books").absolute())
+    shutil.rmtree(next(commands.parent.glob("lib/*/site-packages/node")))
+    refused = subprocess.run([*python, code_of("README.md", "python")], capture_output=True, text=True)
+    assert "stele-server" in refused.stderr.splitlines()[-1]
+
+
 def follow_readme(commands, port):
-    blocks = re.findall(r"^```sh\n(.*?)^```", (ROOT / "README.md").read_text(), re.MULTILINE | re.DOTALL)
-    script = "".join(blocks).replace(":7400", f":{port}")
+    script = code_of("README.md", "sh").replace(":7400", f":{port}")
     environment = {**os.environ, "PATH": f"{commands}:/usr/bin:/bin"}
     assert b"100.50" in subprocess.check_output(["bash", "-euc", script], env=environment)
 
@@ -73,3 +95,4 @@ def test_demo_query_verify_and_backup(tmp_path, monkeypatch, capfd):
             demo.terminate()
     assert demo.returncode == 0
     assert install_advice("gateway") in capfd.readouterr().err
+    use_local_ledger(commands)

@@ -112,7 +112,7 @@ def test_the_server_ships_its_three_packages_and_the_pytest_plugin(source: Path,
 def test_the_sdk_ships_one_package(source: Path, tmp_path: Path) -> None:
     content = wheel_content(source / "sdk", tmp_path)
     assert {name.split("/")[0] for name in content} == {"stele"}
-    assert "stele/py.typed" in content
+    assert {"stele/py.typed", "stele/__init__.pyi"} <= set(content)
     assert {name.split("/")[1] for name in content if name.count("/") > 1} == {
         "common",
         "key_files",
@@ -124,6 +124,7 @@ def test_the_sdk_ships_one_package(source: Path, tmp_path: Path) -> None:
         "hardware",
         "journal",
         "load",
+        "local",
         "rules",
         "wire",
         "report",

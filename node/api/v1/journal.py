@@ -190,13 +190,17 @@ async def list_blocks(call: Call, query: BlocksQuery, views: Views) -> WholeAnsw
     content=Content(TEXT),
     problems=("log-key-missing",),
 )
-async def get_checkpoint(call: Call, query: CheckpointQuery, views: Views, proofs: Proofs) -> web.Response:
+async def get_checkpoint(
+    call: Call, query: CheckpointQuery, config: Config, views: Views, proofs: Proofs
+) -> web.Response:
     """Get the signed root of the journal up to its newest seal (C2SP tlog-checkpoint).
 
     The log's signature comes first, then the cosignatures of replicas and witnesses that the node has (C2SP
     tlog-cosignature).
     """
-    await views.journal(call.reading(query))
+    journal = await views.journal(call.reading(query))
+    if config.is_local:  # A program saves the checkpoint after its last write, and ends.
+        await views.sealing.covering(call.names[0], journal.size - 1)
     return web.Response(text=await proofs.checkpoint(call.names[0], query), content_type=TEXT)
 
 

@@ -7,11 +7,10 @@ from typing import Annotated, Any
 
 from cyclopts import App, Parameter
 
-import stele
 from stele.cli.connection import CONNECTION, SESSION, Connection, Session, Unverified
 from stele.cli.exits import complain
 from stele.cli.output import item_of
-from stele.client import LedgerInfo, QueryWarning, TableInfo
+from stele.client import LedgerInfo, QueryWarning, TableInfo, local
 
 LEDGER_COLUMNS = ("name", "size", "created_at", "deletion_protection", "id", "importing")
 TABLE_COLUMNS = ("name", "state", "created_seq", "id")
@@ -64,7 +63,7 @@ def create_ledger(
         Maximum bytes of its contents and blocks together; 0 for no limit.
     """
     if session.local is not None:
-        stele.open(session.local, name=ledger).close()
+        local.open(session.local, name=ledger).close()
     with session.open() as client:
         created = client.create_ledger(
             ledger, deletion_protection=deletion_protection, quota_size_bytes=quota_size_bytes

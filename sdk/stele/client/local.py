@@ -117,7 +117,8 @@ def open(folder: str | os.PathLike[str], **options: Unpack[Options]) -> Blocking
     `typed` are as for Client. Raises FolderUnusable.
 
         with stele.open("books") as ledger:
-            ledger.put("default", "ZH-2048", {"amount": 120})
+            ledger.create_table("fees")
+            ledger.put("fees", "ZH-2048", {"amount": 120})
     """
     opening = Opening(folder, options)
     loop = LoopThread(opening.transport.close, opening.transport.timeout_s)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 
 def install_advice(extra: str, *, of_server: bool = False) -> str:
-    """How to install an extra of the client or the server. Neither package is on an index."""
-    packages = f"./sdk '.[{extra}]'" if of_server else f"'./sdk[{extra}]'"
+    """How to install the server, or an extra of it or of the client. Neither package is on an index."""
+    server = f"'.[{extra}]'" if extra else "."
+    packages = f"./sdk {server}" if of_server else f"'./sdk[{extra}]'"
     return f"in a clone of Stele, run pip install {packages}"

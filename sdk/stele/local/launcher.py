@@ -15,6 +15,7 @@ from contextlib import suppress
 from importlib import import_module
 
 from stele import __version__
+from stele.common.extras import install_advice
 from stele.local.folder import POLL_S, READY, START_TIMEOUT_S, locked, read_identity, socket_path
 from stele.wire.errors import FolderUnusable
 
@@ -48,8 +49,8 @@ def _serve(folder: int, new_ledger: str, convert: bool) -> None:
         server = import_module(_SERVER)
     except ModuleNotFoundError as error:
         raise FolderUnusable(
-            f"a local ledger needs the package stele-server {__version__} ({error}); install it with "
-            "`pip install ./sdk .` in a clone of Stele, or from the wheel of the release"
+            f"a local ledger needs the package stele-server {__version__} ({error}); "
+            + install_advice("", of_server=True)
         ) from error
     server.serve(folder, new_ledger, convert, _report)
 

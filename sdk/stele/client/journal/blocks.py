@@ -206,7 +206,7 @@ class Journal:
         return found
 
     async def checkpoint(self, *, cosignatures: int | None = None, cosigners: str = "") -> SignedCheckpoint:
-        """The newest checkpoint.
+        """The newest checkpoint. In a cluster, it may lack the writes of the last second.
 
         With a trust policy, its signature is checked and it must extend the checkpoint remembered, which it
         then replaces. The server waits for cosignatures: those of the policy's quorum, and of `cosignatures`
