@@ -4,7 +4,6 @@ A subpackage is loaded when it is imported or first used.
 """
 
 import sys
-from typing import TYPE_CHECKING
 
 from stele.format.deprecation import OldModules
 from stele.format.lazy import export_lazily
