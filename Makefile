@@ -17,8 +17,9 @@ DATA ?= var/demo
 PORT ?= 7400
 # The port for psql and other clients of PostgreSQL; 0 chooses a free one.
 POSTGRES_PORT ?= 0
+CORES := $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 # Processes that run tests side by side: one more than there are cores, because many tests wait for a node.
-WORKERS ?= $(shell expr $$(nproc) + 1)
+WORKERS ?= $(shell expr $(CORES) + 1)
 # Seeds that `make simulate` plays, first..last.
 SEEDS ?= 0..9999
 # What `make chaos` passes on, for example CHAOS="--minutes 60 --seed 7" or CHAOS="--scenario zone-lost".
@@ -82,7 +83,7 @@ test-slow: $(STAMP)  ## run the slow tests: crashes, fuzzing, real data
 	$(BIN)/python -m pytest -q -m slow --timeout 1200 --durations=10
 
 simulate: $(STAMP)  ## play whole clusters under faults, a seed a history
-	$(BIN)/python -m chaos simulate --seeds $(SEEDS) --jobs $(shell nproc)
+	$(BIN)/python -m chaos simulate --seeds $(SEEDS) --jobs $(CORES)
 
 chaos: $(STAMP)  ## break real nodes in simulated zones for three minutes
 	$(BIN)/python -m chaos run $(CHAOS)
@@ -95,10 +96,16 @@ $(TYPESCRIPT)/node_modules/.package-lock.json: $(TYPESCRIPT)/package-lock.json
 check-typescript: $(TYPESCRIPT)/node_modules/.package-lock.json
 	cd $(TYPESCRIPT) && npm run --silent check
 
+# Code for one system is unreachable on another.
+MYPY_FOR = $(BIN)/mypy --platform $(1) --cache-dir .mypy_cache/$(1) --no-warn-unreachable
+UNIX_ONLY := ^sdk/stele/(backup/|gateway/|local/|cli/demo_client)
+
 check: $(STAMP)  ## formatting, lint, types and import rules; for TypeScript, it needs Node.js 20
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy
+	$(call MYPY_FOR,darwin)
+	$(call MYPY_FOR,win32) --follow-imports silent --exclude '$(UNIX_ONLY)' sdk/stele pytest_stele.py
 	$(BIN)/lint-imports
 	@if .ci/has-node; then $(MAKE) --no-print-directory check-typescript; \
 	else .ci/lacking "make check of $(TYPESCRIPT): needs Node.js 20.3 with npm"; fi

@@ -6,7 +6,6 @@ is used, and it is not part of `node`, whose import would hide a project's own m
 
 from __future__ import annotations
 
-import ctypes
 import json
 import os
 import signal
@@ -39,7 +38,6 @@ _LOG_FILE = "steled.log"
 _START_TIMEOUT_S = 60.0
 _START_POLL_S = 0.02
 _LOG_SHOWN_CHARACTERS = 4_000
-_PR_SET_PDEATHSIG = 1
 
 
 @dataclass(frozen=True)
@@ -132,8 +130,11 @@ async def stele_ledger(
 
 @contextmanager
 def _running_cluster(folder: Path, nodes: int, settings: Mapping[str, object]) -> Iterator[Cluster]:
+    from stele.common.system import IS_UNIX, needs_unix
     from stele.format.api_token import key_id_of, new_token, token_hash
 
+    if not IS_UNIX:
+        pytest.fail(needs_unix("the node of Stele's fixtures"), pytrace=False)
     if nodes < 1:
         raise ValueError(f"nodes: must be at least 1, got {nodes}")
     ports = _free_ports(2 * nodes)
@@ -168,6 +169,8 @@ def _running_cluster(folder: Path, nodes: int, settings: Mapping[str, object]) -
 
 @contextmanager
 def _running_node(folder: Path, settings: Mapping[str, object]) -> Iterator[subprocess.Popen[bytes]]:
+    from stele.common.tied_process import tied_command
+
     folder.mkdir()
     config_file, log_file = folder / "steled.toml", folder / _LOG_FILE
     # JSON's strings, numbers, booleans and arrays are also TOML's.
@@ -177,10 +180,10 @@ def _running_node(folder: Path, settings: Mapping[str, object]) -> Iterator[subp
         if value is not None
     ]
     config_file.write_text("".join(lines), encoding="utf-8")
-    libc = ctypes.CDLL(None)
+    command, tie = tied_command("node.cli.main", "serve", "--config", str(config_file))
     with log_file.open("wb") as log:
         process = subprocess.Popen(  # noqa: S603
-            [sys.executable, "-P", "-m", "node.cli.main", "serve", "--config", config_file],
+            command,
             cwd=folder,
             env=_environment(),
             stdin=subprocess.DEVNULL,
@@ -188,13 +191,13 @@ def _running_node(folder: Path, settings: Mapping[str, object]) -> Iterator[subp
             stderr=log,
             # Ctrl-C, as in a debugger, must not stop the node; it ends with pytest, even after kill -9.
             start_new_session=True,
-            preexec_fn=lambda: libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0),
+            preexec_fn=tie,
         )
     try:
         yield process
     finally:
         # The data is thrown away, so nothing needs an orderly stop. The group includes the node's workers.
-        if process.returncode is None:
+        if sys.platform != "win32" and process.poll() is None:
             os.killpg(process.pid, signal.SIGKILL)
         process.wait()
 

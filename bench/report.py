@@ -33,7 +33,7 @@ def machine(folder: Path) -> list[str]:
     )
     memory_gb = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 1e9
     return [
-        f"Machine: {processor}, {len(os.sched_getaffinity(0))} cores, {memory_gb:.0f} GB memory",
+        f"Machine: {processor}, {len(os.sched_getaffinity(0))} cores, {memory_gb:.0f} GB memory",  # type: ignore[attr-defined, unused-ignore]
         f"System: {platform.system()} {platform.release()}, Python {platform.python_version()} "
         f"({python_library()}), data on {file_system(folder)}",
         f"Time: {datetime.now(UTC):%Y-%m-%d %H:%M} UTC, load average before {os.getloadavg()[0]:.1f}",

@@ -17,6 +17,7 @@ from typing import NamedTuple
 from storage import directory
 from storage.errors import StoreRemoved
 from storage.failures import failure
+from storage.system import sync_data
 
 _TAG = "LOCK.synced"
 """An empty file in each database that has had a mark. Copies of the folder have it; backups and snapshots,
@@ -163,7 +164,7 @@ class SyncMark:
     def _sync(self) -> None:
         self._is_dirty = False
         try:
-            os.fdatasync(self._descriptor)
+            sync_data(self._descriptor)
         except OSError as error:
             raise failure(f"cannot sync {self._path}", error) from error
 

@@ -39,3 +39,22 @@ jobs:
           "$CONDA/bin/conda" create -y -q -p "$RUNNER_TEMP/tools" --override-channels -c conda-forge actionlint
           echo "$RUNNER_TEMP/tools/bin" >>"$GITHUB_PATH"
       - run: .ci/run
+
+  other-systems:
+    name: ${{ matrix.system }}
+    runs-on: ${{ matrix.system }}
+    timeout-minutes: 15
+    strategy:
+      fail-fast: false
+      matrix:
+        system: [macos-latest, windows-latest]
+    steps:
+      - run: git config --global core.autocrlf false # Signed test files must keep their bytes.
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.13"
+      - run: python -m pip install "./sdk[gateway]" . pytest pytest-asyncio pytest-timeout "psycopg[binary]"
+      - run: python -m pytest --noconftest -m system tests/test_other_systems.py

@@ -47,7 +47,7 @@ class Disk:
     def remembers(self) -> bool:
         """Whether the file system supports the extended attributes in which the shim records each sync."""
         try:
-            os.setxattr(self._control_file, _SYNCED, b"")
+            os.setxattr(self._control_file, _SYNCED, b"")  # type: ignore[attr-defined, unused-ignore]
         except OSError:
             return False
         return True
@@ -98,7 +98,7 @@ class Disk:
         path, synced, size = rng.choice(torn)
         kept = rng.randrange(1, size - synced)
         # Do not rewrite the file: a power cut soon afterwards would lose its synced bytes, too.
-        os.setxattr(path, _SYNCED, (synced + kept).to_bytes(8, sys.byteorder))
+        os.setxattr(path, _SYNCED, (synced + kept).to_bytes(8, sys.byteorder))  # type: ignore[attr-defined, unused-ignore]
         self.lose_power(rng)
         return f"{kept} of the last {size - synced} bytes are in {path.name}, behind byte {synced:,}"
 
@@ -128,7 +128,7 @@ def _synced_size_bytes(path: Path) -> int:
 
 def _attribute(path: Path, name: str) -> bytes:
     try:
-        return os.getxattr(path, name)
+        return os.getxattr(path, name)  # type: ignore[attr-defined, no-any-return, unused-ignore]
     except OSError as error:
         if error.errno != errno.ENODATA:
             raise

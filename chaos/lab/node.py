@@ -260,6 +260,6 @@ class Node:
 
 def _is_stopped(child_pid: int) -> bool:
     try:
-        return os.waitid(os.P_PID, child_pid, os.WSTOPPED | os.WNOHANG | os.WNOWAIT) is not None
+        return os.waitid(os.P_PID, child_pid, os.WSTOPPED | os.WNOHANG | os.WNOWAIT) is not None  # type: ignore[attr-defined, unused-ignore]
     except ChildProcessError:  # It has ended, but asyncio has not noticed yet.
         return True

@@ -7,6 +7,7 @@ import ctypes
 import select
 import socket
 import struct
+import sys
 
 _SO_ATTACH_FILTER = 26
 _NO_NEW_CONNECTIONS = b"".join(
@@ -45,6 +46,8 @@ def ignore_new_connections(listener: socket.socket) -> None:
     Closing a listener resets connections that it has not accepted yet, although their clients may have sent
     requests. Call this a moment before. Clients send the first packet again, and are refused then.
     """
+    if sys.platform != "linux":  # Only Linux has socket filters.
+        return
     program = ctypes.create_string_buffer(_NO_NEW_CONNECTIONS, len(_NO_NEW_CONNECTIONS))
     instructions = len(_NO_NEW_CONNECTIONS) // struct.calcsize("HBBI")
     listener.setsockopt(

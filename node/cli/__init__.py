@@ -5,6 +5,11 @@ import sys
 from importlib.util import find_spec
 from pathlib import Path
 
+from stele.common.system import IS_UNIX, needs_unix
+
+if not IS_UNIX:
+    sys.exit(f"steled: {needs_unix('the server')}")
+
 # Operators send SIGHUP to reload files, which a node does by itself. systemd would not restart it.
 # This module runs before the slow imports. Other commands must still end with their terminal.
 if sys.argv[1:2] == ["serve"]:

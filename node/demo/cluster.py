@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import json
 import os
 import signal
@@ -25,6 +24,7 @@ from node.demo.drill_desk import DrillDesk, wipe_what_drills_left
 from node.demo.supervisor import OWN_VARIABLES, NodeProcess, Supervisor
 from node.trust.keys.signing_keys import create_log_key, load_log_keys
 from stele.common.extras import install_advice
+from stele.common.system import lock_file
 
 _RAFT_PORT_OFFSET = 100
 _HOST = "127.0.0.1"
@@ -97,14 +97,12 @@ def run_demo(
 def _locked(data: Path) -> Iterator[None]:
     try:
         data.mkdir(parents=True, exist_ok=True)
-        file = (data / "demo.lock").open("w")
+        lock = lock_file(data / "demo.lock")
+    except BlockingIOError as error:
+        raise DemoFailed(f"data: another demo is using {data}") from error
     except OSError as error:
         raise DemoFailed(f"data: {data} cannot be used: {error}") from error
-    with file:
-        try:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError as error:
-            raise DemoFailed(f"data: another demo is using {data}") from error
+    with lock:
         yield
 
 

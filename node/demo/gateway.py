@@ -7,7 +7,6 @@ demo without such clients pays nothing, and the address stays the same when the 
 from __future__ import annotations
 
 import asyncio
-import os
 import socket
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -15,8 +14,9 @@ from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
 
-from node.demo.supervisor import DEMO_STOP_TIMEOUT_S, KILLED_FROM_OUTSIDE, die_with
-from stele.common.child_process import module_command, module_environment
+from node.demo.supervisor import DEMO_STOP_TIMEOUT_S, KILLED_FROM_OUTSIDE
+from stele.common.child_process import module_environment
+from stele.common.tied_process import tied_command
 
 
 def is_installed() -> bool:
@@ -77,16 +77,17 @@ class DemoGateway:
     async def _run(self, listener: socket.socket) -> int:
         """Wait for a connection, then run the gateway until it ends."""
         await _until_readable(listener)
+        command, tie = tied_command("stele.cli", "gateway", "postgres", *self._options)
         with self._log_file.open("ab") as log:
             process = await asyncio.create_subprocess_exec(
-                *module_command("stele.cli", "gateway", "postgres", *self._options),
+                *command,
                 f"--listen=fd://{listener.fileno()}",
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
                 pass_fds=[listener.fileno()],
                 start_new_session=True,
-                preexec_fn=die_with(os.getpid()),
+                preexec_fn=tie,
                 env=_environment(),
             )
         try:

@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import ctypes
 import json
-import os
 import signal
-import sys
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -15,7 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node import limits
-from stele.common.child_process import module_command, module_environment
+from stele.common.child_process import module_environment
+from stele.common.tied_process import tied_command
 
 DEMO_RESTART_DELAY_S = 0.2
 DEMO_RESTART_DELAY_S_MAX = 30.0
@@ -42,7 +40,7 @@ _OPTION_VARIABLES = frozenset({"STELED_ALLOW_ERASURE", "STELED_SEAL_INTERVAL_S"}
 """`steled demo` reads these itself, so that its flags override them."""
 
 _LOG_TAIL_SIZE_BYTES = 64 << 10
-_PR_SET_PDEATHSIG = 1
+
 KILLED_FROM_OUTSIDE = (-signal.SIGKILL, -signal.SIGTERM, -signal.SIGINT, 0)
 
 
@@ -152,17 +150,18 @@ class Supervisor:
         self._watchers[node.node_id] = asyncio.create_task(self._watch(node))
 
     async def _spawn(self, node: NodeProcess) -> None:
+        command, tie = tied_command("node.cli.main", "serve", "--config", str(node.config_file))
         with node.log_file.open("ab") as log:
             self._log_starts.setdefault(node.node_id, log.tell())
             self._processes[node.node_id] = await asyncio.create_subprocess_exec(
-                *module_command("node.cli.main", "serve", "--config", str(node.config_file)),
+                *command,
                 *self._arguments.get(node.node_id, ()),
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
                 # A separate session, so that Ctrl-C only reaches the supervisor.
                 start_new_session=True,
-                preexec_fn=die_with(os.getpid()),
+                preexec_fn=tie,
                 env=_environment(),
             )
         self._on_change()
@@ -219,21 +218,3 @@ def _environment() -> dict[str, str]:
     """The environment of nodes: this process's import paths, and the settings that users may choose."""
     withheld = OWN_VARIABLES | _OPTION_VARIABLES
     return {name: value for name, value in module_environment().items() if name not in withheld}
-
-
-def die_with(parent_pid: int) -> Callable[[], None] | None:
-    """Make a child process end with the supervisor, even after kill -9.
-
-    It runs in the child before its program, and uses PR_SET_PDEATHSIG of prctl(2), on Linux only. The signal
-    is SIGKILL, because only that cannot be ignored, and a node's data must survive it anyway.
-    """
-    if not sys.platform.startswith("linux"):
-        return None
-    libc = ctypes.CDLL(None, use_errno=True)
-
-    def prepare() -> None:
-        libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
-        if os.getppid() != parent_pid:
-            os._exit(1)
-
-    return prepare

@@ -8,7 +8,6 @@ query waits.
 from __future__ import annotations
 
 import gc
-import resource
 import signal
 import sys
 import traceback
@@ -40,6 +39,7 @@ from node.query.execution import (
 )
 from node.query.messages import HEAD, Answer, Given, Postgres, Refusal, StatementRequest, Wants, framed
 from node.query.reading import Page, Wanted
+from stele.common.system import limit_memory
 from stele.query.syntax.schema import Table
 from stele.query.syntax.tokens import may_read_past
 
@@ -204,8 +204,7 @@ if __name__ == "__main__":
     with suppress(OSError):  # Only Linux has this file.
         # When memory runs out, the kernel ends this process, and not the node.
         Path("/proc/self/oom_score_adj").write_text("1000")
-    memory_size_bytes_max = int(sys.argv[1])
-    resource.setrlimit(resource.RLIMIT_AS, (memory_size_bytes_max, memory_size_bytes_max))
+    limit_memory(int(sys.argv[1]))
     gc.freeze()
     gc.set_threshold(GARBAGE_THRESHOLD_OBJECTS)
     try:

@@ -17,6 +17,7 @@ OPEN_FILES_RESERVED = 512
 """File descriptors that client connections cannot use: for the database (storage.limits.OPEN_FILES_MIN), a
 snapshot, and connections to peers. The database takes more where the limit exceeds what clients can use."""
 
+_MACOS_OPEN_MAX = 10_240
 _OPEN = Path("/proc/self/fd")
 
 
@@ -34,7 +35,11 @@ def prepare_open_files() -> int:
             f"open files: this process may open {limit}, and a node needs {least} or more; raise the hard "
             "limit (LimitNOFILE= of the systemd unit, ulimit -Hn)"
         )
-    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
+    try:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
+    except ValueError:  # macOS may allow less than its hard limit says.
+        limit = min(limit, _MACOS_OPEN_MAX)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
     return limit
 
 

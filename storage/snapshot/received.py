@@ -20,6 +20,7 @@ from storage.snapshot.received_changes import write_changes
 from storage.snapshot.received_check import carry_own_rows, check_received
 from storage.snapshot.sequence import FileTable, SequenceReader
 from storage.store import Store
+from storage.system import sync_data
 
 _FILES = "files"
 _HEADER = "header"
@@ -155,7 +156,7 @@ class ReceivedSnapshot:
 
     def _sync_file(self) -> None:
         if self._descriptor is not None:
-            os.fdatasync(self._descriptor[1])
+            sync_data(self._descriptor[1])
 
     def _close(self) -> None:
         if self._descriptor is not None:

@@ -23,6 +23,7 @@ from msgspec import Meta
 
 from storage import limits
 from storage.errors import SnapshotInvalid
+from storage.system import prefetch
 
 _LENGTH_SIZE_BYTES = 4
 FILE_NAME = (
@@ -118,7 +119,7 @@ class SequenceReader:
         """Makes the kernel prefetch what will be read next, so that `read` need not wait."""
         for entry, start, size in self.table.pieces(offset, size_bytes):
             if entry is not None and self._open is not None and self._open[0] == entry.name:
-                os.posix_fadvise(self._open[1], start, size, os.POSIX_FADV_WILLNEED)
+                prefetch(self._open[1], start, size)
 
     def digest(self, cancelled: Callable[[], bool] = lambda: False) -> bytes:
         """SHA-256 of the sequence. Takes at most half of a processor.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import json
+import os
 import re
 import time
 from collections.abc import Iterator
@@ -25,6 +26,7 @@ from storage.outcomes import Outcome
 from storage.retention import DAY_US
 from tests.cli.conftest import Stele
 from tests.node.served import ServedNode
+from tests.platforms import is_open
 from tests.verify.journal import Journal, Write
 
 pytestmark = pytest.mark.system
@@ -289,7 +291,12 @@ def test_an_export_during_an_erasure_can_be_imported(
         journal.erase("t", "a", "all", reason="meanwhile")
         return iter([head, *list(export(journal, 0, json.loads(head)["to"]))[1:]])
 
+    def replace_as_on_windows(*paths, replace=os.replace):
+        assert not is_open(*paths)
+        replace(*paths)
+
     with monkeypatch.context() as patch:
+        patch.setattr(os, "replace", replace_as_on_windows)
         patch.setattr(BlockingLedger, "export", overtaken)
         exported = stele("export", ledger, "-o", file, "--policy", policy)
     assert (exported.code, "warning" in exported.err) == (0, False)
@@ -319,7 +326,13 @@ def test_an_export_that_lacks_an_erasure_fails(
         return iter([head, *lines[1 : 1 + to_seq - start]])
 
     monkeypatch.chdir(tmp_path)
+
+    def replace_as_on_windows(*paths, replace=os.replace):
+        assert not is_open(*paths)
+        replace(*paths)
+
     with monkeypatch.context() as patch:
+        patch.setattr(os, "replace", replace_as_on_windows)
         patch.setattr(BlockingLedger, "export", overtaken)
         exported = stele("export", ledger, *options.split())
     assert (exported.code, "repeat it" in exported.err) == (5, True)

@@ -260,7 +260,7 @@ def test_a_node_that_runs_and_never_answers_ends_the_demo_with_its_error(
         {"level": "info", "event": "became leader"},
     ]
     script = ["sh", "-c", 'printf "%s\\n" "$0" "$1"; exec sleep 600', *map(json.dumps, entries)]
-    monkeypatch.setattr(supervisor, "module_command", lambda *_: script)
+    monkeypatch.setattr(supervisor, "tied_command", lambda *_: (script, None))
     monkeypatch.setattr(limits, "DEMO_READY_TIMEOUT_S", 3.0)
     assert steled(*demo.command(demo.port)[3:]) == 1
     assert "n0: a connection failed: OSError: no such option" in capsys.readouterr().err

@@ -39,6 +39,9 @@ HALF_CLOSED_POLL_S = 0.02
 _TCP_NOTSENT_LOWAT = getattr(socket, "TCP_NOTSENT_LOWAT", 25)
 """A Python built with old headers, such as conda-forge's, lacks the name. The number is that of Linux."""
 
+_POLL_CLOSED = getattr(select, "POLLRDHUP", select.POLLHUP)
+"""macOS lacks the first event, and reports the second also for a half-closed connection."""
+
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 """struct linger with a timeout of zero: closing the socket resets the connection."""
 
@@ -224,7 +227,7 @@ class Connection(BoundedHeads):
         This asks the kernel, because the event loop may not have read that far: after a pause of the process,
         requests and the end of their connections arrive together.
         """
-        return self._polled(select.POLLRDHUP)
+        return self._polled(_POLL_CLOSED)
 
     def _polled(self, event: int) -> bool:
         """Whether the kernel reports an event of the socket, or has closed it."""
@@ -275,7 +278,8 @@ class Connection(BoundedHeads):
         self._stop_watching()
         open_socket = self._open_socket
         if open_socket is not None:
-            open_socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+            with suppress(OSError):  # macOS refuses options once the client has reset the connection.
+                open_socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
             self._socket_transport.abort()
 
     def _unsent_size_bytes(self) -> int:

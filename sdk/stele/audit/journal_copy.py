@@ -10,9 +10,9 @@ in the same directory as evidence. New files have mode 0600, because blocks can 
 
 from __future__ import annotations
 
-import fcntl
 import hashlib
 import os
+import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -21,6 +21,7 @@ import msgspec
 
 from stele.audit.state_file import StateFile
 from stele.common.files import open_private, write_private
+from stele.common.system import IS_UNIX, lock_file
 from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
 
 
@@ -49,6 +50,7 @@ class JournalCopy:
         Raises CopyDamaged when it belongs to another journal, or in use.
         """
         self.directory = directory
+        self._opened_ns = time.time_ns()
         self._journal = directory / "journal.ndjson"
         self._incoming = directory / "incoming.ndjson"
         self._note = directory / "checkpoint.note"
@@ -57,8 +59,7 @@ class JournalCopy:
         self._late = directory / "late-erasures.json"
         try:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-            self._lock = (directory / "lock").open("ab")
-            fcntl.flock(self._lock.fileno(), fcntl.LOCK_EX | fcntl.LOCK_NB)
+            self._lock = lock_file(directory / "lock")
             if not self._journal.exists():
                 self.state.delete()
                 self._late.unlink(missing_ok=True)
@@ -77,7 +78,9 @@ class JournalCopy:
 
     def _stamp(self) -> str:
         found = self._journal.stat()
-        return f"{found.st_ino} {found.st_size} {found.st_mtime_ns} {found.st_ctime_ns}"
+        # Windows reports no time of change that a program cannot set, so a stamp holds for one run there.
+        changed_ns = found.st_ctime_ns if IS_UNIX else self._opened_ns
+        return f"{found.st_ino} {found.st_size} {found.st_mtime_ns} {changed_ns}"
 
     @property
     def size_bytes(self) -> int:

@@ -8,6 +8,8 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+from stele.common.system import IS_UNIX
+
 
 @contextmanager
 def on_key(keys: bytes, act: Callable[[], object]) -> Iterator[None]:
@@ -42,6 +44,8 @@ def on_key(keys: bytes, act: Callable[[], object]) -> Iterator[None]:
 
 
 def _is_in_foreground() -> bool:
+    if sys.platform == "win32" or not IS_UNIX:
+        return False
     # With output to a pipe, the keys may be meant for a pager.
     if sys.stdin is None or not sys.stdin.isatty() or not sys.stdout.isatty():
         return False

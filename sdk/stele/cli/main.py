@@ -13,6 +13,7 @@ from stele.cli.exits import Exit, complain
 from stele.cli.process import exit_code_of, run_process
 from stele.cli.start_up import import_command
 from stele.cli.usage_errors import describe_usage
+from stele.common.system import IS_UNIX, needs_unix
 
 HELP_FLAGS = ("--help", "-h")
 
@@ -85,6 +86,9 @@ GROUPS = {
 }
 """The sections of `--help`, in order."""
 
+UNIX_COMMANDS = ("backup", "drill", "gateway", "sink", "source")
+"""Windows lacks calls that these need, some already when they are imported."""
+
 
 def build_app(*, lists_commands: bool = False) -> App:
     """Register all commands.
@@ -140,6 +144,10 @@ def run(arguments: Sequence[str]) -> int:
 
 
 def _import_and_run(arguments: Sequence[str]) -> int:
+    command = next((each for each in arguments if not each.startswith("-")), None)
+    if command in UNIX_COMMANDS and not IS_UNIX:
+        complain(needs_unix(f"`stele {command}`"))
+        return Exit.ERROR
     if arguments and arguments[0] in COMMANDS:
         import_command(f"stele.cli.{COMMANDS[arguments[0]][0].partition(':')[0]}")
     return run(arguments)

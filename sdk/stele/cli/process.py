@@ -53,7 +53,7 @@ def exit_as_signalled(number: int, _frame: object = None) -> NoReturn:
 def run_process(run: Callable[[Sequence[str]], int]) -> None:
     """Call `run` with the arguments of this process, and exit with its result."""
     prepare_streams()
-    for number in (signal.SIGTERM, signal.SIGHUP):
+    for number in (signal.SIGTERM, getattr(signal, "SIGHUP", signal.SIGTERM)):
         if signal.getsignal(number) is signal.SIG_DFL:  # nohup makes SIGHUP ignored.
             signal.signal(number, _interrupt)
     try:
@@ -63,8 +63,9 @@ def run_process(run: Callable[[Sequence[str]], int]) -> None:
         # End by the same signal, so that a shell loop around the command ends too, and without waiting for
         # threads blocked in a read.
         number = interrupt.args[0] if interrupt.args else signal.SIGINT
-        signal.signal(number, signal.SIG_DFL)
-        os.kill(os.getpid(), number)
+        if hasattr(signal, "SIGHUP"):  # On Windows, the signal's number would become the exit code.
+            signal.signal(number, signal.SIG_DFL)
+            os.kill(os.getpid(), number)
         exit_as_signalled(number)
     else:
         sys.exit(code)

@@ -17,6 +17,7 @@ from stele.cli.connection import CONNECTION, Connection, Unverified
 from stele.cli.exits import complain
 from stele.cli.output import item_of
 from stele.client import Gone
+from stele.common.system import IS_UNIX
 
 _LINE_SIZE_BYTES = 8 << 20
 
@@ -84,9 +85,9 @@ def watch(
 
 
 def _is_flushed(out: BinaryIO) -> bool:
-    """Flush standard output, unless it fails or its reader does not keep up."""
+    """Flush standard output, unless it fails or its reader does not keep up. Windows waits for the reader."""
     try:
-        if sys.stdout is sys.__stdout__ and not select.select([], [out], [], 0)[1]:
+        if IS_UNIX and sys.stdout is sys.__stdout__ and not select.select([], [out], [], 0)[1]:
             return False
         out.flush()
     except OSError:

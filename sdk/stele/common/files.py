@@ -12,13 +12,11 @@ from pathlib import Path
 from typing import BinaryIO
 
 from stele.common.errors import InputError
+from stele.common.system import IS_UNIX, retry_in_use
 from stele.encryption import Recipients
 from stele.encryption.streams import Writable as Writable
 from stele.encryption.streams import encrypting
 from stele.format.api_token import key_id_of
-
-if sys.platform != "win32":
-    import pwd
 
 _OWNER_AND_READABLE_BY_GROUP = stat.S_IRWXU | stat.S_IRGRP
 
@@ -57,7 +55,7 @@ def write_whole(path: Path, content: bytes, *, mode: int = 0o666, owner_of: Path
             file.write(content)
             file.flush()
             os.fsync(file.fileno())
-        os.replace(temporary, path)
+        retry_in_use(os.replace, temporary, path)
     except BaseException:
         with contextlib.suppress(OSError):
             temporary.unlink(missing_ok=True)
@@ -84,11 +82,13 @@ def owned_by_other(directory: Path) -> str | None:
 
     New files would belong to root, and the user whose program uses the directory could not open them.
     """
-    if sys.platform == "win32" or os.geteuid() != 0 or not directory.exists():
+    if sys.platform == "win32" or not IS_UNIX or os.geteuid() != 0 or not directory.exists():
         return None
     found = directory.stat()
     if found.st_uid == 0:
         return None
+    import pwd
+
     try:
         who = pwd.getpwuid(found.st_uid).pw_name
         prefix = f"runuser -u {who} --"
@@ -107,7 +107,7 @@ def is_special(path: Path) -> bool:
 
 def _leave_to_readers_of(model: Path, descriptor: int) -> None:
     """As root, copy owner, group and the group's read permission from another file."""
-    if sys.platform == "win32" or os.geteuid() != 0 or not model.exists():
+    if sys.platform == "win32" or not IS_UNIX or os.geteuid() != 0 or not model.exists():
         return
     found, own = model.stat(), os.fstat(descriptor)
     if (found.st_uid, found.st_gid) != (own.st_uid, own.st_gid):
@@ -143,6 +143,8 @@ def read_private(path: Path, size_bytes_max: int) -> bytes:
 
 def _exposure(path: Path, found: os.stat_result) -> str | None:
     """Why the file is too accessible, and the remedy; None if it is private."""
+    if not IS_UNIX:  # Windows has access lists, and reports mode 0666 whatever they say.
+        return None
     mode = stat.S_IMODE(found.st_mode)
     excess = mode & ~_OWNER_AND_READABLE_BY_GROUP
     if not excess and (not mode & stat.S_IRGRP or found.st_gid in {0, *_own_groups()}):
@@ -157,6 +159,8 @@ def _exposure(path: Path, found: os.stat_result) -> str | None:
 
 
 def _unreadable(path: Path, error: PermissionError) -> str:
+    if sys.platform == "win32" or not IS_UNIX:
+        return f"{path} cannot be read: {error.strerror}"
     try:
         found = path.stat()
     except OSError:  # A parent directory is not accessible.
@@ -171,7 +175,7 @@ def _cure(path: Path, found: os.stat_result) -> str:
     """The command that restricts the file to this process and its owner."""
     if path.resolve().parent.name.startswith(".."):  # Kubernetes mounts Secrets like this.
         return "set defaultMode: 0440 on the Secret's volume, and fsGroup in the pod's securityContext"
-    if os.geteuid() in (0, found.st_uid):
+    if sys.platform == "win32" or os.geteuid() in (0, found.st_uid):
         return f"chmod 600 {path}"
     if found.st_gid in _own_groups():
         return f"chmod 440 {path}"
@@ -179,12 +183,14 @@ def _cure(path: Path, found: os.stat_result) -> str:
 
 
 def _own_groups() -> set[int]:
+    if sys.platform == "win32":
+        return set()
     return {os.getegid(), *os.getgroups()}
 
 
 def sync_directory(path: Path) -> None:
     """Sync a directory, so that a new file name survives a power failure."""
-    if sys.platform != "win32":
+    if IS_UNIX:  # Windows cannot open a directory.
         descriptor = os.open(path, os.O_RDONLY)
         try:
             os.fsync(descriptor)
@@ -224,7 +230,7 @@ def destination(
                     yield out
             file.flush()
             os.fsync(file.fileno())
-        os.replace(partial, target)
+        retry_in_use(os.replace, partial, target)
     except OSError as error:
         raise InputError(f"cannot write {path}: {error.strerror or error}") from error
     finally:

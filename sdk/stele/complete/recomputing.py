@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 
+from stele.common.system import limit_memory
 from stele.complete.parts import Part
 from stele.complete.statement import outline_of, statement_of
 from stele.complete.trial import Proved, Trial
@@ -141,12 +142,7 @@ def _trial(case: Case, *, uses_v1_rules: bool) -> Trial:
 
 
 def _main() -> None:
-    if sys.platform == "linux":  # Other systems lack this limit, or refuse it.
-        import resource
-
-        given = [each for each in resource.getrlimit(resource.RLIMIT_AS) if each != resource.RLIM_INFINITY]
-        size_bytes = min([MEMORY_SIZE_BYTES_MAX, *given])
-        resource.setrlimit(resource.RLIMIT_AS, (size_bytes, size_bytes))
+    limit_memory(MEMORY_SIZE_BYTES_MAX)
     outcome = recompute(msgspec.json.decode(sys.stdin.buffer.read(), type=Case))
     sys.stdout.buffer.write(msgspec.json.encode(outcome))
 

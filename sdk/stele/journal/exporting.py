@@ -10,7 +10,7 @@ import os
 import shutil
 from collections import defaultdict
 from collections.abc import Iterable
-from contextlib import nullcontext
+from contextlib import ExitStack, nullcontext
 from itertools import chain, islice
 from pathlib import Path
 from tempfile import TemporaryDirectory, TemporaryFile
@@ -152,8 +152,8 @@ def _extend(
     Returns how many contents it still lacks, and its new end.
     """
     for _ in range(_EXTENSIONS_MAX):
-        with opened(file, identities=identities) as source, TemporaryFile(dir=Path(file).parent) as tail:
-            former = source.begin()
+        with ExitStack() as reading, TemporaryFile(dir=Path(file).parent) as tail:
+            former = reading.enter_context(opened(file, identities=identities)).begin()
             former.readline()  # The head is replaced.
             lines = journal.export(end_seq, verify=journal.verifies)
             head, erasures = from_first_block(next(lines)), LateErasures()
@@ -174,6 +174,7 @@ def _extend(
                     marked = erasures.marked(line.removesuffix(b"\n"))
                     withheld += withheld_in(marked, end_seq)
                     out.write(marked + b"\n")
+                reading.close()  # Windows cannot replace an open file.
         if not withheld:
             break
     return withheld, end_seq

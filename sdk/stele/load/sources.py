@@ -160,7 +160,8 @@ def seekable(source: Source) -> Iterator[Source]:
             copy.write(piece)
         size_bytes = copy.tell()
         copy.seek(0)
-        yield replace(source, unpacked=cast("io.BufferedReader", copy), raw=copy, size_bytes=size_bytes)
+        reader = cast("io.BufferedReader", copy)
+        yield replace(source, unpacked=reader, raw=reader, size_bytes=size_bytes)
 
 
 def read_whole(path: str, size_bytes_max: int = DOCUMENT_SIZE_BYTES_MAX) -> bytes:

@@ -18,6 +18,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, BinaryIO
 
+from stele.common.system import IS_UNIX
+
 _WOKEN_SIZE_BYTES = 4_096
 
 
@@ -35,17 +37,20 @@ class _Interruptible(io.RawIOBase):
             if self._woken in ready:
                 os.read(self._woken, _WOKEN_SIZE_BYTES)  # The signal's handler has run by now.
             if self._descriptor in ready:
-                return os.readv(self._descriptor, [buffer])
+                data = os.read(self._descriptor, len(buffer))
+                buffer[: len(data)] = data
+                return len(data)
 
 
 @contextmanager
 def standard_input() -> Iterator[BinaryIO]:
-    """Standard input; unchanged if it is not a file, or outside the main thread."""
+    """Standard input; unchanged on Windows, if it is not a file, or outside the main thread."""
     try:
         descriptor = sys.stdin.fileno()
     except OSError:  # Replaced by an object in memory.
         descriptor = None
-    if descriptor is None or os.name != "posix" or threading.current_thread() is not threading.main_thread():
+    is_main = threading.current_thread() is threading.main_thread()
+    if sys.platform == "win32" or not IS_UNIX or descriptor is None or not is_main:
         yield sys.stdin.buffer
         return
     woken, wake = os.pipe()

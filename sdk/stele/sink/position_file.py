@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import fcntl
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import ExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
 
 import msgspec
 
 from stele.client import Ledger
 from stele.common.files import write_whole
+from stele.common.system import lock_file
 from stele.sink.destination import Progress
 from stele.sink.errors import DestinationDown, DestinationRefused
 
@@ -27,9 +27,9 @@ class PositionFile:
     async def open(self, ledger: Ledger, tables: tuple[str, ...]) -> AsyncIterator[Progress]:
         """Lock and read the file. Raises OSError, and as `Progress.check`."""
         self._path.parent.mkdir(parents=True, exist_ok=True)
-        with self._lock_path.open("a") as lock:
+        with ExitStack() as stack:
             try:
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                stack.enter_context(lock_file(self._lock_path))
                 self._progress = msgspec.json.decode(self._path.read_bytes(), type=Progress)
             except FileNotFoundError:
                 self._progress = Progress(tables, self._progress.position)

@@ -8,6 +8,7 @@ from pathlib import Path
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from stele.common.files import write_private
+from stele.common.system import lock_file
 from stele.format.deprecation import warn_replaced
 from stele.key_files import private_keys
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint_text
@@ -33,8 +34,7 @@ class Records:
         """
         try:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-            self._lock = (directory / "lock").open("ab")
-            _lock(self._lock.fileno())
+            self._lock = lock_file(directory / "lock")
         except OSError as error:
             raise WitnessDamaged(f"cannot lock {directory}: {error.strerror or error}") from error
         self._directory = directory
@@ -75,12 +75,6 @@ class Records:
 
     def _path(self, origin: str) -> Path:
         return self._directory / f"{hashlib.sha256(origin.encode()).hexdigest()}.note"
-
-
-def _lock(descriptor: int) -> None:
-    import fcntl
-
-    fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
 def load_or_create_key(path: Path) -> Ed25519PrivateKey:

@@ -18,6 +18,7 @@ from typing import IO, TypeAlias
 
 from stele.client.errors import Invalid
 from stele.common.files import is_special
+from stele.common.system import retry_in_use
 from stele.format.attachment import (
     CHUNK_SIZE_BYTES,
     FILE_SIZE_BYTES_MAX,
@@ -141,7 +142,7 @@ class Staged:
         if self._temporary is not None and isinstance(self._destination, Path):
             os.fsync(self._file.fileno())
             self._file.close()
-            os.replace(self._temporary, self._destination)
+            retry_in_use(os.replace, self._temporary, self._destination)
             return
         self._file.seek(0)
         with ExitStack() as stack:

@@ -10,10 +10,9 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import os
-import sys
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TypeVar
 
@@ -27,6 +26,7 @@ from stele.client.limits import (
     MEMORY_SIZE_BYTES_MAX,
 )
 from stele.common.files import write_private
+from stele.common.system import lock_file, retry_in_use
 from stele.common.text import decode
 from stele.wire.journal import Departure
 
@@ -227,7 +227,7 @@ class CheckpointFile(CheckpointMemory):
         if self._unwritten is not None:
             return self._unwritten
         try:
-            with self.path.open("rb") as file:
+            with retry_in_use(lambda: self.path.open("rb")) as file:
                 data = file.read(MEMORY_SIZE_BYTES_MAX + 1)
         except FileNotFoundError:
             return _Contents()
@@ -256,21 +256,21 @@ class CheckpointFile(CheckpointMemory):
             raise MemoryDamaged(f"{self.path} would grow beyond {MEMORY_SIZE_BYTES_MAX} bytes")
         write_private(self.path, data)
 
-    @contextlib.contextmanager
-    def _locked(self) -> Iterator[None]:
-        """Hold the file's lock. Raises OSError, and MemoryDamaged when the lock is not free in time."""
+    def _locked(self) -> contextlib.ExitStack:
+        """Take the file's lock. Raises OSError, and MemoryDamaged when the lock is not free in time."""
         self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with self.path.with_name(self.path.name + ".lock").open("ab") as lock:
-            if not _lock(lock.fileno()):
-                raise MemoryDamaged(
-                    f"another process has held {lock.name} for {MEMORY_LOCK_TIMEOUT_S:g} s; "
-                    "end it and try again"
-                )
+        lock = self.path.with_name(self.path.name + ".lock")
+        until_s = time.monotonic() + MEMORY_LOCK_TIMEOUT_S
+        while True:
             try:
-                yield
-            finally:
-                # Closing the file would not unlock it while a child forked meanwhile has a copy.
-                _unlock(lock.fileno())
+                return lock_file(lock)
+            except BlockingIOError:
+                if time.monotonic() >= until_s:
+                    raise MemoryDamaged(
+                        f"another process has held {lock} for {MEMORY_LOCK_TIMEOUT_S:g} s; "
+                        "end it and try again"
+                    ) from None
+                time.sleep(MEMORY_LOCK_POLL_S)
 
 
 def _digest(policy: str) -> str:
@@ -305,30 +305,6 @@ def _put(entries: dict[str, T], key: str, entry: T) -> None:
     if key not in entries and len(entries) >= MEMORY_ENTRIES_MAX:
         raise MemoryDamaged(f"{MEMORY_ENTRIES_MAX} entries are remembered already; forget some")
     entries[key] = entry
-
-
-def _lock(descriptor: int) -> bool:
-    """Wait for the lock; return whether it was acquired in time."""
-    if sys.platform != "win32":
-        import fcntl
-
-        until_s = time.monotonic() + MEMORY_LOCK_TIMEOUT_S
-        while True:
-            try:
-                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                break
-            except BlockingIOError:
-                if time.monotonic() >= until_s:
-                    return False
-                time.sleep(MEMORY_LOCK_POLL_S)
-    return True
-
-
-def _unlock(descriptor: int) -> None:
-    if sys.platform != "win32":
-        import fcntl
-
-        fcntl.flock(descriptor, fcntl.LOCK_UN)
 
 
 def state_path() -> Path:

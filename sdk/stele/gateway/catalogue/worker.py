@@ -7,7 +7,6 @@ that it is ready.
 from __future__ import annotations
 
 import json
-import resource
 import signal
 import sys
 from typing import Any
@@ -15,6 +14,7 @@ from typing import Any
 import duckdb
 import msgspec
 
+from stele.common.system import limit_memory
 from stele.gateway.catalogue.derived import add_derived
 from stele.gateway.catalogue.expressions import Names, Query
 from stele.gateway.catalogue.messages import NOT_SUPPORTED, Answer, CatalogueError, Column, Reply, Request
@@ -144,7 +144,7 @@ def _send(reply: bytes) -> None:
 
 
 def main() -> None:
-    resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES, MEMORY_BYTES))
+    limit_memory(MEMORY_BYTES, data_only=True)
     worker = Worker()
     _send(b"")
     for line in sys.stdin.buffer:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any, Literal
 
 from stele.query.errors import EvaluationFailed
@@ -194,8 +194,9 @@ def _seconds(moment: Timestamp) -> Value:
 
 def _time_of(seconds: Any) -> Value:
     try:
-        found = datetime.fromtimestamp(float(seconds), UTC)
-    except (ValueError, OverflowError, OSError) as error:
+        # On Windows, fromtimestamp refuses times before 1970.
+        found = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(seconds=float(seconds))
+    except (ValueError, OverflowError) as error:
         raise EvaluationFailed(f"FROM_UNIXTIME: {seconds} is beyond the years 1 to 9999") from error
     return Timestamp.of(found)
 
