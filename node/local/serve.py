@@ -18,6 +18,7 @@ from aiohttp import web
 
 from consensus.errors import LogCorrupt
 from node import limits
+from node.api.edge.answers import Response
 from node.app import Node, run
 from node.config import Config
 from node.local.preparing import COSIGNER_KEY, HERE, LOG_KEY, finish, prepare
@@ -104,7 +105,7 @@ class LocalNode(Node):
             return None
         return f"log {history.log}\nwitness {_NODE_ID} {history.replicas[_NODE_ID][0]}\nquorum {_NODE_ID}\n"
 
-    async def _answer(self, request: web.BaseRequest) -> web.StreamResponse:
+    async def _answer(self, request: web.BaseRequest) -> Response:
         self._check_store()
         self._used_s = time.monotonic()
         return await self.services.answer(request)

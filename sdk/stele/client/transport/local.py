@@ -15,6 +15,7 @@ from aiohttp.client_proto import ResponseHandler
 
 from stele.client.errors import FolderUnusable
 from stele.client.limits import CONNECTIONS_MAX
+from stele.common.system import IS_UNIX, needs_unix
 
 if TYPE_CHECKING:
     from stele.local.user import FolderUser
@@ -29,10 +30,10 @@ def endpoint_of(folder: str | os.PathLike[str]) -> str:
 
 def user_of(endpoint: str) -> FolderUser:
     """A user of the endpoint's folder; opens nothing. Raises FolderUnusable."""
-    try:
-        from stele.local.user import FolderUser
-    except ImportError as error:
-        raise FolderUnusable("local ledgers need Linux or macOS; on Windows, use WSL or a cluster") from error
+    if not IS_UNIX:
+        raise FolderUnusable(needs_unix("a local ledger"))
+    from stele.local.user import FolderUser
+
     return FolderUser(Path(os.fsdecode(unquote_to_bytes(endpoint.removeprefix("file://")))))
 
 
