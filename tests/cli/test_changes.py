@@ -205,6 +205,14 @@ def test_auditors_and_cosigned_lists_learn_what_is_left_out(node, tmp_path):
     assert FILES_UNMATCHED not in node.must("changes", "mirror", "--key", "k").err
 
 
+def test_as_of_takes_dates_and_durations(node):
+    listing = "document", "list", "shop", "orders"
+    assert node.must(*listing, "--as-of", "0s").out == node.must(*listing).out
+    by_date, by_time = (node(*listing, "--as-of", each) for each in ("2020-01-01", "2020-01-01T00:00:00Z"))
+    assert by_date.code == by_time.code
+    assert "2020-01-01T00:00:00" in by_date.err
+
+
 def test_a_ledger_without_a_source_has_no_source_time_and_no_warning(node):
     now = datetime.now(UTC).isoformat()
     assert node("document", "list", "shop", "people", "--as-of-source-time", now).code == 1

@@ -452,8 +452,8 @@ function malformed(message, cause) {
 var DIGITS_MAX = 2e4;
 var FORM = /^([+-]?)(?=\.?\d)(\d*)(?:\.(\d*))?(?:[eE]([+-]?\d+))?$/;
 var Decimal = class _Decimal {
-  // Not #private, so that logs show it and deep comparisons in tests see it.
-  text;
+  // Not #private, so that logs show it and deep comparisons in tests see it. Its name reveals a clone.
+  steleDecimal;
   constructor(value) {
     if (typeof value === "number" && !Number.isSafeInteger(value)) {
       throw invalid(`the number ${value} may be rounded already: give a decimal as a string`);
@@ -463,7 +463,7 @@ var Decimal = class _Decimal {
       throw invalid(`${JSON.stringify(text2.slice(0, 80))} is not a decimal of at most ${DIGITS_MAX} digits`);
     }
     const [, sign, whole, fraction = "", exponent = 0] = FORM.exec(text2) ?? [];
-    this.text = decimalText(BigInt(`${sign}${whole}${fraction}`), fraction.length - Number(exponent));
+    this.steleDecimal = decimalText(BigInt(`${sign}${whole}${fraction}`), fraction.length - Number(exponent));
   }
   plus(other) {
     const that = new _Decimal(other);
@@ -488,20 +488,20 @@ var Decimal = class _Decimal {
     return this.compare(other) === 0;
   }
   toString() {
-    return this.text;
+    return this.steleDecimal;
   }
   toJSON() {
-    return this.text;
+    return this.steleDecimal;
   }
   /** Throws, because `a + b` and `a < b` would work on strings or on rounded numbers. */
   valueOf() {
     throw new TypeError("a Decimal has no operators: use plus, minus, times, compare or toString");
   }
   get scale() {
-    return this.text.split(".")[1]?.length ?? 0;
+    return this.steleDecimal.split(".")[1]?.length ?? 0;
   }
   units(scale = this.scale) {
-    return BigInt(this.text.replace(".", "") + "0".repeat(scale - this.scale));
+    return BigInt(this.steleDecimal.replace(".", "") + "0".repeat(scale - this.scale));
   }
 };
 function isDecimal(text2) {

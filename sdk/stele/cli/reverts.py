@@ -67,7 +67,7 @@ class _Undo(NamedTuple):
 
     @property
     def key(self) -> str:
-        return self.operation.key
+        return str(self.operation.key)
 
 
 class _Left(NamedTuple):
@@ -287,7 +287,7 @@ def _commit(ledger: BlockingLedger, undos: Sequence[_Undo]) -> Iterator[_Left]:
         )
     except (ConditionFailed, UniqueViolation, ConstraintViolation) as error:
         if len(undos) == 1:
-            yield _Left(operations[0].key, str(error))
+            yield _Left(undos[0].key, str(error))
         else:
             yield from _commit(ledger, undos[: len(undos) // 2])
             yield from _commit(ledger, undos[len(undos) // 2 :])

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from cyclopts import Parameter
 
 from stele.cli.connection import Flag, Moment  # noqa: F401 (cyclopts resolves inherited annotations here)
 from stele.cli.exits import UsageError, complain
 from stele.client import BlockingLedger, Forbidden, Invalid, NotFound
-from stele.client.queries.changes import quoted
+from stele.client.queries.changes import bound_of, quoted
 from stele.client.times import time_text
 from stele.rules.contexts import SOURCE_TABLE
 
@@ -32,6 +32,9 @@ class SourceMoment(Moment):
         Issues QueryWarning if they lagged at `as_of`, unless the node warns with the read itself. Raises
         UsageError, and Invalid if a table is not mirrored or its source has not reached the time.
         """
+        if self.as_of and ":" not in self.as_of and isinstance(start := bound_of(self.as_of), str):
+            complain(f"reading as of {start}")  # A date means its start, as in AS OF TIME.
+            return replace(self, as_of=start).resolved(ledger, tables, node_warns=node_warns)
         if self.as_of_source_time is None:
             if self.as_of is not None and not node_warns and (self.snapshot or _may_be_mirrored(ledger)):
                 for table in tables:

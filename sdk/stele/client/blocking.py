@@ -23,7 +23,7 @@ from stele.client.documents.unawaited import check_finished
 from stele.client.errors import Invalid, SteleError
 from stele.client.ledger import Ledger
 from stele.client.limits import TIMEOUT_S_DEFAULT
-from stele.client.models import Operation
+from stele.client.models import Key, Members, Operation
 from stele.client.results.rows import Rows
 from stele.client.transport.credentials import TokenSource
 from stele.client.trust.memory import CheckpointMemory
@@ -120,7 +120,7 @@ class BlockingLedger(Bridged):
         """Whether the client has a trust policy."""
         return bool(self._inner.verifies)
 
-    def with_context(self, context: Mapping[str, Any] | None) -> BlockingLedger:
+    def with_context(self, context: Members | None) -> BlockingLedger:
         """As Ledger.with_context."""
         return BlockingLedger(self._inner.with_context(context), self._loop)
 
@@ -220,14 +220,14 @@ class BlockingLedger(Bridged):
     import_qldb = blocking(Ledger.import_qldb)
     changes = blocking_iterator(Ledger.changes, live=True)
 
-    def transact_json(self, body: bytes, *, idempotency_key: str | None = None) -> Committed:
+    def transact_json(self, body: bytes, *, idempotency_key: Key | None = None) -> Committed:
         """Deprecated: use `write_json`."""
         warn_replaced("transact_json", "write_json")
         return self.write_json(body, idempotency_key=idempotency_key)
 
     @overload
     def transact(
-        self, work: Callable[[BlockingTransaction], T], *, idempotency_key: str | None = None
+        self, work: Callable[[BlockingTransaction], T], *, idempotency_key: Key | None = None
     ) -> T: ...
 
     @overload
@@ -271,7 +271,7 @@ class BlockingLedger(Bridged):
         lines: Iterable[Line],
         *,
         table: str = "default",
-        idempotency_key: str | None = None,
+        idempotency_key: Key | None = None,
         on_acknowledged: OnAcknowledged | None = None,
     ) -> BulkReport:
         """As Ledger.bulk. `lines` is read in the calling thread and may block.

@@ -48,6 +48,8 @@ class _Running:
         self.loop = asyncio.new_event_loop()
         self.thread = threading.Thread(target=_run, args=(self.loop,), name="stele client", daemon=True)
         self.thread.start()
+        if self.loop.is_closed():  # Green threads share one real thread, which can run only one loop.
+            raise SteleError("cannot start another event loop: under gevent, share one client per process")
         # Wait for the loop's first iteration. A fork before it would leave the child a loop that looks idle;
         # collecting that would close it and unregister descriptors that the parent still polls.
         started = threading.Event()

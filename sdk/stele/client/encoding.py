@@ -3,7 +3,8 @@
 A value that JSON cannot represent exactly raises Invalid. Dicts, lists, strings, numbers, booleans and None
 are encoded directly. Other values are recognized by base type or protocol, so that numpy's numbers, Django's
 strings and Amazon Ion's values work without importing those libraries: mappings become objects, sequences
-arrays; datetime, date, time, UUID and Decimal become strings. The server makes the canonical form.
+arrays, and pydantic's models what they dump; datetime, date, time, UUID, Decimal, URLs and paths become
+strings. The server makes the canonical form.
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ _PLAIN = frozenset({str, int, float, bool, type(None), msgspec.Raw, msgspec.Unse
 _SCALARS = frozenset({str, int, float, bool, type(None)})
 _WRITTEN = _PLAIN | {dict, list, tuple}
 _KEYS_AS_TEXT = frozenset({date, UUID})
+_MODULES_OF_TEXTS = frozenset({"ipaddress", "pathlib", "pathlib._local", "pydantic.networks", "zoneinfo"})
 
 
 def encode_json(value: Any, name: str = "") -> bytes:
@@ -56,7 +58,36 @@ def detached(parameters: tuple[object, ...]) -> tuple[object, ...]:
         raise Invalid("a parameter is nested too deeply, or contains itself") from None
 
 
+def is_model(value: object) -> bool:
+    """Whether it is a pydantic model. One that is also a collection is written as that collection."""
+    return hasattr(value, "model_dump") and not isinstance(value, type | Mapping | Sequence)
+
+
+def dumped(model: Any, path: str) -> Any:
+    """The Python values of a pydantic model. Its JSON mode would store asterisks for a secret."""
+    try:
+        members = model.model_dump(by_alias=True)
+    except (TypeError, ValueError) as error:
+        raise _refused(path, model, f"it cannot be written as JSON: {error}") from error
+    return _restorable(members, path)
+
+
+def _restorable(value: Any, path: str) -> Any:
+    """Convert the sets and keys that JSON lacks, but that a model restores when it reads them."""
+    if isinstance(value, dict):
+        names = [_plain(key, path) if isinstance(key, Decimal | datetime | time) else key for key in value]
+        if len(set(names)) < len(names):
+            raise _refused(path, value, "two of its keys have the same text")
+        members = zip(names, value.values(), strict=True)
+        return {name: _restorable(member, _join(path, str(name))) for name, member in members}
+    if isinstance(value, set | frozenset):  # Sorted, so that a repeated write has the same content.
+        return sorted(_restorable([*value], path), key=lambda member: encode_json(member, path))
+    return [_restorable(each, path) for each in value] if isinstance(value, list | tuple) else value
+
+
 def _copied(value: Any) -> Any:
+    if is_model(value):
+        return dumped(value, "a parameter")
     if type(value) is dict:
         return {name: _copied(member) for name, member in value.items()}
     return [_copied(member) for member in value] if type(value) is list else value
@@ -76,7 +107,9 @@ def parameter_members(parameters: Iterable[object]) -> dict[str, Any]:
 def _decimals_in(value: object, depth_left: int) -> str | dict[str, Any] | None:
     if isinstance(value, Decimal):
         return "decimal"
-    if not isinstance(value, list | tuple) or _SCALARS.issuperset(map(type, value)):
+    if not isinstance(value, list | tuple):
+        return _decimals_in(dumped(value, "a parameter"), depth_left) if is_model(value) else None
+    if _SCALARS.issuperset(map(type, value)):
         return None
     if not depth_left:
         raise Invalid("a parameter is nested too deeply, or contains itself")
@@ -234,6 +267,12 @@ def _container(value: Any, path: str) -> Any:
         return _object([(name, getattr(value, name)) for name in names], path)
     if isinstance(value, Sequence):
         return [_plain(member, f"{path}[{index}]") for index, member in enumerate(value)]
+    if is_model(value):
+        return _plain(dumped(value, path), path)
+    if hasattr(value, "get_secret_value"):
+        raise _refused(path, value, "the journal would keep it; exclude it, or send value.get_secret_value()")
+    if type(value).__module__ in _MODULES_OF_TEXTS or hasattr(value, "unicode_string"):  # pydantic's URLs
+        return _text(str(value), path)
     return _from_numbers(value, path)
 
 
@@ -311,9 +350,8 @@ def _from_numbers(value: Any, path: str) -> Any:
     kind = type(value)
     if getattr(getattr(value, "dtype", None), "kind", "") in ("M", "m"):
         raise _refused(path, value, "numpy's times have no time zone; send a datetime that has one, or text")
-    for way_out in ("to_dict", "model_dump"):
-        if hasattr(value, way_out):
-            raise _refused(path, value, f"send value.{way_out}()")
+    if hasattr(value, "to_dict"):
+        raise _refused(path, value, "send value.to_dict()")
     if hasattr(value, "tolist") or hasattr(value, "item"):
         found = value.tolist() if hasattr(value, "tolist") else value.item()
         if type(found) in _SCALARS or type(found) is list:

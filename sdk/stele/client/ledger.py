@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from copy import copy
 from functools import cached_property, wraps
 from inspect import iscoroutinefunction
@@ -22,7 +22,7 @@ from stele.client.erasure.versions import Erasures
 from stele.client.files.attachments import Attachments
 from stele.client.journal.blocks import Journal
 from stele.client.journal.change_stream import Changes
-from stele.client.models import Operation
+from stele.client.models import Key, Members, Operation
 from stele.client.proofs.index_ranges import IndexProofs
 from stele.client.proofs.reads import ProvedReads
 from stele.client.proofs.receipts import Receipts
@@ -252,7 +252,7 @@ class Ledger:
         )
         return {type(each).__name__: each for each in parts}
 
-    def with_context(self, context: Mapping[str, Any] | None) -> Self:
+    def with_context(self, context: Members | None) -> Self:
         """The same ledger, whose transactions record this context instead, or none. Sends nothing.
 
         A context is a small JSON object, such as the end user, a reason and a ticket. Histories and changes
@@ -272,14 +272,14 @@ class Ledger:
 
         return PostgresStatements(self._session, self._parts["ProvedReads"])
 
-    async def transact_json(self, body: bytes, *, idempotency_key: str | None = None) -> Committed:
+    async def transact_json(self, body: bytes, *, idempotency_key: Key | None = None) -> Committed:
         """Deprecated: use `write_json`."""
         warn_replaced("transact_json", "write_json")
         return await self.write_json(body, idempotency_key=idempotency_key)
 
     @overload
     async def transact(
-        self, work: Callable[[Transaction], Awaitable[T]], *, idempotency_key: str | None = None
+        self, work: Callable[[Transaction], Awaitable[T]], *, idempotency_key: Key | None = None
     ) -> T: ...
 
     @overload

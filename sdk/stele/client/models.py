@@ -11,7 +11,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import Any, Literal, NamedTuple, Protocol, Self
+from typing import TYPE_CHECKING, Any, ClassVar, Literal, NamedTuple, Protocol, Self, TypeVar
+from uuid import UUID
 
 import msgspec
 
@@ -22,9 +23,33 @@ from stele.wire.approvals import RulesAnswer
 from stele.wire.documents import Document as Document
 from stele.wire.documents import QueryRows as QueryRows
 from stele.wire.documents import TransactionDocument as TransactionDocument
+from stele.wire.results import Result
 
-Json = Mapping[str, Any] | msgspec.Raw
-"""A document: a JSON object, or its encoded text as msgspec.Raw."""
+T = TypeVar("T")
+
+if TYPE_CHECKING:
+    from _typeshed import DataclassInstance
+
+    class _Model(Protocol):
+        def model_dump(self, *, by_alias: bool) -> Any: ...
+
+    class _Attrs(Protocol):
+        __attrs_attrs__: ClassVar[Any]
+
+    Key = str | UUID
+    Members = Mapping[str, Any] | _Model
+    Json = Members | DataclassInstance | _Attrs | msgspec.Struct | msgspec.Raw
+    """A document: an object with named members, or its encoded text as msgspec.Raw."""
+else:
+    # Programs decode operations with msgspec, which refuses the unions above.
+    Key = str
+    Members = Mapping[str, Any]
+    Json = Members | msgspec.Raw
+
+
+def key_text(key: UUID | T) -> str | T:
+    """A UUID as text, which write order, signatures and proofs compare. Other values are unchanged."""
+    return str(key) if isinstance(key, UUID) else key
 
 
 class ApprovalRules(RulesAnswer, frozen=True):
@@ -37,7 +62,7 @@ class ApprovalRules(RulesAnswer, frozen=True):
     erase_after_days: int | None = None
 
 
-class Revision(msgspec.Struct, frozen=True, weakref=True):
+class Revision(Result, frozen=True, weakref=True):
     """One revision in a document's history.
 
     `data` is None for a delete, and after erasure by the block `erased`. `principal` has written it, with
@@ -74,7 +99,7 @@ class RevisionPage(msgspec.Struct, frozen=True):
     types: Any = None
 
 
-class ChangedRevision(msgspec.Struct, frozen=True, omit_defaults=True):
+class ChangedRevision(Result, frozen=True, omit_defaults=True):
     """A revision in a change.
 
     `data` is None for a delete, and after erasure by the block `erased`. `table_id` distinguishes tables that
@@ -102,7 +127,7 @@ class ErasedVersions(msgspec.Struct, frozen=True):
     versions: list[tuple[int, int]]
 
 
-class Change(msgspec.Struct, frozen=True, omit_defaults=True):
+class Change(Result, frozen=True, omit_defaults=True):
     """The changes of a block. Pass `position` to Ledger.changes to resume after it.
 
     `kind` is "tx" for a transaction; blocks of other kinds have no revisions. `prev` is the hash of the
@@ -126,7 +151,7 @@ class Put(msgspec.Struct, frozen=True, tag_field="op", tag="put"):
     """A write of a transaction: `data` becomes the document's next revision."""
 
     table: str
-    key: str
+    key: Key
     data: Json
 
 
@@ -134,7 +159,7 @@ class Delete(msgspec.Struct, frozen=True, tag_field="op", tag="delete"):
     """A delete of a transaction: a revision without data; the history stays."""
 
     table: str
-    key: str
+    key: Key
 
 
 class Update(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op", tag="update"):
@@ -145,9 +170,9 @@ class Update(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op", ta
     """
 
     table: str
-    key: str
+    key: Key
     add: Mapping[str, Any] = {}
-    set: Mapping[str, Any] = {}
+    set: Members = {}
     remove: Sequence[str] = ()
 
 
@@ -158,7 +183,7 @@ class VersionIs(msgspec.Struct, frozen=True):
     """Condition: the document is at this version; None: it does not exist."""
 
     table: str
-    key: str
+    key: Key
     version: int | None
 
 
@@ -166,7 +191,7 @@ class Unchanged(msgspec.Struct, frozen=True, omit_defaults=True):
     """Condition: no change since read_seq to a key, a key prefix, or the whole table."""
 
     table: str
-    key: str | None = None
+    key: Key | None = None
     prefix: str | None = None
 
 
@@ -177,7 +202,7 @@ class _WriteMembers(NamedTuple):
     operations: Sequence[Operation | Update]
     conditions: Sequence[Condition] = ()
     read_seq: int | None = None
-    idempotency_key: str | None = None
+    idempotency_key: Key | None = None
 
 
 class Write(_WriteMembers):
@@ -187,15 +212,15 @@ class Write(_WriteMembers):
     tuple, which unpacks into four values and compares by them.
     """
 
-    context: Mapping[str, Any] | None = None
+    context: Members | None = None
 
     def __new__(
         cls,
         operations: Sequence[Operation | Update],
         conditions: Sequence[Condition] = (),
         read_seq: int | None = None,
-        idempotency_key: str | None = None,
-        context: Mapping[str, Any] | None = None,
+        idempotency_key: Key | None = None,
+        context: Members | None = None,
     ) -> Self:
         write = tuple.__new__(cls, (operations, conditions, read_seq, idempotency_key))
         if context is not None:

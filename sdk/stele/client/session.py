@@ -6,10 +6,10 @@ import asyncio
 import logging
 import re
 import uuid
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator
 from copy import copy
 from dataclasses import replace
-from typing import Any, Literal, NamedTuple, TypeVar
+from typing import Literal, NamedTuple, TypeVar
 
 import msgspec
 
@@ -32,6 +32,7 @@ from stele.client.limits import (
     IDEMPOTENCY_KEY_DAYS,
     RETRY_WAIT_INITIAL_S,
 )
+from stele.client.models import Members
 from stele.client.proofs.authors import CONTEXT_HEADER, context_header
 from stele.client.transport.http import LEDGER_ID, Request, Transport, path_segment, routed_to
 from stele.client.transport.response import Answer
@@ -112,7 +113,7 @@ def table_path(base: str, table: str) -> str:
 def document_path(base: str, table: str, key: str) -> str:
     """As `table_path`, for a document."""
     if not isinstance(key, str):
-        raise Invalid(f"a document's key is a str, not {type(key).__name__}")
+        raise Invalid(f"a document's key is a str or a UUID, not {type(key).__name__}")
     # Also checked here because a proxy may resolve "." and ".." as path segments.
     try:
         segment = path_segment(check_document_key(key))
@@ -169,7 +170,7 @@ class LedgerSession:
         self.context_header: str | None = None
         self.path = f"/v1/ledgers/{name}"
 
-    def with_context(self, context: Mapping[str, Any] | None) -> LedgerSession:
+    def with_context(self, context: Members | None) -> LedgerSession:
         other = copy(self)
         other.context_header = None if context is None else context_header(context)
         return other

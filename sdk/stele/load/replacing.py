@@ -28,7 +28,7 @@ def without_replacements(lines: Iterator[Line], target: BulkTarget, name: str) -
         if (
             isinstance(line, BulkLine)
             and line.key in held
-            and not _is_same(line.data, held[line.key], target)
+            and not _is_same(line.data, held[str(line.key)], target)
         ):
             raise InputError(
                 f"{name}: record {number} would replace another document with the key {line.key!r}, because "

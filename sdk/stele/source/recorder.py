@@ -245,7 +245,7 @@ class Recorder:
         exists: dict[tuple[str, str], bool] = {}
         kept = []
         for write in block.writes:
-            name = write.table, write.key
+            name = write.table, str(write.key)
             if isinstance(write, Put) or (exists[name] if name in exists else await self._exists(*name)):
                 kept.append(write)
             exists[name] = isinstance(write, Put)

@@ -314,7 +314,7 @@ class Stream:
                     await self._delete(name, document.key)
             for key, exists in written.items():
                 if exists:
-                    await self._delete(name, key)
+                    await self._delete(name, str(key))
         self._notes["truncate"] = True
 
     async def _delete(self, name: str, key: str) -> None:

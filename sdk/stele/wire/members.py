@@ -12,6 +12,8 @@ from typing import Annotated, Any, TypeVar, get_args
 import msgspec
 from msgspec import NODEFAULT, Meta
 
+from stele.wire.results import Result
+
 T = TypeVar("T")
 
 IS_REQUIRED = "x-required"
@@ -40,7 +42,7 @@ def one_of(*values: str) -> Meta:
     return Meta(extra_json_schema={"enum": list(values)})
 
 
-class Response(msgspec.Struct, frozen=True):
+class Response(Result, frozen=True):
     pass
 
 

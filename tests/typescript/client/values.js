@@ -118,6 +118,7 @@ test("a value that JSON would change is refused", async () => {
   cycle.push(cycle, cycle);
   const values = [
     undefined,
+    structuredClone(new Decimal("5.50")),
     NaN,
     -Infinity,
     2 ** 53,

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+import warnings
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Literal, NamedTuple
 
 import msgspec
@@ -10,7 +11,7 @@ import msgspec
 from stele.client.encoding import append_json
 from stele.client.errors import Invalid
 from stele.client.limits import BULK_CHUNK_LINES_MAX, BULK_CHUNK_SIZE_BYTES_MAX
-from stele.client.models import Json
+from stele.client.models import Json, Key
 
 
 class BulkLine(msgspec.Struct, omit_defaults=True):
@@ -20,7 +21,7 @@ class BulkLine(msgspec.Struct, omit_defaults=True):
     the table of the load.
     """
 
-    key: str | None = None
+    key: Key | None = None
     data: Json | msgspec.UnsetType = msgspec.UNSET
     table: str | None = None
     op: Literal["put", "delete"] = "put"
@@ -68,6 +69,8 @@ class ChunkBuilder:
         if type(line) is bytes:
             buffer += line
         else:
+            if self._end == 1 and _is_bare_document(line):
+                warnings.warn("bulk refuses bare documents: pass BulkLine(key, document)", stacklevel=1)
             try:
                 append_json(line, buffer)
             except Invalid as error:
@@ -88,6 +91,12 @@ class ChunkBuilder:
         self._empty.clear()
         self._first = self._end
         return chunk
+
+
+def _is_bare_document(line: object) -> bool:
+    if isinstance(line, Mapping):
+        return not line.keys() <= {*BulkLine.__struct_fields__, "signed"}
+    return not (isinstance(line, msgspec.Raw) or hasattr(line, "data") or hasattr(line, "op"))
 
 
 def chunks_of(lines: Iterable[Line]) -> Iterator[Chunk]:

@@ -50,6 +50,7 @@ from stele.client.session import LedgerSession
 from stele.client.transport import retry
 from stele.client.transport.http import LEDGER_ID, Request
 from stele.client.transport.outcome import in_doubt, is_refusal
+from stele.wire.results import Result
 
 _logger = logging.getLogger("stele.client")
 
@@ -76,7 +77,7 @@ class Refusal(msgspec.Struct, frozen=True):
     problem: Problem
 
 
-class BulkReport(msgspec.Struct, frozen=True):
+class BulkReport(Result, frozen=True):
     """The result of a load.
 
     `duplicates` (counted in accepted) were committed by an earlier attempt. `refusals` lists the first

@@ -13,7 +13,7 @@ from msgspec import UNSET, UnsetType
 from stele.client.documents.signed_writes import SignedWrites, canonical
 from stele.client.encoding import encode_json
 from stele.client.errors import Conflict, Invalid, VerificationFailed
-from stele.client.models import Approval, ApprovalList, ApprovalRules, Delete, Json, Put
+from stele.client.models import Approval, ApprovalList, ApprovalRules, Delete, Json, Key, Put
 from stele.client.session import LedgerSession
 from stele.client.times import time_text
 from stele.client.transport.http import Request, path_segment
@@ -110,7 +110,7 @@ class Approvals:
         return None
 
     async def request_put(
-        self, table: str, key: str, data: Json, *, expires_in_s: int | None = None
+        self, table: str, key: Key, data: Json, *, expires_in_s: int | None = None
     ) -> Approval:
         """Request approval to write a document.
 
@@ -119,14 +119,14 @@ class Approvals:
         """
         return await self._request(Put(table, key, data), expires_in_s)
 
-    async def request_delete(self, table: str, key: str, *, expires_in_s: int | None = None) -> Approval:
+    async def request_delete(self, table: str, key: Key, *, expires_in_s: int | None = None) -> Approval:
         """As request_put, to delete a document."""
         return await self._request(Delete(table, key), expires_in_s)
 
     async def request_erasure(
         self,
         table: str,
-        key: str,
+        key: Key,
         versions: Sequence[int] | Literal["all"] = "all",
         *,
         reason: str,

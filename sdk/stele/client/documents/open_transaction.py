@@ -21,7 +21,7 @@ from stele.client.documents.outside_writes import ReadSet
 from stele.client.documents.reruns import Reruns as Reruns
 from stele.client.documents.transaction_state import RunAgain, TransactionState
 from stele.client.documents.updates import change_body, unsignable
-from stele.client.encoding import detached, encode_json, parameter_members
+from stele.client.encoding import detached, encode_json, is_model, parameter_members
 from stele.client.errors import (
     CommittedEarlier,
     ConditionFailed,
@@ -45,13 +45,24 @@ from stele.client.limits import (
     PROOFS_AT_ONCE,
     QUERY_TIMEOUT_S,
 )
-from stele.client.models import Delete, Json, Operation, Put, QueryRows, TransactionDocument
+from stele.client.models import (
+    Delete,
+    Json,
+    Key,
+    Members,
+    Operation,
+    Put,
+    QueryRows,
+    TransactionDocument,
+    key_text,
+)
 from stele.client.results.rows import (
     Rows,
     may_have_long_numbers,
     rows_of,
     typed_document,
     types_in,
+    warn_of_wrapped_parameter,
 )
 from stele.client.session import document_path, table_path
 from stele.client.transport.http import Request
@@ -305,10 +316,10 @@ class Transaction:
             async with asyncio.timeout(ABORT_TIMEOUT_S):
                 await self._send_abort()
 
-    async def get(self, table: str, key: str) -> TransactionDocument:
+    async def get(self, table: str, key: Key) -> TransactionDocument:
         """A document. Raises NotFound, also for a deleted one."""
         with _Call(self.state, writes=False):
-            return await self._get(table, key, typed=self._typed)
+            return await self._get(table, key_text(key), typed=self._typed)
 
     async def _get(self, table: str, key: str, *, typed: bool) -> TransactionDocument:
         suffix = document_path("", table, key)
@@ -321,12 +332,12 @@ class Transaction:
         self.reads.documents[table, key] |= is_first_read
         return _document(answer, typed=typed)
 
-    async def put(self, table: str, key: str, data: Json) -> None:
+    async def put(self, table: str, key: Key, data: Json) -> None:
         """Write a document."""
         with _Call(self.state, writes=True):
             body = encode_json(data, "data")  # The caller may change `data` during the wait.
             async with self._turn:
-                await self._put(table, key, data, body)
+                await self._put(table, key_text(key), data, body)
 
     async def _put(self, table: str, key: str, data: Json, body: bytes) -> None:
         suffix, habits = document_path("", table, key), self._habits
@@ -347,7 +358,7 @@ class Transaction:
         """Whether a put is small, and certain to be accepted, so that no error comes late."""
         return (
             self._takes_puts
-            and type(data) is dict
+            and (type(data) is dict or (is_model(data) and body.startswith(b"{")))
             and len(self._buffered) < BUFFERED_PUTS_MAX
             and len(body) <= BUFFERED_PUT_SIZE_BYTES_MAX
             and body.count(b"{") + body.count(b"[") <= _BUFFERED_LEVELS_MAX
@@ -419,13 +430,14 @@ class Transaction:
     async def update(
         self,
         table: str,
-        key: str,
+        key: Key,
         *,
         add: Mapping[str, Decimal | int | float | str] | None = None,
-        set: Mapping[str, Any] | None = None,
+        set: Members | None = None,
         remove: Sequence[str] = (),
     ) -> TransactionDocument:
         """Change some fields as Ledger.update, and return the new document. This reads the document, too."""
+        key = key_text(key)
         with _Call(self.state, writes=True):
             if self._sign is not None:
                 raise unsignable()
@@ -436,11 +448,11 @@ class Transaction:
                 async with self._sending:
                     return await self._step("PATCH", suffix, body, partial(_document, typed=self._typed))
 
-    async def delete(self, table: str, key: str) -> None:
+    async def delete(self, table: str, key: Key) -> None:
         """Delete a document. Raises NotFound when it does not exist."""
         with _Call(self.state, writes=True):
             async with self._turn:
-                await self._delete(table, key)
+                await self._delete(table, key_text(key))
 
     async def _delete(self, table: str, key: str) -> None:
         suffix = document_path("", table, key)
@@ -452,7 +464,7 @@ class Transaction:
             self._writes[table, key] = Delete(table, key)
 
     async def scan(
-        self, table: str, *, prefix: str = "", after: str | None = None, limit: int | None = None
+        self, table: str, *, prefix: str = "", after: Key | None = None, limit: int | None = None
     ) -> AsyncGenerator[TransactionDocument, None]:
         """Documents in key order.
 
@@ -460,7 +472,7 @@ class Transaction:
         `prefix` has changed, including newly created ones.
         """
         call = _Call(self.state, writes=False)
-        found = self._scan(table, prefix, after or "", limit, typed=self._typed, call=call)
+        found = self._scan(table, prefix, key_text(after or ""), limit, typed=self._typed, call=call)
         async with aclosing(found) as documents:
             async for document in documents:
                 yield document
@@ -495,6 +507,7 @@ class Transaction:
         """
         writes = may_change(statement)
         with _Call(self.state, writes=writes):
+            warn_of_wrapped_parameter(statement, parameters)
             parameters = detached(parameters)
             async with self._turn:
                 if self._sign is not None and writes and first_word(statement) not in DEFINING:
@@ -502,7 +515,7 @@ class Transaction:
                 return await self._query(statement, parameters)
 
     async def _query(self, statement: str, parameters: Sequence[object] = ()) -> Rows:
-        self.reads.parameters.update([each for each in parameters if type(each) is str])
+        self.reads.parameters.update([each for each in map(key_text, parameters) if type(each) is str])
         members = {"statement": statement, **parameter_members(parameters)}
         found = await self._statement(members, lambda answer: answer.decode_exactly(QueryRows))
         return rows_of(found, typed=self._typed)
@@ -585,15 +598,15 @@ class Transaction:
             taken_keys=lambda table: taken[table],
         )
         for each, _ in changes:
-            if problem := taken[each.table].get(each.key):
+            if problem := taken[each.table].get(key_text(each.key)):
                 raise Invalid(problem.detail)
         self._evaluated = {"now": now, "new_keys": new_keys}
         for written, (each, _) in enumerate(changes):
             try:
                 if isinstance(each, Put):
-                    await self._put(each.table, each.key, each.data, encode_json(each.data, "data"))
+                    await self._put(each.table, key_text(each.key), each.data, encode_json(each.data, "data"))
                 else:
-                    await self._delete(each.table, each.key)
+                    await self._delete(each.table, key_text(each.key))
             except Exception:
                 if written:
                     detail = "a statement failed after some of its writes, so the transaction wrote nothing"

@@ -16,7 +16,7 @@ from stele.client.documents.reruns import Reruns
 from stele.client.encoding import encode_json
 from stele.client.errors import ConditionFailed, Gone, Invalid, NotFound, VerificationFailed
 from stele.client.limits import SIGNATURE_VALID_S, SIGNED_LOOKUPS_MAX
-from stele.client.models import Delete, Json, Operation
+from stele.client.models import Delete, Json, Key, Operation, key_text
 from stele.client.session import LedgerCopy, LedgerSession, idempotency_key_of
 from stele.client.tables.retention import Retentions
 from stele.client.transport.http import Request
@@ -66,7 +66,7 @@ class SignedWrites:
         *,
         if_version: int | None = None,
         if_absent: bool = False,
-        idempotency_key: str | None = None,
+        idempotency_key: Key | None = None,
     ) -> Written:
         """Write one document with the author's signature. Raises as Ledger.put."""
         condition = {"table": operation.table, "key": operation.key, "version": if_version}
@@ -83,7 +83,8 @@ class SignedWrites:
 
         made = await (write() if conditions else self.sign_until_current(write))
         self._session.note_written(made.seq)
-        return Written(operation.table, operation.key, made.revisions[0].version, made.seq, made.tx, made.at)
+        version = made.revisions[0].version
+        return Written(operation.table, key_text(operation.key), version, made.seq, made.tx, made.at)
 
     async def sign_until_current(self, write: Callable[[], Awaitable[Committed]]) -> Committed:
         """Run `write`, which signs and sends a transaction without conditions of the caller.
@@ -137,9 +138,9 @@ class SignedWrites:
         table_id, version, replaces = following
         salt = secrets.token_bytes(SALT_SIZE_BYTES)
         if isinstance(operation, Delete):
-            return _Write(table_id, operation.key, version, "delete", b"", salt, replaces)
+            return _Write(table_id, key_text(operation.key), version, "delete", b"", salt, replaces)
         payload = canonical(operation.data, declaration)
-        return _Write(table_id, operation.key, version, "put", payload, salt, replaces)
+        return _Write(table_id, key_text(operation.key), version, "put", payload, salt, replaces)
 
     async def signatures_of(self, operations: Sequence[tuple[Operation, int | None]]) -> list[dict[str, Any]]:
         """The signatures of an interactive transaction's writes, for the request that commits it.
@@ -180,7 +181,7 @@ class SignedWrites:
             return payload_key(declaration, stored_document(declaration, encode_json(data)))
         return None
 
-    async def next_version(self, table: str, key: str, read_seq: int | None = None) -> NextVersion:
+    async def next_version(self, table: str, key: Key, read_seq: int | None = None) -> NextVersion:
         """The table's id, the version of the document's next revision, and whether there is a document.
 
         With a policy they are proved. Raises NotFound, VerificationFailed, and ConditionFailed if the
@@ -190,9 +191,10 @@ class SignedWrites:
         return (await self.next_revision(table, key, read_seq))[0]
 
     async def next_revision(
-        self, table: str, key: str, read_seq: int | None = None
+        self, table: str, key: Key, read_seq: int | None = None
     ) -> tuple[NextVersion, Declaration | None]:
         """As `next_version`, and the declaration by which a document is converted before it is signed."""
+        key = key_text(key)
         changed_seq = -1
         if self._session.trust is None:
             info = await self._session.fetch(Request("GET", self._session.table_path(table)), TableInfo)
@@ -227,7 +229,7 @@ class SignedWrites:
             return NextVersion(table_id, before + 1, replaces=False)
         return NextVersion(table_id, found["version"] + 1, replaces=True)
 
-    async def proved_state(self, table: str, key: str = "-") -> Proven:
+    async def proved_state(self, table: str, key: Key = "-") -> Proven:
         """A table with its approval rules, and a document's newest revision, proved as of now.
 
         The document need not exist. A node could otherwise keep a signature, and use it for a later revision.

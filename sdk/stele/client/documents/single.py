@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
 from datetime import datetime
 from decimal import Decimal
-from typing import Any, Literal
+from typing import Literal
 
 from msgspec.structs import replace
 
@@ -19,7 +19,18 @@ from stele.client.documents.updates import change_body, typed_revision, unsignab
 from stele.client.encoding import encode_json, encoded_now
 from stele.client.errors import Invalid, NotFound, VerificationFailed
 from stele.client.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX
-from stele.client.models import Delete, Document, DocumentPage, Json, Put, Revision, RevisionPage
+from stele.client.models import (
+    Delete,
+    Document,
+    DocumentPage,
+    Json,
+    Key,
+    Members,
+    Put,
+    Revision,
+    RevisionPage,
+    key_text,
+)
 from stele.client.proofs.reads import UNPROVED, Floor, ProvedReads, Question
 from stele.client.results.rows import revision_types_in, typed_document, types_in
 from stele.client.session import LedgerSession, idempotency_key_of, name_and_id
@@ -41,12 +52,12 @@ class Documents:
     async def put(
         self,
         table: str,
-        key: str,
+        key: Key,
         data: Json,
         *,
         if_version: int | None = None,
         if_absent: bool = False,
-        idempotency_key: str | None = None,
+        idempotency_key: Key | None = None,
     ) -> Written:
         """Write the next revision of a document.
 
@@ -55,7 +66,7 @@ class Documents:
         """
         return await self._write(Put(table, key, data), if_version, if_absent, idempotency_key)
 
-    async def add(self, table: str, data: Json, *, idempotency_key: str | None = None) -> Written:
+    async def add(self, table: str, data: Json, *, idempotency_key: Key | None = None) -> Written:
         """Write a document under a generated key, or under its primary key.
 
         Raises VersionMismatch if a document has that primary key, and as `put`.
@@ -75,13 +86,13 @@ class Documents:
     async def update(
         self,
         table: str,
-        key: str,
+        key: Key,
         *,
         add: Mapping[str, Decimal | int | float | str] | None = None,
-        set: Mapping[str, Any] | None = None,
+        set: Members | None = None,
         remove: Sequence[str] = (),
         if_version: int | None = None,
-        idempotency_key: str | None = None,
+        idempotency_key: Key | None = None,
     ) -> Updated:
         """Change some fields of a document's newest revision, as `Update`. The result has the new `data`.
 
@@ -89,6 +100,7 @@ class Documents:
 
             await ledger.update("accounts", "ada", add={"balance": Decimal("-10.00")})
         """
+        key = key_text(key)
         if self._session.signer is not None:
             raise unsignable()
         request = Request(
@@ -104,16 +116,17 @@ class Documents:
         return typed_revision(updated) if self._session.typed else updated
 
     async def delete(
-        self, table: str, key: str, *, if_version: int | None = None, idempotency_key: str | None = None
+        self, table: str, key: Key, *, if_version: int | None = None, idempotency_key: Key | None = None
     ) -> Written:
         """Write a revision without data. The document is then Gone; its history stays."""
         return await self._write(Delete(table, key), if_version, False, idempotency_key)
 
     async def _write(
-        self, operation: Put | Delete, if_version: int | None, if_absent: bool, repeat_key: str | None
+        self, operation: Put | Delete, if_version: int | None, if_absent: bool, repeat_key: Key | None
     ) -> Written:
-        path = self._session.document_path(operation.table, operation.key)
-        documents = [(self._session.name, operation.table, operation.key)]
+        key = key_text(operation.key)
+        path = self._session.document_path(operation.table, key)
+        documents = [(self._session.name, operation.table, key)]
         if self._session.signer is not None:
             operation = with_encoded_data(operation)
             async with self._session.transport.write_turn(documents):
@@ -131,7 +144,7 @@ class Documents:
         path: str,
         data: Json | None,
         headers: dict[str, str],
-        key: str | None,
+        key: Key | None,
         documents: Sequence[DocumentName] = (),
     ) -> Written:
         body = None if data is None else encode_json(data, "data")
@@ -150,7 +163,7 @@ class Documents:
     async def get(
         self,
         table: str,
-        key: str,
+        key: Key,
         *,
         version: int | None = None,
         as_of_seq: int | None = None,
@@ -166,6 +179,7 @@ class Documents:
         before, and covers what this object has written. NotFound and Gone are proved in the same way, for a
         document or a table. Raises NotFound, Gone, VerificationFailed.
         """
+        key = key_text(key)
         asked = Question(table, key, version, moment_of(as_of_seq, as_of))
         query = view_query(asked.moment, consistency, min_seq)
         if version is not None:
@@ -185,7 +199,7 @@ class Documents:
         return read_from(typed_document(answer.decode(Document), types), document)
 
     async def history(
-        self, table: str, key: str, *, limit: int | None = None, verify: bool | None = None
+        self, table: str, key: Key, *, limit: int | None = None, verify: bool | None = None
     ) -> AsyncGenerator[Revision, None]:
         """The revisions of a document, newest first.
 
@@ -197,6 +211,7 @@ class Documents:
 
         Raises Gone when another table takes the name of a dropped one between two pages.
         """
+        key = key_text(key)
         name, table_query = name_and_id(table)
         path = self._session.document_path(name, key) + "/history"
         document = self._session.name, name, key
@@ -228,7 +243,7 @@ class Documents:
         table: str,
         *,
         prefix: str = "",
-        after: str | None = None,
+        after: Key | None = None,
         limit: int | None = None,
         as_of_seq: int | None = None,
         as_of: datetime | str | None = None,
@@ -249,7 +264,7 @@ class Documents:
         while left is None or left > 0:
             query["limit"] = str(min(left or PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX))
             if after is not None:
-                query["after"] = after
+                query["after"] = key_text(after)
             page = await self._session.fetch(Request("GET", path, query), DocumentPage)
             if page.erased and on_erased is not None:
                 on_erased(page.erased)

@@ -27,7 +27,7 @@ from stele.client.documents.unawaited import WatchedTransaction, finished, watch
 from stele.client.documents.updates import signable, typed_commit
 from stele.client.encoding import encode_json
 from stele.client.errors import Invalid, SteleError
-from stele.client.models import Condition, Delete, Operation, Put, Read, Update, Write
+from stele.client.models import Condition, Delete, Key, Operation, Put, Read, Update, Write
 from stele.client.proofs.reads import Floor, ProvedReads
 from stele.client.session import LedgerSession, idempotency_key_of
 from stele.client.tables.definitions import Tables
@@ -64,7 +64,7 @@ class Transactions:
     _habits: Habits
 
     async def transact(
-        self, work: Callable[[Transaction], Awaitable[T]], idempotency_key: str | None = None
+        self, work: Callable[[Transaction], Awaitable[T]], idempotency_key: Key | None = None
     ) -> T:
         """Run `work` until its transaction commits; see Ledger.transact."""
         code, lazy_functions = _code_of(work), self._session.transport.lazy_functions
@@ -85,7 +85,7 @@ class Transactions:
                         wait_s = runs.wait_s(transaction, error)
                 await asyncio.sleep(wait_s)
 
-    async def next_run(self, idempotency_key: str | None = None) -> Transaction:
+    async def next_run(self, idempotency_key: Key | None = None) -> Transaction:
         """A transaction for one run of `transact`. If it can, it begins with its first read."""
         if idempotency_key is not None:
             key = idempotency_key_of(idempotency_key)
@@ -132,7 +132,7 @@ class Transactions:
         conditions: Sequence[Condition] = (),
         reads: Iterable[Read] = (),
         read_seq: int | None = None,
-        idempotency_key: str | None = None,
+        idempotency_key: Key | None = None,
     ) -> Committed:
         """Write several documents in one block.
 
@@ -177,14 +177,14 @@ class Transactions:
         found = await write_batch(self._session, [*writes])
         return [each if isinstance(each, SteleError) else self._noted(each) for each in found]
 
-    async def write_json(self, body: bytes, *, idempotency_key: str | None = None) -> Committed:
+    async def write_json(self, body: bytes, *, idempotency_key: Key | None = None) -> Committed:
         """As write, with the request body as JSON text."""
         if self._session.signer is not None:
             return await self._write_signed_body(*_parsed(body), idempotency_key)
         return await self._write_body(body, idempotency_key, documents_in(self._session.name, body))
 
     async def _write_signed_body(
-        self, members: dict[str, Any], operations: Sequence[Operation], idempotency_key: str | None
+        self, members: dict[str, Any], operations: Sequence[Operation], idempotency_key: Key | None
     ) -> Committed:
         """Write a transaction with these members and its operations signed."""
         key = idempotency_key_of(idempotency_key)
@@ -199,7 +199,7 @@ class Transactions:
             return await (write() if is_conditional else self._signing.sign_until_current(write))
 
     async def _write_body(
-        self, body: bytes, idempotency_key: str | None, documents: Sequence[DocumentName] = ()
+        self, body: bytes, idempotency_key: Key | None, documents: Sequence[DocumentName] = ()
     ) -> Committed:
         key = idempotency_key_of(idempotency_key)
         request = Request(
@@ -216,7 +216,7 @@ class Transactions:
         lines: Iterable[Line] | AsyncIterable[Line],
         *,
         table: str = "default",
-        idempotency_key: str | None = None,
+        idempotency_key: Key | None = None,
         on_acknowledged: OnAcknowledged | None = None,
     ) -> BulkReport:
         """Load any number of documents in order.
@@ -237,7 +237,7 @@ class Transactions:
         return await read_target(self._tables, self._documents, table)
 
     def bulk_load(
-        self, table: str, idempotency_key: str | None, on_acknowledged: OnAcknowledged | None
+        self, table: str, idempotency_key: Key | None, on_acknowledged: OnAcknowledged | None
     ) -> Load:
         """A load whose lines are offered explicitly; bulk() is the usual way."""
         if self._session.context_header is not None:

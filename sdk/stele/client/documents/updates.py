@@ -9,16 +9,14 @@ from msgspec.structs import replace
 
 from stele.client.encoding import encode_json
 from stele.client.errors import Invalid
-from stele.client.models import Operation, Update
+from stele.client.models import Members, Operation, Update
 from stele.rules.value_types import with_types
 from stele.wire.transactions import Committed, RevisionMade, Updated
 
 Made = TypeVar("Made", RevisionMade, Updated)
 
 
-def change_body(
-    add: Mapping[str, Any] | None, set_: Mapping[str, Any] | None, remove: Sequence[str] | str
-) -> bytes:
+def change_body(add: Mapping[str, Any] | None, set_: Members | None, remove: Sequence[str] | str) -> bytes:
     """The body of PATCH. Raises Invalid."""
     return encode_json(
         {"add": add or {}, "set": set_ or {}, "remove": [remove] if isinstance(remove, str) else [*remove]}

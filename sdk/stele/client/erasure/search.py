@@ -18,7 +18,7 @@ from stele.client.erasure.moved_rows import moved_rows_warning
 from stele.client.erasure.plans import Place, PlannedDocument, Selection, has_version, system_table
 from stele.client.errors import Forbidden, Gone, Invalid, NotFound, ServerFailed, counted
 from stele.client.files.attachments import Attachments
-from stele.client.models import Approval
+from stele.client.models import Approval, Key, key_text
 from stele.client.session import LedgerSession
 from stele.client.tables.definitions import Tables
 from stele.client.tables.key_values import meant_keys, primary_key
@@ -75,13 +75,13 @@ class ErasureSearch:
     inventories: Inventories
 
     async def erasure_effects(
-        self, table: str, key: str, versions: Sequence[int] | Literal["all"] = "all"
+        self, table: str, key: Key, versions: Sequence[int] | Literal["all"] = "all"
     ) -> ErasureEffects:
         """What goes with these versions of a document. Changes nothing, and needs no role to erase.
 
         A file goes with the version that attached it, even if later versions list it.
         """
-        files = await self.files_of(table, key)
+        files = await self.files_of(table, key_text(key))
         if files and versions != "all":
             files = [each for each in files if each.version in versions]
         return ErasureEffects(files, await self.is_write_once(table))

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from stele.client.documents.approvals import VALIDITY_MAX
 from stele.client.documents.signed_writes import SignedWrites
-from stele.client.encoding import encode_json
+from stele.client.encoding import detached, encode_json
 from stele.client.erasure.contexts import Contexts
 from stele.client.erasure.inventory import Inventories, check_condition, concurrently
 from stele.client.erasure.lists import ErasureLists
@@ -48,6 +48,7 @@ from stele.client.errors import (
     counted,
 )
 from stele.client.journal.blocks import Journal
+from stele.client.models import Key, key_text
 from stele.client.session import LedgerSession, idempotency_key_of
 from stele.client.tables.definitions import Tables
 from stele.client.times import time_text
@@ -122,11 +123,12 @@ class Subjects:
         if isinstance(tables, str) or isinstance(parameters, str | bytes):
             raise Invalid("tables and parameters are lists, not texts")
         _check_reason(reason)
+        parameters = detached(tuple(parameters))
         selection = Selection(
             reason,
             prefix or "",
             where,
-            tuple(parameters),
+            parameters,
             tuple(tables),
             shared_contexts,
             everything,
@@ -194,12 +196,13 @@ class Subjects:
         )
 
     async def plan_versions(
-        self, table: str, key: str, versions: Sequence[int] | Literal["all"], *, reason: str
+        self, table: str, key: Key, versions: Sequence[int] | Literal["all"], *, reason: str
     ) -> ErasurePlan:
         """Preview `erase`: the versions and files that go, and the rules that keep them. Changes nothing.
 
         Raises Forbidden, Invalid, and NotFound for a table, document or version that does not exist.
         """
+        key = key_text(key)
         _check_reason(reason)
         try:
             check_document_key(key)

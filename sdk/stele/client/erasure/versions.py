@@ -19,6 +19,7 @@ from stele.client.errors import (
     Unavailable,
     VerificationFailed,
 )
+from stele.client.models import Key, key_text
 from stele.client.proofs.reads import ProvedReads, Question
 from stele.client.proofs.receipts import Receipts
 from stele.client.session import LedgerSession, idempotency_key_of
@@ -43,11 +44,11 @@ class Erasures:
     async def erase(
         self,
         table: str,
-        key: str,
+        key: Key,
         versions: Sequence[int] | Literal["all"],
         *,
         reason: str,
-        idempotency_key: str | None = None,
+        idempotency_key: Key | None = None,
         verify: bool | None = None,
         warn: Warn = log_warning,
     ) -> Erasure:
@@ -65,6 +66,7 @@ class Erasures:
         Raises Conflict (already erased, or not allowed by the cluster), Invalid, NotFound, OutcomeUnknown,
         VerificationFailed.
         """
+        key = key_text(key)
         wanted = versions if isinstance(versions, str) else list(versions)
         repeat_key = idempotency_key_of(idempotency_key)
         is_verified = self._session.should_verify(verify)

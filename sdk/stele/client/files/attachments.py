@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from datetime import datetime
 from typing import Any
@@ -26,7 +26,7 @@ from stele.client.errors import (
 )
 from stele.client.files.local_files import Content, File, Place, Source, Staged, staged
 from stele.client.limits import ATTEMPT_TIMEOUT_S, STALL_TIMEOUT_S
-from stele.client.models import Json
+from stele.client.models import Json, Key, Members, key_text
 from stele.client.proofs.reads import Floor, checked
 from stele.client.proofs.receipts import Receipts
 from stele.client.session import LedgerSession, idempotency_key_of, name_and_id
@@ -81,7 +81,7 @@ class Attachments:
     async def attachments(
         self,
         table: str,
-        key: str,
+        key: Key,
         *,
         superseded: bool = False,
         as_of_seq: int | None = None,
@@ -96,6 +96,7 @@ class Attachments:
         `warn` is told of each `uncertain` file that the list leaves out. `on_erased` gets the newest block
         that has erased files of the document. Raises NotFound, Gone (erased), VerificationFailed.
         """
+        key = key_text(key)
         listed = await self._files(table, key, superseded=superseded, as_of_seq=as_of_seq)
         found = listed.attachments
         if listed.erasure is not None and on_erased is not None:
@@ -109,19 +110,20 @@ class Attachments:
                 await self._proved(table, key, each)
         return found
 
-    async def attachment_receipt(self, table: str, key: str, file: str | Attachment) -> bytes:
+    async def attachment_receipt(self, table: str, key: Key, file: str | Attachment) -> bytes:
         """A verified receipt of a file, as JSON text, which `stele verify` checks together with the file.
 
         It proves name, size and SHA-256, and the table, key and version of the document, without its
         content. Raises as `attachments`.
         """
+        key = key_text(key)
         found = await self._find(table, key, file)
         return await self._session.for_others(lambda: self._proved(table, key, found))
 
     async def download(
         self,
         table: str,
-        key: str,
+        key: Key,
         file: str | Attachment,
         destination: Place,
         *,
@@ -132,6 +134,7 @@ class Attachments:
 
         With `verify`, as in `attachments`, these are proved. Raises as `attachments`, and OSError.
         """
+        key = key_text(key)
         with staged(destination) as copy:
             found = await self._find(table, key, file)
             if self._session.should_verify(verify):
@@ -267,16 +270,16 @@ class Attachments:
     async def attach(
         self,
         table: str,
-        key: str,
+        key: Key,
         source: Content,
         *,
         name: str | None = None,
         media_type: str | None = None,
         data: Json | None = None,
-        context: Mapping[str, Any] | None = None,
+        context: Members | None = None,
         if_version: int | None = None,
         if_absent: bool = False,
-        idempotency_key: str | None = None,
+        idempotency_key: Key | None = None,
         progress: OnProgress | None = None,
     ) -> Attachment:
         """Attach a file of up to 1 GiB to a document, as in `File`.
@@ -303,14 +306,14 @@ class Attachments:
     async def attach_many(
         self,
         table: str,
-        key: str,
+        key: Key,
         files: Sequence[File],
         *,
         data: Json | None = None,
-        context: Mapping[str, Any] | None = None,
+        context: Members | None = None,
         if_version: int | None = None,
         if_absent: bool = False,
-        idempotency_key: str | None = None,
+        idempotency_key: Key | None = None,
         progress: OnProgress | None = None,
     ) -> Attached:
         """As `attach`, for up to 100 files with one revision, as a write-once table needs."""
@@ -318,7 +321,8 @@ class Attachments:
             raise Invalid("a signature does not cover files: attach without a signer")
         if not 1 <= len(files) <= FILES_PER_COMMIT_MAX or not all(isinstance(each, File) for each in files):
             raise Invalid(f"give 1 to {FILES_PER_COMMIT_MAX} files, each a stele.client.File")
-        path, headers = self._session.document_path(table, key), _precondition(if_version, if_absent)
+        path = self._session.document_path(table, key_text(key))
+        headers = _precondition(if_version, if_absent)
         repeat_key = idempotency_key_of(idempotency_key)
         data_member = b"" if data is None else b',"data":' + encode_json(data, "data")
         begin_headers = {"Stele-Document": "exists"} if data is None else {}

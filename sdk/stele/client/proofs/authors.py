@@ -9,9 +9,9 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from stele.client.encoding import encode_json
+from stele.client.encoding import dumped, encode_json, is_model
 from stele.client.errors import Invalid
-from stele.client.models import Revision
+from stele.client.models import Members, Revision
 from stele.client.transport.response import Answer
 from stele.format.canonical import parse_object
 from stele.format.errors import CanonicalError
@@ -31,17 +31,18 @@ class _Page(msgspec.Struct):
     revisions: list[_Listed]
 
 
-def context_header(context: Mapping[str, Any]) -> str:
+def context_header(context: Members) -> str:
     """A context as ASCII. Raises Invalid."""
     return json.dumps(checked_context(context), separators=(",", ":"))
 
 
-def checked_context(context: Mapping[str, Any]) -> dict[str, Any]:
+def checked_context(context: Members) -> dict[str, Any]:
     """A context as JSON values. Raises Invalid."""
-    if not isinstance(context, Mapping):
+    members = dumped(context, "context") if is_model(context) else context
+    if not isinstance(members, Mapping):
         raise Invalid(f"a context is a dict, such as {{'reason': 'why'}}, not {type(context).__name__}")
     try:
-        value, canonical = parse_object(encode_json(dict(context), "context"))
+        value, canonical = parse_object(encode_json(dict(members), "context"))
     except CanonicalError as error:
         raise Invalid(f"context: {error}") from error
     if len(canonical) > CONTEXT_SIZE_BYTES_MAX:

@@ -11,7 +11,7 @@ import msgspec
 
 from stele.client.errors import Invalid, NotFound, ServerFailed, VerificationFailed
 from stele.client.limits import PAGE_SIZE_MAX
-from stele.client.models import Timestamp, TimestampList
+from stele.client.models import Key, Timestamp, TimestampList, key_text
 from stele.client.proofs.reads import (
     UNPROVED,
     Floor,
@@ -49,7 +49,7 @@ class Receipts:
     async def receipt(
         self,
         table: str,
-        key: str,
+        key: Key,
         *,
         version: int | None = None,
         as_of_seq: int | None = None,
@@ -72,6 +72,7 @@ class Receipts:
         Raises NotFound for a version that does not exist, Invalid for a history of more than 1,000 revisions
         or about 8 MiB, VerificationFailed.
         """
+        key = key_text(key)
         moment = moment_of(as_of_seq, as_of)
         if not data:
             if version is not None or moment is not None or history:

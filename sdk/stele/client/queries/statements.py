@@ -32,11 +32,18 @@ from stele.client.errors import (
 )
 from stele.client.journal.export import lines_together, open_stream
 from stele.client.limits import QUERY_TIMEOUT_S
-from stele.client.models import QueryRows
+from stele.client.models import Key, QueryRows
 from stele.client.proofs.index_ranges import IndexProofs
 from stele.client.proofs.reads import UNPROVED, ProvedReads
 from stele.client.results.frames import FrameLibrary, frame_of
-from stele.client.results.rows import Rows, exact_number, may_have_long_numbers, rows_of, warn
+from stele.client.results.rows import (
+    Rows,
+    exact_number,
+    may_have_long_numbers,
+    rows_of,
+    warn,
+    warn_of_wrapped_parameter,
+)
 from stele.client.results.table import ResultTable
 from stele.client.session import LedgerSession, idempotency_key_of
 from stele.client.tables.definitions import Tables
@@ -99,7 +106,7 @@ class Queries:
         strict: bool = False,
         verify: bool = False,
         complete: bool = False,
-        idempotency_key: str | None = None,
+        idempotency_key: Key | None = None,
         cosigned: bool = False,
         timeout_s: float | None = None,
     ) -> Rows:
@@ -504,11 +511,12 @@ class Queries:
         *,
         strict: bool,
         signed: Mapping[str, Any] = MappingProxyType({}),
-        repeat_key: str | None = None,
+        repeat_key: Key | None = None,
     ) -> Request:
         changes = may_change(statement)
         # An idempotency key does not cover table definitions: a repeated DROP could drop a new table.
         defines = first_word(statement) in DEFINING
+        warn_of_wrapped_parameter(statement, parameters)
         body = {"statement": statement, **parameter_members(parameters), **signed}
         return Request(
             "POST",

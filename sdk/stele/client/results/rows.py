@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import re
 import warnings
-from collections.abc import Iterable
-from typing import Any, TypeVar
+from collections.abc import Iterable, Sequence
+from typing import Annotated, Any, TypeVar
 
 import msgspec
 from msgspec import UNSET
@@ -40,6 +41,13 @@ class Rows(list[Any]):
     read_seq: int | None = None
     cosigned_by: tuple[str, ...] = ()
     replicas: int = 0
+
+    @classmethod
+    def __get_pydantic_core_schema__(cls, source: object, handler: Any) -> Any:
+        from pydantic import SkipValidation
+
+        # Validation would copy the list without its attributes.
+        return handler.generate_schema(Annotated[list[Any], SkipValidation])
 
 
 class _Typed(msgspec.Struct):
@@ -81,6 +89,14 @@ def rows_with(rows: Iterable[Any], texts: Iterable[str]) -> Rows:
 def warn(texts: Iterable[str]) -> None:
     for text in texts:
         warnings.warn(text, QueryWarning, stacklevel=1)
+
+
+def warn_of_wrapped_parameter(statement: str, parameters: Sequence[object]) -> None:
+    """Warn of `query(statement, (value,))`, a habit from DB-API. More values would fail by their number."""
+    if len(parameters) == 1 and isinstance(only := parameters[0], tuple | list) and len(only) == 1:
+        condition = statement.upper().partition("WHERE")[2]
+        if re.search(r"(?:[=<>]|\bLIKE)\s*\?(?!\[)|\?\s*[=<>!]", condition):
+            warn(["the parameter is an array of one value: pass the value alone, and write [?] for an array"])
 
 
 def rows_of(answer: QueryRows, *, typed: bool) -> Rows:

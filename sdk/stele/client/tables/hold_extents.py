@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Literal, NamedTuple
 
 from stele.client.errors import Conflict, Forbidden, Invalid, NotFound, ServerFailed
+from stele.client.models import key_text
 from stele.client.session import LedgerSession, name_and_id
 from stele.client.tables.key_values import key_of_values, meant_keys, primary_key
 from stele.format.errors import InvalidName
@@ -28,10 +29,11 @@ async def extent_of(session: LedgerSession, table: str, kind: Kind, given: objec
 
     Raises Invalid, and Unavailable.
     """
+    given = key_text(given)
     if not isinstance(given, str):
         if kind == "prefix":
             raise Invalid(f"a prefix is a str, not {type(given).__name__}")
-        values = given if isinstance(given, list | tuple) else [given]
+        values = [*map(key_text, given)] if isinstance(given, list | tuple) else [given]
         key = key_of_values(await primary_key(session, table), values)
         return await _chosen(session, table, kind, key, [key])
     try:

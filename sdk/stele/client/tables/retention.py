@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from stele.client.encoding import encode_json, texts_of
 from stele.client.errors import Forbidden, NotFound, Unavailable, VerificationFailed
+from stele.client.models import Key, key_text
 from stele.client.proofs.reads import ProvedReads
 from stele.client.session import LedgerSession, name_and_id
 from stele.client.tables.hold_extents import Kind, extent_of
@@ -58,8 +59,9 @@ class Retentions:
             return replace(rules, keep_days=None, erase_after_days=None)
         return replace(rules, keep_days=kept.keep_days, erase_after_days=kept.erase_after_days)
 
-    async def proved_table(self, table: str, key: str = "-") -> Proven:
+    async def proved_table(self, table: str, key: Key = "-") -> Proven:
         """As `proved_state`, also of a dropped table. Its `holds` have their terms, even if concealed."""
+        key = key_text(key)
         for _ in range(_OPEN_ATTEMPTS):
             proven = await self._reads.proved_entry(table, key)
             if not any(map(is_concealed, proven.holds)):

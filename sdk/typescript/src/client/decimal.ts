@@ -9,8 +9,8 @@ export type DecimalLike = Decimal | string | bigint | number;
 
 /** An exact decimal that keeps its scale: "9.50" stays "9.50". No operation rounds. */
 export class Decimal {
-  // Not #private, so that logs show it and deep comparisons in tests see it.
-  private readonly text: string;
+  // Not #private, so that logs show it and deep comparisons in tests see it. Its name reveals a clone.
+  private readonly steleDecimal: string;
 
   constructor(value: DecimalLike) {
     if (typeof value === "number" && !Number.isSafeInteger(value)) {
@@ -21,7 +21,7 @@ export class Decimal {
       throw invalid(`${JSON.stringify(text.slice(0, 80))} is not a decimal of at most ${DIGITS_MAX} digits`);
     }
     const [, sign, whole, fraction = "", exponent = 0] = FORM.exec(text) ?? [];
-    this.text = decimalText(BigInt(`${sign}${whole}${fraction}`), fraction.length - Number(exponent));
+    this.steleDecimal = decimalText(BigInt(`${sign}${whole}${fraction}`), fraction.length - Number(exponent));
   }
 
   plus(other: DecimalLike): Decimal {
@@ -53,11 +53,11 @@ export class Decimal {
   }
 
   toString(): string {
-    return this.text;
+    return this.steleDecimal;
   }
 
   toJSON(): string {
-    return this.text;
+    return this.steleDecimal;
   }
 
   /** Throws, because `a + b` and `a < b` would work on strings or on rounded numbers. */
@@ -66,11 +66,11 @@ export class Decimal {
   }
 
   private get scale(): number {
-    return this.text.split(".")[1]?.length ?? 0;
+    return this.steleDecimal.split(".")[1]?.length ?? 0;
   }
 
   private units(scale = this.scale): bigint {
-    return BigInt(this.text.replace(".", "") + "0".repeat(scale - this.scale));
+    return BigInt(this.steleDecimal.replace(".", "") + "0".repeat(scale - this.scale));
   }
 }
 

@@ -30,6 +30,9 @@ export function encode(value: unknown, path: string, depth = 0): string {
       `${path} has the class ${value.constructor?.name}: send a plain object, an array or a string`,
     );
   }
+  if ("steleDecimal" in value) {
+    throw invalid(`${path} is a Decimal that has lost its class, as in structuredClone: send the original`);
+  }
   const members = Object.entries(value).map(
     ([name, each]) => `${encode(name, `a name in ${path}`)}:${encode(each, `${path}.${name}`, depth + 1)}`,
   );

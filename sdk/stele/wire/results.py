@@ -1,0 +1,55 @@
+"""Lets FastAPI and pydantic serialize results. Only they call the methods that import pydantic."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import cache
+from typing import Any
+
+import msgspec
+
+
+class Result(msgspec.Struct, frozen=True):
+    def __iter__(self) -> Iterator[tuple[str, Any]]:
+        """For `dict(result)`: JSON values, with decimals as text, because FastAPI would round them."""
+        return iter(msgspec.json.decode(msgspec.json.encode(self)).items())
+
+    @classmethod
+    def __get_pydantic_core_schema__(cls, source: object, handler: object) -> Any:
+        from pydantic_core import PydanticSerializationUnexpectedValue, core_schema
+
+        def serialize(value: object, write: Any) -> Any:
+            if not isinstance(value, cls):
+                raise PydanticSerializationUnexpectedValue(cls.__name__)  # A union tries its next type.
+            return write(dict(iter(value)))  # `write` applies `include` and `exclude`.
+
+        as_json = core_schema.wrap_serializer_function_ser_schema(serialize, when_used="json")
+        return core_schema.is_instance_schema(cls, serialization=as_json)
+
+    @classmethod
+    def __get_pydantic_json_schema__(cls, schema: object, handler: object) -> Any:
+        (own,), definitions = msgspec.json.schema_components([cls], ref_template="{name}")
+        return _inlined(own, definitions)
+
+    @property
+    def __pydantic_serializer__(self) -> Any:
+        """Serves a result under the annotation Any, as in `dict[str, Any]`."""
+        return _serializer()
+
+
+@cache
+def _serializer() -> Any:
+    from pydantic import TypeAdapter
+
+    return TypeAdapter(Result).serializer
+
+
+def _inlined(schema: Any, definitions: dict[str, Any]) -> Any:
+    """A JSON schema without references, which pydantic cannot resolve. A recursive one allows any value."""
+    if isinstance(schema, list):
+        return [_inlined(each, definitions) for each in schema]
+    if not isinstance(schema, dict):
+        return schema
+    if name := schema.get("$ref"):
+        return _inlined(definitions.get(name, {}), definitions | {name: {}})
+    return {key: _inlined(each, definitions) for key, each in schema.items()}

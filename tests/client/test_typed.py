@@ -1,0 +1,257 @@
+"""Pydantic's models and UUID keys in the client's calls, and its results in FastAPI."""
+
+import asyncio
+import enum
+import json
+import subprocess
+import sys
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from ipaddress import IPv4Address
+from pathlib import Path
+from typing import Any
+from uuid import UUID
+
+import httpx
+import msgspec
+import pydantic
+import pytest
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from fastapi import FastAPI
+from fastapi.encoders import ENCODERS_BY_TYPE, jsonable_encoder
+from pydantic import BaseModel, Field, RootModel
+
+from stele.client import (
+    ApprovalRule,
+    BulkLine,
+    Client,
+    Delete,
+    Document,
+    Invalid,
+    Put,
+    QueryWarning,
+    SigningKey,
+    TrustPolicy,
+    Update,
+    VersionIs,
+    Write,
+)
+from stele.client.encoding import detached, encode_json
+from tests.node.served import ServedNode
+
+ADA = SigningKey("ada", Ed25519PrivateKey.generate())
+AMOUNT = "12345678901234567890.10"
+KEY, OTHER = UUID(int=10), UUID(int=11)
+any_signer = pytest.mark.parametrize("books", [None, ADA], ids=["plain", "signed"], indirect=True)
+
+
+class State(enum.Enum):
+    DUE = "due"
+
+
+class Payer(BaseModel):
+    site: pydantic.HttpUrl = pydantic.HttpUrl("https://ada.example/a")
+
+
+class Fee(BaseModel):
+    amount: Decimal = Decimal(AMOUNT)
+    due_at: datetime = Field(datetime(2030, 1, 1, tzinfo=UTC), alias="dueAt")
+    state: State = State.DUE
+    payers: list[Payer] = [Payer()]
+    pin: pydantic.SecretStr = Field(pydantic.SecretStr("1"), exclude=True)
+
+    @pydantic.computed_field
+    def shares(self) -> int:
+        return len(self.payers)
+
+
+STORED = {
+    "amount": Decimal(AMOUNT),
+    "dueAt": "2030-01-01T00:00:00.000000Z",
+    "state": "due",
+    "payers": [{"site": "https://ada.example/a"}],
+    "shares": 1,
+}
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with ServedNode(tmp_path_factory.mktemp("typed")) as served:
+        yield served
+
+
+@pytest.fixture
+async def books(node, request):
+    async with Client(node.url, trust=TrustPolicy.on_first_use()) as client:
+        name = node.ledger(f"books{len(await client.ledgers())}")
+        await client.ledger(name).create_table("fees", ["amount DECIMAL(38, 2)"])
+        yield client.ledger(name, signer=getattr(request, "param", None))
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (dict[UUID, list[Fee]], {KEY: [{"dueAt": "2031-01-01T00:00:00+02:00"}]}),
+        (dict[Decimal, int], {"0.10": 1}),
+        (dict[datetime, int], {"2031-01-01T00:00:00Z": 1}),
+        (set[int | str | None], {1, "a", None}),
+        (pydantic.PostgresDsn, "postgres://a.example,b.example/c"),
+        (IPv4Address, "192.0.2.1"),
+        (Path, "a/b"),
+        (timedelta, -1.5),
+        (Decimal, "1E-30"),
+    ],
+)
+def test_a_model_reads_back_what_it_has_written(kind, value):
+    model = RootModel[kind](value)
+    assert RootModel[kind](json.loads(encode_json(model))) == model
+
+
+def test_equal_sets_are_written_alike():
+    assert encode_json(RootModel[set[int]]([0, 8])) == encode_json(RootModel[set[int]]([8, 0]))
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (pydantic.SecretStr, "hidden"),
+        (pydantic.SecretBytes, b"hidden"),
+        (pydantic.Secret[str], "hidden"),
+        (set[pydantic.SecretStr], {"hidden"}),
+        (dict[pydantic.SecretStr, int], {"hidden": 1}),
+        (float, "nan"),
+        (datetime, "2030-01-01T00:00:00"),
+    ],
+)
+def test_a_field_that_json_would_change_is_refused_by_name(kind, value):
+    with pytest.raises(Invalid, match=r"data\.field") as caught:
+        encode_json(pydantic.create_model("Model", field=kind)(field=value), "data")
+    assert "hidden" not in str(caught.value)
+
+
+def test_a_parameter_keeps_the_values_that_it_had_in_the_call():
+    fee = Fee()
+    parameters = detached((fee,))
+    fee.payers.clear()
+    assert encode_json(parameters) == encode_json([STORED])
+
+
+def test_operations_can_be_decoded():
+    assert msgspec.json.decode(encode_json(Delete("t", KEY)), type=Delete) == Delete("t", str(KEY))
+
+
+def test_the_client_does_not_import_pydantic():
+    program = "import sys; from stele.client import *; assert 'pydantic' not in str([*sys.modules])"
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=60)
+
+
+@any_signer
+async def test_writes_take_models_and_uuids(books):
+    async def work(transaction):
+        await transaction.put("fees", OTHER, Fee())
+        await transaction.put("fees", KEY, {})
+        await transaction.put("fees", str(KEY), Fee())
+        assert (await transaction.get("fees", KEY)).data == STORED
+        assert [each.key async for each in transaction.scan("fees", after=KEY)] == [str(OTHER)]
+        await transaction.delete("fees", OTHER)
+
+    written = await books.with_context(Payer()).put("fees", KEY, Fee(), idempotency_key=UUID(int=1))
+    assert written.key == str(KEY)
+    await books.write([Put("fees", KEY, Fee())], conditions=[VersionIs("fees", KEY, 0)])
+    await books.write([Put("fees", KEY, Fee())], reads=[await books.get("fees", KEY)])
+    await books.transact(work, idempotency_key=UUID(int=2))
+    await books.bulk([BulkLine(KEY, Fee())], table="fees", idempotency_key=UUID(int=3))
+    await books.delete("fees", KEY, idempotency_key=UUID(int=4))
+    history = [each async for each in books.history("fees", KEY)]
+    assert [each.data for each in history] == [None, *[STORED] * 5]
+    assert history[-1].context == STORED["payers"][0]
+    await books.add("fees", Fee(), idempotency_key=UUID(int=5))
+    await books.query("INSERT INTO fees ?", Fee())
+    assert [Fee.model_validate(each.data) async for each in books.scan("fees", after=KEY)] == [Fee()] * 2
+    assert await books.query("SELECT VALUE ? * 1", RootModel[Decimal](AMOUNT)) == [Decimal(AMOUNT)]
+
+
+@any_signer
+async def test_a_uuid_and_its_text_share_one_write_order(books):
+    await asyncio.gather(*(books.put("fees", KEY if n % 3 else str(KEY), {"n": n}) for n in range(9)))
+    assert all([each.data["n"] == each.version async for each in books.history("fees", KEY)])
+
+
+async def test_other_calls_take_uuids(books, tmp_path):
+    await books.attach("fees", KEY, b"scan", name="a", data=Fee(), idempotency_key=UUID(int=1))
+    assert [await books.download("fees", KEY, "a", tmp_path / "a")] == await books.attachments("fees", KEY)
+    assert await books.attachment_receipt("fees", KEY, "a")
+    assert json.loads(await books.receipt("fees", KEY))["key"] == str(KEY)
+    assert (await books.update("fees", KEY, set=Fee())).data == STORED
+    await books.transact(lambda transaction: transaction.update("fees", KEY, set={"payer": Payer()}))
+    await books.write_many([Write([Update("fees", KEY, set=Payer())], idempotency_key=UUID(int=2))])
+    assert (await books.next_version("fees", KEY)).version == 4
+    assert (await books.proved_table("fees", KEY)).revision.version == 3
+    assert (await books.erasure_effects("fees", KEY)).files
+    assert (await books.plan_versions("fees", KEY, "all", reason="asked")).documents[0].key == str(KEY)
+    assert (await books.erase("fees", KEY, "all", reason="asked", idempotency_key=UUID(int=3))).key == str(
+        KEY
+    )
+    assert (await books.place_hold("fees", key=OTHER, reason="case")).key == str(OTHER)
+    await books.set_approval_rules("fees", [ApprovalRule("put", 1, (ADA.verifier_key(),))])
+    await books.approve(await books.request_put("fees", OTHER, Fee()), ADA)
+    assert (await books.get("fees", OTHER)).data == STORED
+
+
+async def test_slips_get_a_warning(books, recwarn):
+    await books.query("SELECT * FROM fees WHERE e IN ?", ("x",))
+    await books.query("UPDATE fees SET e = ? WHERE true", ["x"])
+    await books.bulk([{"key": "a", "data": {}}], table="fees")
+    assert not [each for each in recwarn if issubclass(each.category, UserWarning)]
+    with pytest.warns(QueryWarning):
+        await books.query("SELECT * FROM fees WHERE e = ?", ("x",))
+    with pytest.warns(QueryWarning):
+        await books.transact(lambda transaction: transaction.query("DELETE FROM fees WHERE e = ?", ["x"]))
+    for document in ({"amount": 1}, Fee()):
+        with pytest.warns(UserWarning, match="BulkLine"):
+            await books.bulk([document], table="fees")
+
+
+async def returned(value, annotation, **options):
+    """The response of a route that returns the value, and its schema in OpenAPI."""
+    app = FastAPI()
+    app.get("/", response_model=annotation, **options)(lambda: value)
+    async with httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://app") as http:
+        body = (await http.get("/")).json()
+    return body, app.openapi()["paths"]["/"]["get"]["responses"]["200"]["content"]["application/json"][
+        "schema"
+    ]
+
+
+async def test_fastapi_returns_results_with_exact_amounts(books):
+    results = [
+        await books.put("fees", KEY, Fee()),
+        await books.table("fees"),
+        await books.bulk([], table="fees"),
+        *[each async for each in books.history("fees", KEY)],
+        await books.update("fees", KEY, add={"amount": 0}),
+        await books.write([Update("fees", KEY, add={"amount": 0})]),
+        await books.transact(lambda transaction: transaction.get("fees", KEY)),
+        document := await books.get("fees", KEY),
+    ]
+    for result in results:
+        kind, expected = type(result), json.loads(msgspec.json.encode(result))
+        body, schema = await returned(result, kind)
+        assert body == expected
+        assert set(schema["required"]) <= body.keys() <= schema["properties"].keys()
+        for annotation in (None, Any, dict[str, Any], dict[str, list[Document | Payer | kind | None]]):
+            assert (await returned({"all": [result]}, annotation))[0] == {"all": [expected]}
+    assert (await returned(document, None))[0]["data"]["amount"] == AMOUNT
+    assert "data" not in (await returned(document, Document, response_model_exclude={"data"}))[0]
+    assert (await returned(Payer(), Document | Payer))[0] == STORED["payers"][0]
+    assert (await returned({"a": 1}, Document | dict))[0] == {"a": 1}
+
+
+async def test_fastapi_returns_rows_with_exact_amounts(books, monkeypatch):
+    await books.put("fees", KEY, Fee())
+    rows, expected = await books.query("SELECT amount FROM fees"), [{"amount": AMOUNT}]
+    for annotation in (type(rows), Any, list[dict[str, Any]]):
+        assert (await returned(rows, annotation))[0] == expected
+        assert (await returned({"all": rows}, dict[str, annotation]))[0] == {"all": expected}
+    monkeypatch.setitem(ENCODERS_BY_TYPE, Decimal, str)  # The manual's advice for routes without annotations.
+    assert jsonable_encoder(rows) == expected
