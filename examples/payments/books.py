@@ -5,29 +5,6 @@ from typing import Any
 
 from stele.client import Ledger, NotFound, Transaction
 
-TABLES = (
-    # An external account stands for money outside, such as a bank. Only it may be negative.
-    """CREATE TABLE IF NOT EXISTS accounts (
-        balance DECIMAL(38, 2) NOT NULL,
-        external BOOL NOT NULL,
-        last_posting INT NOT NULL,
-        CONSTRAINT no_overdraft CHECK (balance >= 0 OR external = TRUE)
-    ) WITH (closed = TRUE)""",
-    # The key is the payment's reference, so a reference is used once.
-    """CREATE TABLE IF NOT EXISTS entries (
-        legs ARRAY<OBJECT<account STRING NOT NULL, amount DECIMAL(38, 2) NOT NULL> NOT NULL> NOT NULL,
-        CONSTRAINT balanced CHECK (SUM(legs[*].amount) = 0 AND LENGTH(legs) >= 2)
-    ) WITH (closed = TRUE, write_once = TRUE)""",
-    # A line of a statement. An account's postings are numbered in commit order; times could tie.
-    """CREATE TABLE IF NOT EXISTS postings (
-        account STRING NOT NULL,
-        number INT NOT NULL,
-        reference STRING NOT NULL,
-        amount DECIMAL(38, 2) NOT NULL,
-        balance DECIMAL(38, 2) NOT NULL
-    ) WITH (closed = TRUE, write_once = TRUE)""",
-)
-
 STATEMENT = """SELECT number, reference, amount, balance FROM postings
     WHERE account = ? AND number > ? ORDER BY number LIMIT ?"""
 
@@ -38,13 +15,6 @@ class Refused(Exception):
 
 class AlreadyUsed(Refused):
     """The reference or name belongs to another payment or account."""
-
-
-async def create_tables(ledger: Ledger) -> None:
-    """Create the missing tables and the index for statements and proved balances."""
-    for table in TABLES:
-        await ledger.query(table)
-    await ledger.create_index("postings", "by_account", ["account", "number"], provable=True, sum="amount")
 
 
 async def open_account(ledger: Ledger, name: str, *, external: bool = False) -> bool:

@@ -126,7 +126,6 @@ def response_to(error: SteleError) -> web.Response:
 
 
 async def create_app(ledger: Ledger) -> web.Application:
-    await books.create_tables(ledger)
     app = web.Application(middlewares=[errors])
     app[LEDGER] = ledger
     app.add_routes(routes)

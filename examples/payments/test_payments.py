@@ -4,6 +4,7 @@ import asyncio
 import subprocess
 import sys
 from decimal import Decimal
+from pathlib import Path
 
 import pytest
 import pytest_asyncio
@@ -21,6 +22,14 @@ from stele.client import (
 )
 
 pytestmark = pytest.mark.asyncio
+
+SCHEMA = Path(__file__).with_name("schema")
+
+
+@pytest.fixture(autouse=True)
+def tables(stele_endpoint, stele_ledger_name):
+    command = ["schema", "apply", stele_ledger_name, SCHEMA, "--endpoints", stele_endpoint]
+    subprocess.run([sys.executable, "-m", "stele.cli", *command], check=True)
 
 
 @pytest_asyncio.fixture
@@ -90,8 +99,7 @@ async def test_a_payment_in_doubt_can_be_repeated(http, monkeypatch, kind):
     assert await balances(http) == ["-100.00", "90.00", "10.00"]
 
 
-async def test_a_restart_and_a_reopened_account_keep_the_books(http, stele_ledger):
-    await books.create_tables(stele_ledger)
+async def test_a_reopened_account_keeps_the_books(http):
     assert (await http.put("/accounts/shop")).status == 200
     assert (await http.put("/accounts/shop", json={"external": True})).status == 409
     assert await balances(http) == ["-100.00", "100.00", "0.00"]

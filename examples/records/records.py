@@ -11,11 +11,6 @@ from typing import NamedTuple
 
 from stele.client import Attachment, BlockingLedger, SubjectErasure
 
-TABLES = (
-    "CREATE TABLE IF NOT EXISTS patients (patient STRING NOT NULL, name STRING NOT NULL, born DATE)",
-    "CREATE TABLE IF NOT EXISTS findings (patient STRING NOT NULL, summary STRING NOT NULL)",
-)
-
 
 class Access(NamedTuple):
     """A change or a read of a record."""
@@ -23,11 +18,6 @@ class Access(NamedTuple):
     at: datetime
     principal: str
     what: str
-
-
-def create_tables(ledger: BlockingLedger) -> None:
-    for table in TABLES:
-        ledger.query(table)
 
 
 def admit(ledger: BlockingLedger, patient: str, name: str, born: date) -> None:

@@ -6,6 +6,7 @@ import sys
 from base64 import b64encode
 from contextlib import ExitStack
 from datetime import date
+from pathlib import Path
 
 import pytest
 
@@ -17,6 +18,7 @@ from tests.node.provider import Provider
 
 pytestmark = pytest.mark.system
 
+SCHEMA = Path(__file__).with_name("schema")
 ROLES = {"doctors": ("reader", "writer"), "reception": ("reader",), "privacy": ("reader", "eraser")}
 
 
@@ -41,7 +43,10 @@ def cluster(stele_start, provider):
     started = stele_start(3, **provider.settings, read_log_tables=["clinic/*"], read_log_file="reads.jsonl")
     with BlockingClient(started.endpoints, token=started.token) as admin:
         admin.create_ledger("clinic")
-        records.create_tables(admin.ledger("clinic"))
+        with pytest.MonkeyPatch.context() as environment:
+            environment.setenv("STELE_TOKEN", started.token)
+            applied = stele("schema", "apply", "clinic", SCHEMA, "--endpoints", ",".join(started.endpoints))
+        assert applied.returncode == 0, applied.stderr
         for group, roles in ROLES.items():
             for role in roles:
                 admin.add_grant(f"group:{group}", role, ledger="clinic")

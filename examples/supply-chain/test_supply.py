@@ -7,6 +7,7 @@ from datetime import date
 from decimal import Decimal
 from functools import partial
 from itertools import count
+from pathlib import Path
 
 import pytest
 
@@ -16,6 +17,7 @@ from supply import Order
 
 pytestmark = pytest.mark.system
 
+SCHEMA = Path(__file__).with_name("schema")
 LOTS = {
     "wheat-1": (),
     "wheat-2": (),
@@ -54,11 +56,12 @@ def ledger(cluster, policy_file, tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path))
     with BlockingClient(cluster.endpoints) as client:
         client.create_ledger(name)
+    applied = stele("schema", "apply", name, SCHEMA)
+    assert applied.returncode == 0, applied.stderr
     made = stele("policy", "make", name, "-o", policy_file)
     assert made.returncode == 0, made.stderr
     with BlockingClient(cluster.endpoints, trust=TrustPolicy.parse(policy_file.read_text())) as client:
         bakery = client.ledger(name)
-        supply.create_tables(bakery)
         for lot, sources in LOTS.items():
             supply.make_lot(bakery, lot, lot.partition("-")[0], sources)
         supply.add_customer(bakery, "c-1", "Ada Lovelace")

@@ -273,7 +273,7 @@ class DriverStatements:
                 if index is None:
                     detail = f"No such index on {change.table}: {change.index}"
                     raise QldbError("BadRequestException", detail)
-                change = replace(change, index=index)
+                change = DropIndex(change.table, index)
             table_id = self.strands.table_id(view, change.table)
         open_.definitions.append((tx, change))
         return row_of({"tableId": table_id})

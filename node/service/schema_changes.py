@@ -46,7 +46,7 @@ from storage.index.definition import check as check_index
 from storage.outcomes import Committed, Refused
 from storage.view import View
 
-_DONE_MEANWHILE = ("table-exists", "table-unknown", "table-dropped")
+_DONE_MEANWHILE = ("table-exists", "table-unknown", "table-dropped", "index-unknown")
 """Refusals that IF [NOT] EXISTS ignores: another request was faster."""
 
 
@@ -147,7 +147,7 @@ class SchemaChanges:
                 return await self._create_index(sender, read, change, origin)
         command = command_of(ledger, change, origin)
         outcome = await self.writer.define(command, sender.principal, sender.import_id())
-        is_optional = isinstance(change, (CreateTable, DropTable)) and change.is_optional
+        is_optional = isinstance(change, (CreateTable, DropTable, DropIndex)) and change.is_optional
         if is_optional and isinstance(outcome, Refused) and outcome.reason in _DONE_MEANWHILE:
             if isinstance(change, CreateTable):
                 self._compare(self.views.store.view(ledger), change, is_postgres)

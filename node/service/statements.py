@@ -25,6 +25,7 @@ from node.service.declaring import Declaring
 from node.service.query_progress import Report, reporting
 from node.service.query_workers import QueryWorkers, TakeRows
 from node.service.schema_changes import SchemaChanges, row_of, show_block
+from node.service.schema_claims import SchemaClaims
 from node.service.sender import Sender
 from node.service.statement_reads import NamedReads, StatementReads
 from node.service.stored_refusals import with_names
@@ -126,6 +127,7 @@ class Statements:
 
     def __post_init__(self) -> None:
         self._counters = Counters(self.writer)
+        self._claims = SchemaClaims(self.views)
 
     async def query(
         self, sender: Sender, view: View, ask: StatementRequest, *, names_reads: bool = False
@@ -312,9 +314,10 @@ class Statements:
                     if context:
                         raise Problem("invalid-header", "CREATE, ALTER and DROP take no context")
                     changes = SchemaChanges(self.views, self.writer, self.declaring, self._counters)
-                    lines, seq = await changes.define(
-                        sender, transaction.view, ledger_id, found.schema_change
-                    )
+                    async with self._claims.held(sender.principal, ledger, ask.statement):
+                        lines, seq = await changes.define(
+                            sender, transaction.view, ledger_id, found.schema_change
+                        )
                     warnings = tuple(changes.warnings)
                     return Done(found.lines if found.tag else lines, seq, warnings=warnings, tag=found.tag)
                 # In Stele's dialect, the answer of a write has no count of erased documents.

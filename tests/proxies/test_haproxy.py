@@ -31,6 +31,7 @@ def members(tmp_path):
     with Members(tmp_path).running() as running:
         running.settled()
         assert running.stele("ledger", "create", "payments").code == 0
+        assert running.stele("schema", "apply", "payments", str(ROOT / "examples/payments/schema")).code == 0
         assert running.stele("policy", "make", "payments", "-o", str(tmp_path / "policy")).code == 0
         yield running
 

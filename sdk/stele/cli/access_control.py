@@ -63,6 +63,8 @@ def create_token(
         for each in client.tokens() if replaced else ():
             if each.id == replaced and each.principal != principal and not each.revoked:
                 raise UsageError(f"--output: {file} has a token of {each.principal}: give another file")
+            if each.id == replaced and not each.revoked:
+                complain(f"warning: the former token of {file} is not revoked: stele token revoke {each.id}")
         expires_at = datetime.now(UTC) + timedelta(days=days)
         token = client.create_token(principal, expires_at)
         complain(f"the token of {principal} expires at {expires_at:%Y-%m-%d %H:%M} UTC")

@@ -29,11 +29,11 @@ from stele.cli.queries import (
 )
 from stele.cli.query_progress import QueryProgress
 from stele.cli.shell.pager import paged
-from stele.cli.shell.script import Step
+from stele.cli.shell.script import Step, check_alone
 from stele.client import BlockingClient, BlockingLedger, BlockingTransaction, NotFound
 from stele.client.times import time_text
 from stele.format.wording import plural
-from stele.query.syntax.tokens import first_word, spans
+from stele.query.syntax.tokens import first_word
 from stele.rules.declaration import Declaration
 from stele.wire.ledgers import IndexInfo
 from stele.wire.query_time import TIMEOUT_S_MAX
@@ -123,10 +123,10 @@ class Shell:
             return
         word = first_word(step.text)
         if word in ("BEGIN", "START"):
-            _check_alone(step.text, word)
+            check_alone(step.text, word)
             self._begin()
         elif word in ("COMMIT", "ROLLBACK", "ABORT"):
-            _check_alone(step.text, word)
+            check_alone(step.text, word)
             self._end(commits=word == "COMMIT")
         else:
             self._last_statement = step.text
@@ -139,6 +139,8 @@ class Shell:
         name = name.removesuffix(";")
         name = "tables" if name == "d" and not rest else _ALIASES.get(name, name)
         command = self.commands.get(name)
+        if name == "dialect":
+            raise UsageError("the shell speaks only PartiQL: run this script with `stele schema apply`")
         if command is None:
             raise UsageError(f"there is no command \\{name}; \\help lists them")
         try:
@@ -321,18 +323,6 @@ class Shell:
             return any(True for _ in self._ledger.history(table, key, limit=1, verify=False))
         except NotFound:
             return False
-
-
-def _check_alone(statement: str, word: str) -> None:
-    """Raise UsageError if BEGIN, COMMIT, ROLLBACK or ABORT has options, or lacks its semicolon."""
-    _, *rest = [statement[start:end] for kind, start, end in spans(statement) if kind != "space"]
-    if rest and rest[0].upper() in ("TRANSACTION", "WORK"):
-        rest = rest[1:]
-    if rest:
-        raise UsageError(
-            f"expected a semicolon before {rest[0][:40]}: {word} takes no options. Transactions are "
-            "serializable, and have no savepoints"
-        )
 
 
 def _counts(words: str) -> tuple[int, int]:

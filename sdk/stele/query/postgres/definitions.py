@@ -7,6 +7,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from stele.query.errors import QueryInvalid
 from stele.query.postgres.columns import type_of
 from stele.query.postgres.default_times import as_defined
 from stele.query.postgres.identity import (
@@ -20,7 +21,7 @@ from stele.query.postgres.identity import (
 from stele.query.postgres.identity_parser import SERIALS, IdentityParser
 from stele.query.postgres.key_names import ACTIONS, NO_ACTIONS, key_name
 from stele.query.postgres.schema_steps import SchemaSteps, Step
-from stele.query.postgres.sqlstates import NOT_SUPPORTED, WRONG_TYPE, Invalid
+from stele.query.postgres.sqlstates import NOT_SUPPORTED, WRONG_TYPE, Invalid, Unparsable
 from stele.query.postgres.syntax import Identifier
 from stele.query.postgres.table_draft import TableDraft, constraint_indexes, exists, relations_of, table_named
 from stele.query.postgres.types import Type, field_of
@@ -40,6 +41,17 @@ def definition(text: str, tables: Iterable[Table]) -> tuple[SchemaSteps, str]:
     steps, tag = parser.statement()
     parser.finish()
     return SchemaSteps(tuple(steps), tuple(parser.warnings), parser.ignored), tag
+
+
+def check_syntax(text: str) -> None:
+    """Raise Unparsable for a syntax error, unless it follows a part that depends on existing columns."""
+    try:
+        parser = _SyntaxParser(text, ())
+        parser.statement()
+        parser.finish()
+    except Invalid as error:
+        if isinstance(error, Unparsable):
+            raise
 
 
 class _Parser(IdentityParser):
@@ -428,3 +440,22 @@ class _Parser(IdentityParser):
             steps += [DropIndex(each, name.text) for each in found]
         self.take("RESTRICT", "CASCADE")
         return steps
+
+
+class _AnyTable(TableDraft):
+    """A table that has every column."""
+
+    def column(self, name: Identifier) -> Field:
+        return Field("STRING", name.text)
+
+    def alteration(self) -> list[Step]:
+        return []
+
+
+class _SyntaxParser(_Parser):
+    def unsupported(self, what: str, at: int | None = None) -> QueryInvalid:
+        error = super().unsupported(what, at)
+        return Unparsable(str(error), error.at)
+
+    def _draft(self, name: Identifier) -> TableDraft:
+        return _AnyTable(Table(name.text), {})

@@ -237,6 +237,9 @@ class TableDraft:
         condition = condition_of(node, self.table.name, self.declared.fields, warn)
         columns = _columns(condition)
         check = Check(self._constraint_name(name, columns if len(columns) == 1 else (), "check"), condition)
+        for each in (self.table.declaration or Declaration()).checks:
+            if each.condition == condition and each in self.declared.checks:
+                warn(f'check "{check.name}" repeats check "{each.name}": DROP CONSTRAINT removes a copy')
         self.change(checks=(*self.declared.checks, check))
 
     def add_primary_key(self, name: Identifier | None, columns: Sequence[Identifier]) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import combinations
 
 from stele.query.syntax.alterations import Action, SetClosed, action_warnings, applied
 from stele.query.syntax.checks import Place
@@ -56,7 +57,12 @@ def alteration_warnings(
     if before is None or after is None:
         return []
     _, actions, _ = DefinitionParser(change.statement).alter_table()
-    return [text for each in actions for text in action_warnings(change.table, each, before, after)]
+    copies = [
+        f"check {quoted(new.name)} repeats check {quoted(old.name)}: DROP CONSTRAINT removes a copy"
+        for old, new in combinations(after.checks, 2)
+        if new not in before.checks and new.condition == old.condition
+    ]
+    return copies + [text for each in actions for text in action_warnings(change.table, each, before, after)]
 
 
 def creation_warnings(

@@ -376,11 +376,12 @@ class _StatementParser(QueryParser, DefinitionParser):
             is_optional = self.take_all("IF", "EXISTS")
             table = self.name("the name of a table")
             return Define(DropTable(table.text, is_optional), table, at=at)
+        is_optional = self.take_all("IF", "EXISTS")
         index = self.name("the name of an index").text
         self.need("ON")
         table = self.name("the name of a table")
         self.purge()
-        return Define(DropIndex(table.text, index), table, at=at)
+        return Define(DropIndex(table.text, index, is_optional), table, at=at)
 
     def purge(self) -> None:
         """Parse `WITH (purge = true)`, which QLDB's clients send.

@@ -40,11 +40,11 @@ _NAME = re.compile(r'"((?:[^"]|"")+)"|([^".]+)')
 def create_index(table: str, fields: Sequence[str], *, provable: bool = False, sum: str | None = None) -> str:
     """The statement that creates an index. `fields` are paths such as `address.city`."""
     kind = "PROVABLE INDEX" if provable else "INDEX"
-    summed = "" if sum is None else f" SUM ({_written(sum)})"
-    return f"CREATE {kind} ON {quoted(table)} ({', '.join(map(_written, fields))}){summed}"
+    summed = "" if sum is None else f" SUM ({quoted_path(sum)})"
+    return f"CREATE {kind} ON {quoted(table)} ({', '.join(map(quoted_path, fields))}){summed}"
 
 
-def _written(field: str) -> str:
+def quoted_path(field: str) -> str:
     return ".".join(map(quoted, path_of(field)))
 
 
@@ -138,6 +138,8 @@ class CreateIndex(msgspec.Struct, frozen=True, tag=True):
 class DropIndex(msgspec.Struct, frozen=True, tag=True):
     table: str
     index: str
+    is_optional: bool = False
+    """IF EXISTS"""
 
 
 SchemaChange = CreateTable | AlterTable | DropTable | UndropTable | CreateIndex | DropIndex

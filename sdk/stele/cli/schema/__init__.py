@@ -1,0 +1,68 @@
+"""stele schema …"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from pathlib import Path
+
+from cyclopts import App
+
+from stele.cli.connection import CONNECTION, Connection, Unverified
+from stele.cli.exits import Exit, complain
+from stele.cli.failures import describe, exit_of
+from stele.cli.schema.deployment import Deployment
+from stele.cli.schema.files import read_folder
+from stele.cli.schema.printing import omissions, script_of
+from stele.client import SteleError
+from stele.wire.schema_claims import RECORDS
+
+schema_app = App(name="schema", help="Show a ledger's definitions as a script, or apply scripts.")
+
+
+@schema_app.command(name="show")
+def show_schema(
+    ledger: str, /, *, unverified: Unverified = False, connection: Connection = CONNECTION
+) -> None:
+    """Print tables, indexes and rules as a script, and name what the script leaves out."""
+    with connection.open_unproved("a ledger's definitions", unverified=unverified) as client:
+        opened = client.ledger(ledger)
+        names = [each.name for each in opened.tables() if each.state == "active" and each.name != RECORDS]
+        tables = [opened.table(name) for name in sorted(names)]
+        omitted = [f"not in this script: {each}" for each in omissions(opened, client.whoami(), tables)]
+    for each in omitted:
+        complain(each)
+        sys.stdout.write(f"-- {each}\n")
+    sys.stdout.writelines(script_of(tables))
+
+
+@schema_app.command(name="apply")
+def apply_schema(
+    ledger: str, folder: Path, /, *, continue_fill: bool = False, connection: Connection = CONNECTION
+) -> int:
+    """Run a folder's numbered SQL files in order, each once. Repeat the command to resume.
+
+    Exit code 4: the files differ from those that were applied.
+
+    Parameters
+    ----------
+    folder
+        It has files such as 001_accounts.sql.
+    continue_fill
+        Accept a correction of a half-done UPDATE or DELETE, and apply it to the remaining rows only.
+    """
+    scripts = read_folder(folder)
+
+    async def apply() -> int:
+        async with connection.open_async(connection.trust(), connection.memory()) as client:
+            deployment = Deployment(client.ledger(ledger), continues_fill=continue_fill)
+            try:
+                async for name in deployment.apply(scripts):
+                    sys.stdout.write(f"applied {name}\n")
+            except SteleError as error:
+                complain(f"{deployment.place or folder}: {describe(error, takes_key=False)}")
+                return exit_of(error)
+        sys.stdout.write(f"ledger {ledger} is at {scripts[-1].name}\n")
+        return Exit.OK
+
+    return asyncio.run(apply())

@@ -1,0 +1,103 @@
+"""Predict what a definition changes, to find out later whether an interrupted run has executed it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import cast
+
+from msgspec.structs import replace
+
+from stele.cli.shell.script import Step
+from stele.client import TableInfo
+from stele.query.errors import QueryInvalid
+from stele.query.postgres import schema_steps, zones
+from stele.query.postgres.definitions import definition
+from stele.query.postgres.schema_steps import Redeclare
+from stele.query.syntax.declarations import altered
+from stele.query.syntax.parser import parse
+from stele.query.syntax.schema import (
+    AlterTable,
+    CreateIndex,
+    CreateTable,
+    DropIndex,
+    DropTable,
+    Index,
+    Table,
+    UndropTable,
+)
+from stele.query.syntax.tree import Define
+from stele.rules.declaration import Declaration
+
+Effect = schema_steps.Step | UndropTable
+Tables = Mapping[str, TableInfo]
+"""The active tables, by name."""
+
+
+def table_called(tables: Tables, name: str) -> TableInfo | None:
+    """The table with this name, in another case if necessary."""
+    return tables.get(name) or next((tables[each] for each in tables if each.lower() == name.lower()), None)
+
+
+def effects_of(step: Step, tables: Tables, seq: int) -> list[Effect]:
+    """The changes of a definition, in order. `tables` are those of block `seq`."""
+    try:
+        effects = _of_postgres(step.text, tables) if step.is_postgres else _of_partiql(step.text, tables)
+    except QueryInvalid:
+        return []  # The node will refuse the statement, and say why.
+    return [each for each in effects if not has_happened(each, tables, seq)]
+
+
+def _of_postgres(text: str, tables: Tables) -> list[Effect]:
+    known = []
+    for name, table in tables.items():
+        indexes = [
+            Index(each.name, tuple(each.fields), each.unique, sum=each.sum)
+            for each in table.indexes
+            if each.state == "ready"
+        ]
+        known.append(Table(name, tuple(indexes), declaration=table.declaration))
+    with zones.planning_in("UTC"):
+        return [*definition(text, known)[0].steps]
+
+
+def _of_partiql(text: str, tables: Tables) -> list[Effect]:
+    change = cast("Define", parse(text).tree).change
+    if isinstance(change, CreateTable | UndropTable):
+        return [change]
+    if (table := table_called(tables, change.table)) is None:
+        return []
+    if isinstance(change, AlterTable):
+        return [Redeclare(table.name, None, altered(table.declaration, change), None, change.write_once)]
+    return [replace(change, table=table.name)]
+
+
+def has_happened(effect: Effect, tables: Tables, seq: int) -> bool:
+    """Whether the tables show a change that was planned at block `seq`."""
+    if isinstance(effect, UndropTable):
+        return any(effect.table_id in (each.id, each.name) for each in tables.values())
+    if (table := tables.get(effect.table)) is None:
+        return isinstance(effect, DropTable)
+    match effect:
+        case CreateTable():
+            return table.created_seq > seq and _is_like(table, effect.declaration, effect.write_once)
+        case Redeclare():
+            return _is_like(table, effect.after, effect.write_once)
+        case DropTable():
+            return table.created_seq > seq
+        case CreateIndex():
+            new = [each for each in table.indexes if each.created_seq > seq and each.state != "failed"]
+            return any((each.name, each.unique) == (effect.name, effect.unique) for each in new)
+        case DropIndex():
+            return not any(each.name == effect.index and each.created_seq <= seq for each in table.indexes)
+    return False
+
+
+def _is_like(table: TableInfo, declaration: Declaration | None, write_once: bool | None) -> bool:
+    def comparable(given: Declaration) -> object:
+        """The node resolves the targets of references, and notes unique constraints in a later block."""
+        fields = tuple([each.with_note("unique") for each in given.fields])
+        references = [(each.name, each.fields, each.table.lower()) for each in given.references]
+        return replace(given, fields=fields, references=()), references
+
+    is_equal = comparable(table.declaration or Declaration()) == comparable(declaration or Declaration())
+    return is_equal and write_once in (None, table.write_once_seq is not None)

@@ -1,0 +1,77 @@
+"""Restrict an UPDATE or DELETE to a batch of documents."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import accumulate, pairwise
+
+from stele.cli.schema.effects import Tables, table_called
+from stele.cli.shell.script import Step
+from stele.client import Document, Invalid
+from stele.query.postgres import tokens as postgres
+from stele.query.postgres.quoting import quote_ident
+from stele.query.syntax.schema import quoted
+from stele.query.syntax.tokens import tokenize
+from stele.query.values.names import words
+
+_CHANGING_CALLS = words("NOW UTCNOW TXID TRANSACTION_TIMESTAMP UNIX_TIMESTAMP HISTORY CHANGES")
+_CLOCKS = words("CURRENT_DATE CURRENT_TIMESTAMP LOCALTIMESTAMP")
+_AFTER_TABLE = words("BY SET REMOVE INSERT WHERE USING RETURNING")
+
+
+def _refusal(reason: str) -> Invalid:
+    return Invalid(f"the statement is too large for one transaction, and cannot run in batches: {reason}")
+
+
+class Fill:
+    """A statement that changes each row independently. Creating it raises Invalid for any other."""
+
+    def __init__(self, step: Step, tables: Tables) -> None:
+        self._step = step
+        tokens = postgres.tokenize(step.text) if step.is_postgres else tokenize(step.text)
+        if tokens[0].word not in ("UPDATE", "DELETE"):
+            raise _refusal("it does not begin with UPDATE or DELETE")
+        name, *rest = tokens[1 if tokens[0].word == "UPDATE" else 2 :]
+        if step.is_postgres and rest[0].word == ".":
+            _, name, *rest = rest
+        if (table := table_called(tables, name.value)) is None:
+            raise _refusal(f"there is no table {name.value!r}")
+        self.table = table
+        for each, following in pairwise(rest):
+            is_table = each.kind in ("name", "quoted") and each.value.lower() == name.value.lower()
+            if is_table and following.word not in (".", "="):
+                raise _refusal("it reads its own table, which earlier batches would change")
+            if each.word in _CLOCKS or (each.word in _CHANGING_CALLS and following.word == "("):
+                raise _refusal(f"{each.value} would differ between batches, so write a constant")
+
+        depths = accumulate((each.word == "(") - (each.word == ")") for each in rest)
+        triples = zip([name, *rest], rest, depths, strict=False)
+        clauses = {each.word: each.at for before, each, depth in triples if not depth and before.word != "."}
+        if "LIMIT" in clauses:
+            raise _refusal("LIMIT would apply to each batch")
+        end = clauses.get("ORDER", clauses.get("RETURNING", len(step.text)))
+        where = clauses.get("WHERE", end)
+        self._head = step.text[:where]
+        self._condition = step.text[where + len("WHERE") : end] or "TRUE"
+
+        behind = next(at for at, each in enumerate(rest) if each.word in _AFTER_TABLE or each.kind == "end")
+        self._column = ""
+        if step.is_postgres:
+            key = table.declaration.primary_key if table.declaration else ()
+            edits = [each for each in rest if each.at < where]
+            if len(key) != 1 or any(a.value in key and b.word == "=" for a, b in pairwise(edits)):
+                raise _refusal("this dialect needs an unchanged primary key of one column, so use PartiQL")
+            self._column = key[0]
+            self._key = f"{quote_ident([name, *rest][behind].value)}.{quote_ident(self._column)}"
+        elif rest[behind].word == "BY":
+            self._key = quoted(rest[behind + 1].value)
+        else:
+            self._key, at = "stele_batch_key", rest[behind].at
+            self._head = f"{self._head[:at]}\nBY {self._key} {self._head[at:]}"
+
+    def restricted(self, documents: Sequence[Document]) -> Step:
+        keys = [str(each.data[self._column]) if self._column else each.key for each in documents]
+        listed = ", ".join("'" + each.replace("'", "''") + "'" for each in keys)
+        return self._step._replace(
+            text=f"{self._head}\nWHERE {self._key} IN ({listed}) AND ({self._condition}\n)"
+        )

@@ -1,0 +1,167 @@
+"""Write the definitions of tables as a script. It uses PostgreSQL's dialect only where it must."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import groupby
+
+from msgspec.structs import replace
+
+from stele.client import BlockingLedger, Forbidden, IndexInfo, TableInfo, Whoami
+from stele.query.postgres.identity import MAXIMA, Identity, has_identity, identity_of
+from stele.query.postgres.key_names import ACTIONS, key_name, noted_actions, noted_names
+from stele.query.postgres.quoting import quote_ident
+from stele.query.postgres.types import of_field
+from stele.query.syntax.declarations import definitions_of, reference_text
+from stele.query.syntax.schema import CreateIndex, path_of, quoted, quoted_path
+from stele.rules.declaration import Declaration, Field, Reference, field_text
+
+_Text = tuple[bool, str]
+"""Whether a text is in PostgreSQL's dialect, and the text."""
+
+_SERIALS = {MAXIMA["int2"]: "smallserial", MAXIMA["int4"]: "serial", MAXIMA["int8"]: "bigserial"}
+
+
+def omissions(ledger: BlockingLedger, sender: Whoami, tables: Sequence[TableInfo]) -> Iterator[str]:
+    """What a script cannot express, and what the sender cannot see."""
+    if sender.access_control:
+        yield "grants (stele grant list)"
+        whole = [each.role for each in sender.grants if not each.table and each.ledger in (None, ledger.name)]
+        if not set(whole) - {"backup"}:
+            yield f"any tables that the roles of {sender.principal!r} do not show"
+    for table in tables:
+        if has_identity(table.declaration):
+            yield f"the positions of the counters of {table.name}"
+        for index in table.indexes:
+            if index.state == "failed":
+                yield f"the failed index {index.name} of {table.name}"
+        try:
+            rules = ledger.retention(table.name, verify=False)
+            if rules.keep_days is not None or rules.erase_after_days is not None:
+                yield f"the retention of {table.name} (stele retention)"
+            if rules.holds:
+                yield f"the holds on {table.name} (stele hold)"
+            if ledger.approval_rules(table.name, verify=False).rules:
+                yield f"the approval rules of {table.name} (stele approval)"
+        except Forbidden:
+            yield f"any retention, holds and approval rules of {table.name}, which your roles do not show"
+
+
+def script_of(tables: Sequence[TableInfo]) -> Iterator[str]:
+    """References follow all tables, because they may form cycles."""
+    was_postgres = False
+    for part in (_creation, _references, _indexes):
+        for table in tables:
+            for is_postgres, text in part(table, table.declaration or Declaration()):
+                if is_postgres != was_postgres:
+                    yield f"\\dialect {'postgres' if is_postgres else 'partiql'}\n"
+                was_postgres = is_postgres
+                yield f"{text};\n"
+
+
+def index_text(table: str, index: IndexInfo | CreateIndex) -> str:
+    kind = "UNIQUE " * index.unique + "PROVABLE " * index.provable
+    fields = ", ".join(map(quoted_path, index.fields))
+    summed = "" if index.sum is None else f" SUM ({quoted_path(index.sum)})"
+    return f"CREATE {kind}INDEX {quoted(index.name)} ON {quoted(table)} ({fields}){summed}"
+
+
+def _alter(table: TableInfo, is_postgres: bool, action: str) -> _Text:
+    return is_postgres, f"ALTER TABLE {(quote_ident if is_postgres else quoted)(table.name)} {action}"
+
+
+def _listed(names: Iterable[str]) -> str:
+    return ", ".join(map(quote_ident, names))
+
+
+def _needs_postgres(field: Field) -> bool:
+    return bool((field.items or field).subtype or field.note("type"))
+
+
+def _is_column(field: Field) -> bool:
+    """Whether PostgreSQL's dialect declares this very type."""
+    is_common = field.type in ("STRING", "FLOAT", "BOOL", "DECIMAL", "DATE", "TIMESTAMP")
+    return _needs_postgres(field) or (is_common and not field.mirrors)
+
+
+def _generated(identity: Identity) -> str:
+    when = "ALWAYS" if identity.kind == "always" else "BY DEFAULT"
+    bounds = f"MINVALUE {identity.least} MAXVALUE {identity.most}"
+    return f"GENERATED {when} AS IDENTITY (START {identity.start} INCREMENT {identity.step} {bounds})"
+
+
+def _field(field: Field, is_postgres: bool) -> tuple[str, list[str]]:
+    """A field's definition, and the actions of PostgreSQL's ALTER COLUMN that complete it."""
+    name, kind, identity = quote_ident(field.name), of_field(field), identity_of(field)
+    if identity is not None and identity.kind == "serial":
+        widened = [f"TYPE {kind}"] * (MAXIMA.get(kind.name) != identity.most)
+        return f"{name} {_SERIALS[identity.most]}", widened + ["DROP NOT NULL"] * (not field.not_null)
+    default = _generated(identity) if identity else field.plain_default and f"DEFAULT {field.plain_default}"
+    default += "\n" * ("--" in default)  # A stored default may end with a comment.
+    if is_postgres:
+        return f"{name} {kind}{' NOT NULL' * field.not_null} {default}".rstrip(" "), []
+    return field_text(field, quoted), [f"{'ADD' if identity else 'SET'} {default}"] * bool(default)
+
+
+def _creation(table: TableInfo, declared: Declaration) -> Iterator[_Text]:
+    has_columns = any(
+        _needs_postgres(each) or each.plain_default or each.note("key") for each in declared.fields
+    )
+    parts: list[_Text] = []
+    completions = []
+    for field in declared.fields:
+        is_column = has_columns and _is_column(field)
+        text, actions = _field(field, is_column)
+        parts.append((is_column, text))
+        completions += [
+            _alter(table, True, f"ALTER COLUMN {quote_ident(field.name)} {each}") for each in actions
+        ]
+    if has_columns and declared.primary_key:
+        name = key_name(table.name, declared)
+        named = "" if name == key_name(table.name, None) else f"CONSTRAINT {quote_ident(name)} "
+        parts.append((True, f"{named}PRIMARY KEY ({_listed(declared.primary_key)})"))
+    rest = replace(declared, references=(), primary_key=() if has_columns else declared.primary_key)
+    parts += [(False, each) for each in definitions_of(rest)[len(declared.fields) :]]
+
+    runs = [(dialect, [text for _, text in run]) for dialect, run in groupby(parts, lambda each: each[0])]
+    is_postgres, first = runs[0] if runs else (False, [])
+    text = f"CREATE TABLE {(quote_ident if is_postgres else quoted)(table.name)}"
+    if first:
+        text += " (\n    " + ",\n    ".join(first) + "\n)"
+    options = ["closed = TRUE"] * declared.closed + ["write_once = TRUE"] * (table.write_once_seq is not None)
+    yield is_postgres, f"{text} WITH ({', '.join(options)})" if options else text
+    for is_postgres, texts in runs[1:]:
+        yield _alter(table, is_postgres, ",\n    ".join(f"ADD {each}" for each in texts))
+    yield from completions
+
+
+def _references(table: TableInfo, declared: Declaration) -> Iterator[_Text]:
+    for reference in declared.references:
+        is_postgres, text = _reference(declared, reference)
+        yield _alter(table, is_postgres, f"ADD {text}")
+
+
+def _reference(declared: Declaration, reference: Reference) -> _Text:
+    options = ""
+    for codes in noted_actions(declared, reference.name):
+        options += f" ON UPDATE {ACTIONS[codes[0]]} ON DELETE {ACTIONS[codes[1]]}"
+    if reference.name in noted_names(declared, "deferred"):
+        options += " DEFERRABLE INITIALLY DEFERRED"
+    if not options:
+        return False, reference_text(declared, reference)
+    key = f"FOREIGN KEY ({_listed(path[0] for path in reference.fields)})"
+    return (
+        True,
+        f"CONSTRAINT {quote_ident(reference.name)} {key} REFERENCES {quote_ident(reference.table)}{options}",
+    )
+
+
+def _indexes(table: TableInfo, declared: Declaration) -> Iterator[_Text]:
+    for index in sorted(table.indexes, key=lambda each: each.name):
+        if index.state == "failed":
+            continue
+        if index.unique and not index.provable and index.name in noted_names(declared, "unique"):
+            columns = _listed(path_of(each)[0] for each in index.fields)
+            yield _alter(table, True, f"ADD CONSTRAINT {quote_ident(index.name)} UNIQUE ({columns})")
+        else:
+            yield False, index_text(table.name, index)

@@ -1,0 +1,275 @@
+"""`stele schema show` and `stele schema apply`."""
+
+# ruff: noqa: S608
+
+import asyncio
+import re
+from contextlib import suppress
+from itertools import count
+from random import Random
+
+import pytest
+
+from stele.cli.schema import deployment
+from stele.cli.schema.files import read_folder
+from stele.client import BlockingClient, Client, Put
+from stele.client.session import LedgerSession
+from tests.client.conftest import url_of
+from tests.query.generated_tables import generated_table
+
+pytestmark = pytest.mark.system
+
+POSTGRES, PARTIQL = "\\dialect postgres\n", "\\dialect partiql\n"
+
+
+@pytest.fixture(autouse=True)
+def impatient(monkeypatch):
+    monkeypatch.setattr(deployment, "QUIET_S", 0.01)
+    monkeypatch.setattr(deployment, "INDEX_POLL_S", 0.01)
+
+
+@pytest.fixture
+def client(single):
+    with BlockingClient(url_of(single)) as opened:
+        yield opened
+
+
+@pytest.fixture
+def books(client, ledger):
+    return client.ledger(ledger)
+
+
+@pytest.fixture
+def folder(tmp_path):
+    (tmp_path / "schema").mkdir()
+    return tmp_path / "schema"
+
+
+@pytest.fixture
+def apply(stele, ledger, folder):
+    def run(text, *options, name="1.sql", to=ledger, code=0):
+        (folder / name).write_bytes(text.encode())
+        done = stele("schema", "apply", to, folder, *options)
+        assert done.code == code, done.err
+        return done
+
+    return run
+
+
+def load(books, rows):
+    books.create_table("big", ["id INT PRIMARY KEY", "n INT CHECK (n < 9)"])
+    for start in range(0, rows, 550):
+        books.write(
+            [Put("big", str(each), {"id": each, "n": 0}) for each in range(rows)[start : start + 550]]
+        )
+
+
+def counts(books):
+    return dict(books.query("SELECT VALUE [n, COUNT(*)] FROM big GROUP BY n"))
+
+
+def schema_of(books):
+    return {
+        table.name: (
+            table.declaration,
+            table.write_once_seq is None,
+            sorted((each.name, each.fields, each.unique, each.provable, each.sum) for each in table.indexes),
+        )
+        for table in books.tables()
+    }
+
+
+MIXED = f"""{POSTGRES}CREATE TABLE "Or-der" (id serial PRIMARY KEY, b text, note text DEFAULT $$a;'b$$);
+ALTER TABLE "Or-der" ALTER id TYPE bigint;
+{PARTIQL}CREATE TABLE "select" (id STRING PRIMARY KEY, n INT);
+ALTER TABLE "Or-der" ADD o OBJECT<"x y" INT>, ADD FOREIGN KEY (b) REFERENCES "select";
+CREATE INDEX ON "Or-der" (o."x y"); CREATE PROVABLE INDEX ON "select" (id) SUM (n);
+{POSTGRES}ALTER TABLE "select" ALTER n SET DEFAULT 4, ADD a bigint REFERENCES "Or-der";
+"""
+
+
+@pytest.mark.parametrize("tables", [10, pytest.param(200, marks=pytest.mark.slow)])
+def test_a_shown_schema_is_applied_as_an_equal_schema(stele, apply, client, books, tables):
+    text = MIXED
+    for seed in range(tables):
+        table = generated_table(Random(seed), f"g{seed}", is_postgres=bool(seed % 2))
+        text += f"{POSTGRES if seed % 2 else PARTIQL}{table.statement};\n"
+    # The default name of an index is invalid if its column has a name like a/b.
+    apply(re.sub(r"(?<!_u\d) UNIQUE", lambda found: f" CONSTRAINT u{found.start()} UNIQUE", text))
+    shown = stele("schema", "show", books.name).out
+    copy = client.create_ledger(f"{books.name}-copy").name
+    apply(shown, to=copy)
+    copied = schema_of(client.ledger(copy))
+    for name, table in schema_of(books).items():
+        assert copied[name] == table
+    assert stele("schema", "show", copy).out == shown
+
+
+def test_show_names_what_it_leaves_out(stele, books):
+    books.set_retention("t", keep_days=1)
+    shown = stele("schema", "show", books.name)
+    assert "retention" in shown.out
+    assert "retention" in shown.err
+
+
+STEPS = f"""ALTER TABLE t ADD n INT, ADD CHECK (n > 0); ALTER TABLE t ADD CHECK (n < 5);
+UPDATE big SET n = n + 1;
+CREATE TABLE again; DROP TABLE again;
+{POSTGRES}CREATE TABLE again (n int UNIQUE);
+BEGIN; INSERT INTO again VALUES (1);
+{PARTIQL}INSERT INTO t VALUE {{'n': 1}}; COMMIT;
+CREATE INDEX i ON t (n); DROP INDEX i ON t;
+"""
+
+
+async def deploy(single, ledger, folder):
+    async with Client(url_of(single)) as client:
+        return [
+            each async for each in deployment.Deployment(client.ledger(ledger)).apply(read_folder(folder))
+        ]
+
+
+def check_steps_ran_once(books, rows):
+    assert counts(books) == {1: rows}
+    assert len(books.table("t").declaration.checks) == 2
+    assert books.query("SELECT VALUE n FROM t") == books.query("SELECT VALUE n FROM again") == [1]
+
+
+class Killed(BaseException):
+    pass
+
+
+@pytest.mark.parametrize("rows", [1_100, pytest.param(100_000, marks=pytest.mark.slow)])
+def test_a_run_is_killed_after_each_step(single, books, folder, monkeypatch, rows):
+    load(books, rows)
+    (folder / "1.sql").write_text(STEPS)
+    call, seen = LedgerSession.call, set()
+
+    async def dying(session, request):
+        answer = await call(session, request)
+        if request.path.endswith("/commit") or b"; -- " in (request.body or b""):
+            record = (await asyncio.to_thread(books.get, "stele_schema", "1")).data
+            step = record["done"], record["begun"] and str(record["begun"]["after_key"])
+            if (step := (step, (request.body or b"")[:30])) not in seen:
+                seen.add(step)
+                raise Killed
+        return answer
+
+    monkeypatch.setattr(LedgerSession, "call", dying)
+    for _ in range(1_000):
+        with suppress(Killed):
+            asyncio.run(deploy(single, books.name, folder))
+            break
+    assert len(seen) > 28 + rows // deployment.BATCH_DOCUMENTS_MAX
+    check_steps_ran_once(books, rows)
+
+
+@pytest.mark.parametrize("held", [b"DROP TABLE", b"n < 5", b"stele_batch_key"])
+def test_a_paused_run_repeats_nothing(single, books, folder, monkeypatch, held):
+    rows = 1_100 if b"batch" in held else 3
+    load(books, rows)
+    (folder / "1.sql").write_text(STEPS)
+    call, pauses = LedgerSession.call, count()
+
+    async def pausing(session, request):
+        if held in (request.body or b"") and next(pauses) == 0:
+            await asyncio.to_thread(lambda: asyncio.run(deploy(single, books.name, folder)))
+        return await call(session, request)
+
+    monkeypatch.setattr(LedgerSession, "call", pausing)
+    asyncio.run(deploy(single, books.name, folder))
+    assert next(pauses) > 1
+    check_steps_ran_once(books, rows)
+
+
+def test_concurrent_runs_lose_no_write_of_the_application(single, books, folder, monkeypatch):
+    monkeypatch.setattr(deployment, "QUIET_S", 0.2)
+    load(books, 1_100)
+    (folder / "1.sql").write_text(STEPS)
+
+    def write():
+        for key in range(0, 1_100, 20):
+            books.update("big", str(key), set={"seen": 1})
+
+    async def together():
+        await asyncio.gather(
+            asyncio.to_thread(write), *[deploy(single, books.name, folder) for _ in range(3)]
+        )
+
+    asyncio.run(together())
+    check_steps_ran_once(books, 1_100)
+    assert books.query("SELECT VALUE SUM(seen) FROM big") == [55]
+
+
+def test_only_unapplied_statements_can_change(apply, books, folder):
+    first = "INSERT INTO t VALUE {'n': 1};\n"
+    for _ in range(2):
+        apply(first + "CREATE TABLE t", name="9.sql", code=4)
+    apply(first.replace("1", "2") + "CREATE TABLE u", name="9.sql", code=4)
+    (folder / "10.sql").write_text("DROP TABLE u")
+    apply(first + "CREATE TABLE u", name="9.sql")
+    apply("\ufeff" + first.replace("\n", "\r\n") + "CREATE TABLE u", name="9.sql")
+    apply(first, name="8.sql", code=4)
+    (folder / "8.sql").unlink()
+    apply(first + "CREATE TABLE u;" + first, name="9.sql", code=4)
+    (folder / "9.sql").unlink()
+    apply(first, name="11.sql", code=4)
+    assert books.query("SELECT VALUE n FROM t") == [1]
+
+
+def test_a_wrong_folder_runs_nothing(stele, apply, books, folder):
+    size = books.info().size
+    assert stele("schema", "apply", books.name, folder).code == 1
+    (folder / "0.sql").write_text("CREATE TABLE u")
+    for name in ("00_twin.sql", "tables.sql", "1.1_more.sql"):
+        apply("SELECT 1", name=name, code=1)
+        (folder / name).unlink()
+    for text in (
+        "",
+        "BEGIN",
+        "COMMIT",
+        "BEGIN; DROP TABLE t; COMMIT",
+        "\\quit",
+        "UPDATE t SET",
+        "CREATE TABLE v (a int",
+        "ALTER TABLE u ADD a int,, b",
+        "CREATE INDEX ON u (a",
+    ):
+        apply(text, code=1)
+        apply(text and POSTGRES + text, code=1)
+    assert books.info().size == size
+
+
+def test_batches_keep_the_meaning_of_a_statement(apply, books):
+    load(books, 1_100)
+    for rest in ("n = (SELECT MAX(b.n) + 1 FROM big b)", "n = 1 LIMIT 1050", "n = 1, seen = UTCNOW()"):
+        assert "batches" in apply(f"UPDATE big SET {rest}", code=1).err
+    apply(f"{POSTGRES}UPDATE big AS b SET n = n + 1 WHERE id > 9 OR b.id = 0 -- most\n RETURNING id")
+    assert counts(books) == {0: 9, 1: 1_091}
+    apply("DELETE FROM big b BY k WHERE k <> '5'", name="2.sql")
+    assert counts(books) == {0: 1}
+
+
+def test_a_half_done_fill_is_corrected_only_on_request(apply, books):
+    load(books, 1_100)
+    books.update("big", "999", set={"n": 8})
+    apply("UPDATE big SET n = n + 1", code=1)
+    apply("UPDATE big SET n = n + 1 WHERE n < 8", code=4)
+    apply("UPDATE big SET n = n + 1 WHERE n < 8", "--continue-fill")
+    assert counts(books) == {1: 1_099, 8: 1}
+
+
+def test_a_failed_index_is_built_after_a_repair(apply, books):
+    load(books, 2)
+    apply("CREATE UNIQUE INDEX ON big (n)", code=4)
+    books.delete("big", "0")
+    apply("CREATE UNIQUE INDEX ON big (n)")
+    assert [each.state for each in books.indexes("big")] == ["ready"]
+    apply("DROP INDEX IF EXISTS by_n ON big;" * 2, name="2.sql")
+    assert not books.indexes("big")
+
+
+@pytest.mark.parametrize("dialect", [PARTIQL, POSTGRES])
+def test_a_repeated_check_warns(apply, books, dialect):
+    load(books, 0)
+    assert "n_check" in apply(f"{dialect}ALTER TABLE big ADD CHECK (n < 9)").err
