@@ -12,7 +12,7 @@ from functools import cache
 from importlib import import_module
 from pathlib import Path
 from types import ModuleType
-from typing import Annotated, Any, Literal, get_origin
+from typing import Annotated, Any, Literal, cast, get_origin
 
 from docs.markup import code, link, prose, table
 
@@ -49,7 +49,7 @@ def export(package: ModuleType, name: str) -> Iterator[str]:
         yield from function(name, value)
     elif inspect.isclass(value) and is_ours(value):
         yield constructor(name, value)
-        yield prose(ast.get_docstring(source_of(value)))
+        yield prose(ast.get_docstring(source_of(cast(type, value))))
         yield from members(package, name, value)
     elif inspect.isclass(value):
         yield f"The class `{value.__module__}.{value.__name__}`."
