@@ -250,6 +250,14 @@ def test_batches_keep_the_meaning_of_a_statement(apply, books):
     assert counts(books) == {0: 1}
 
 
+def test_batches_may_compare_the_key_but_not_set_it(apply, books):
+    load(books, 1_100)
+    assert "primary key" in apply(f"{POSTGRES}UPDATE big SET (id, n) = (id + 5000, 1)", code=1).err
+    apply(f"{POSTGRES}UPDATE big SET n = CASE WHEN id = 3 THEN 1 ELSE 2 END")
+    apply("UPDATE big AS b SET n = n + 1 WHERE b.big IS NULL", name="2.sql")
+    assert counts(books) == {2: 1, 3: 1_099}
+
+
 def test_a_half_done_fill_is_corrected_only_on_request(apply, books):
     load(books, 1_100)
     books.update("big", "999", set={"n": 8})
@@ -257,6 +265,16 @@ def test_a_half_done_fill_is_corrected_only_on_request(apply, books):
     apply("UPDATE big SET n = n + 1 WHERE n < 8", code=4)
     apply("UPDATE big SET n = n + 1 WHERE n < 8", "--continue-fill")
     assert counts(books) == {1: 1_099, 8: 1}
+
+
+def test_a_fill_changes_a_row_whose_earlier_version_was_erased_meanwhile(apply, books):
+    load(books, 1_100)
+    wrong = books.update("big", "999", set={"n": 8})
+    apply("UPDATE big SET n = n + 1", code=1)
+    books.update("big", "999", set={"n": 0})
+    books.erase("big", "999", [wrong.version], reason="corrected")
+    apply("UPDATE big SET n = n + 1")
+    assert counts(books) == {1: 1_100}
 
 
 def test_a_failed_index_is_built_after_a_repair(apply, books):
@@ -273,3 +291,23 @@ def test_a_failed_index_is_built_after_a_repair(apply, books):
 def test_a_repeated_check_warns(apply, books, dialect):
     load(books, 0)
     assert "n_check" in apply(f"{dialect}ALTER TABLE big ADD CHECK (n < 9)").err
+
+
+def test_a_resumed_fill_takes_keys_with_quotes_and_leaves_out_later_rows(apply, books):
+    books.create_table("big", ["n INT CHECK (n < 9)"])
+    for name in ("d'Arc", "O'Neil"):
+        books.write([Put("big", f"{name}{each}", {"n": 0}) for each in range(550)])
+    books.put("big", "y", {"n": 8})
+    apply("UPDATE big SET n = n + 1", code=1)
+    books.put("big", "y", {"n": 0})
+    for _ in range(2):
+        books.put("big", "z", {"n": 5})
+    apply("UPDATE big SET n = n + 1")
+    assert counts(books) == {1: 1_101, 5: 1}
+
+
+def test_the_file_of_a_deleted_record_does_not_run_again(stele, apply, books, folder):
+    apply("INSERT INTO t VALUE {'n': 1}")
+    books.delete("stele_schema", "1")
+    assert stele("schema", "apply", books.name, folder).code != 0
+    assert books.query("SELECT VALUE n FROM t") == [1]

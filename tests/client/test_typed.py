@@ -136,6 +136,14 @@ def test_a_parameter_keeps_the_values_that_it_had_in_the_call():
     assert encode_json(parameters) == encode_json([STORED])
 
 
+def test_a_result_is_not_a_collection():
+    pandas = pytest.importorskip("pandas")
+    document = Document(key="a", version=0, seq=1, at=datetime.now(UTC), data={"amount": 1})
+    assert pandas.DataFrame([document], columns=["a"]).assign(b=document).shape == (1, 2)
+    with pytest.raises(TypeError):
+        _ = "amount" in document
+
+
 def test_operations_can_be_decoded():
     assert msgspec.json.decode(encode_json(Delete("t", KEY)), type=Delete) == Delete("t", str(KEY))
 

@@ -201,3 +201,19 @@ def test_macos_serves_a_folder_and_windows_refuses(books, system):
     environment = os.environ | imitating(system, books.parent)
     done = subprocess.run([sys.executable, "-c", program], env=environment, capture_output=True, text=True)
     assert done.stdout == "[42]\n" if system == "macos" else "FolderUnusable" in done.stderr, done.stderr
+
+
+def test_a_given_policy_replaces_that_of_the_folder(books):
+    other = books.with_name("other")
+    write(books)
+    stele.open(other, name="books").close()
+    assert command("policy", "make", "books", "-o", "other.policy", "--local", other).code == 0
+    with pytest.raises(VerificationFailed):
+        read(books, trust=stele.client.TrustPolicy.parse(Path("other.policy").read_text()))
+
+
+def test_an_existing_folder_becomes_private(books):
+    books.mkdir()
+    books.chmod(0o755)
+    write(books)
+    assert books.stat().st_mode & 0o777 == 0o700

@@ -4,12 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import cache
-from typing import Any
+from typing import Any, ClassVar
 
 import msgspec
 
 
 class Result(msgspec.Struct, frozen=True):
+    ndim: ClassVar[int] = 0
+    """pandas treats an iterable as a list, unless it has no dimensions."""
+
+    __contains__: ClassVar[None] = None
+    """`"amount" in document` must raise TypeError. With only `__iter__`, it would always be False."""
+
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         """For `dict(result)`: JSON values, with decimals as text, because FastAPI would round them."""
         return iter(msgspec.json.decode(msgspec.json.encode(self)).items())

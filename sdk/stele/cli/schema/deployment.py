@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass
-from functools import partial
 from typing import Any
 
 import msgspec
@@ -23,7 +23,7 @@ from stele.cli.schema.files import Script
 from stele.cli.schema.fills import Fill
 from stele.cli.schema.printing import index_text
 from stele.cli.shell.script import Step
-from stele.client import Conflict, Gone, Ledger, NotFound, SteleError, Transaction, VersionMismatch
+from stele.client import Conflict, Document, Gone, Ledger, NotFound, SteleError, Transaction, VersionMismatch
 from stele.client.queries.postgres import Statement
 from stele.query.postgres.key_names import noted_names
 from stele.query.postgres.schema_steps import Redeclare
@@ -218,8 +218,7 @@ class _FileRun:
             raise Conflict(f"the statement began on table {begun.table_id}, and must end on that table")
         complain(f"{self._deployment.place}: changing {fill.table.name} in batches")
         size = BATCH_DOCUMENTS_MAX
-        scan = partial(self._ledger.scan, fill.table.name, as_of_seq=begun.seq)
-        while batch := [each async for each in scan(after=begun.after_key, limit=size)]:
+        while batch := await self._next_batch(fill.table.name, begun, size):
             advanced = replace(begun, after_key=batch[-1].key)
             record = replace(self._record, begun=advanced)
             if len(batch) == 1:
@@ -229,6 +228,24 @@ class _FileRun:
                 continue
             begun, size = advanced, min(size + 1 + size // 8, BATCH_DOCUMENTS_MAX)
         await self._commit(following)
+
+    async def _next_batch(self, table: str, begun: Begun, size: int) -> list[Document]:
+        """This scans the present, because a scan of the past omits rows whose earlier version is erased."""
+        batch: list[Document] = []
+        async with aclosing(self._ledger.scan(table, after=begun.after_key)) as documents:
+            async for each in documents:
+                if each.seq <= begun.seq or (each.version and await self._existed(table, each.key, begun)):
+                    batch.append(each)
+                if len(batch) == size:
+                    break
+        return batch
+
+    async def _existed(self, table: str, key: str, begun: Begun) -> bool:
+        try:
+            await self._ledger.get(table, key, as_of_seq=begun.seq, verify=False)
+        except NotFound as error:
+            return error.slug == "erased"
+        return True
 
     # Definitions.
 

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import accumulate, pairwise
+from itertools import accumulate
+from typing import cast
 
 from stele.cli.schema.effects import Tables, table_called
 from stele.cli.shell.script import Step
 from stele.client import Document, Invalid
 from stele.query.postgres import tokens as postgres
 from stele.query.postgres.quoting import quote_ident
+from stele.query.postgres.statement import parse
+from stele.query.postgres.write_parser import Update
 from stele.query.syntax.schema import quoted
 from stele.query.syntax.tokens import tokenize
 from stele.query.values.names import words
@@ -37,9 +40,10 @@ class Fill:
         if (table := table_called(tables, name.value)) is None:
             raise _refusal(f"there is no table {name.value!r}")
         self.table = table
-        for each, following in pairwise(rest):
+        for before, each, following in zip([name, *rest], rest, rest[1:], strict=False):
             is_table = each.kind in ("name", "quoted") and each.value.lower() == name.value.lower()
-            if is_table and following.word not in (".", "="):
+            is_field = before.word == "." and not step.is_postgres  # PostgreSQL has public.t.
+            if is_table and not is_field and following.word not in (".", "="):
                 raise _refusal("it reads its own table, which earlier batches would change")
             if each.word in _CLOCKS or (each.word in _CHANGING_CALLS and following.word == "("):
                 raise _refusal(f"{each.value} would differ between batches, so write a constant")
@@ -58,8 +62,8 @@ class Fill:
         self._column = ""
         if step.is_postgres:
             key = table.declaration.primary_key if table.declaration else ()
-            edits = [each for each in rest if each.at < where]
-            if len(key) != 1 or any(a.value in key and b.word == "=" for a, b in pairwise(edits)):
+            assignments = cast("Update", parse(step.text)).assignments
+            if len(key) != 1 or any(column.text in key for column, _ in assignments):
                 raise _refusal("this dialect needs an unchanged primary key of one column, so use PartiQL")
             self._column = key[0]
             self._key = f"{quote_ident([name, *rest][behind].value)}.{quote_ident(self._column)}"
