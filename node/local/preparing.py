@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import secrets
 import subprocess
 from pathlib import Path
 
@@ -11,6 +10,7 @@ import msgspec
 
 from node.trust.keys.signing_keys import create_log_key
 from stele.common.files import write_private
+from stele.local import new_cluster_name
 from stele.local.folder import IDENTITY, KEYS, Identity, read_identity
 from stele.wire.errors import FolderUnusable
 from storage import directory
@@ -40,6 +40,7 @@ def prepare(folder: int, new_ledger: str, convert: bool) -> Identity:
     if identity is None:
         identity = read_identity(folder, _UNFINISHED) or _begin(new_ledger)
         KEYS.mkdir(exist_ok=True)
+        (KEYS / ".gitignore").write_bytes(b"*\n")
         if not LOG_KEY.exists():
             create_log_key(LOG_KEY)
     elif not (directory.holds_database(HERE) and Path(directory.STORE, "CURRENT").exists()):
@@ -68,7 +69,7 @@ def _begin(new_ledger: str) -> Identity:
     if found := sorted(each for each in os.listdir() if not each.startswith((".", "lost+found"))):
         raise FolderUnusable(f"it has other files, such as {found[0]}; name a new or empty folder")
     HERE.chmod(0o700)
-    identity = Identity(f"local-{secrets.token_hex(6)}", new_ledger)
+    identity = Identity(new_cluster_name(), new_ledger)
     write_private(_UNFINISHED, msgspec.json.encode(identity))
     return identity
 

@@ -311,3 +311,9 @@ def test_the_file_of_a_deleted_record_does_not_run_again(stele, apply, books, fo
     books.delete("stele_schema", "1")
     assert stele("schema", "apply", books.name, folder).code != 0
     assert books.query("SELECT VALUE n FROM t") == [1]
+
+
+def test_a_default_that_reads_the_clock_does_not_run_in_batches(apply, books):
+    load(books, 1100)
+    added = f"{POSTGRES}ALTER TABLE big ADD at timestamptz; ALTER TABLE big ALTER at SET DEFAULT now();"
+    assert "DEFAULT would differ" in apply(f"{added} UPDATE big SET at = DEFAULT;", code=1).err

@@ -2,6 +2,8 @@
 
 import asyncio
 import os
+import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -217,3 +219,15 @@ def test_an_existing_folder_becomes_private(books):
     books.chmod(0o755)
     write(books)
     assert books.stat().st_mode & 0o777 == 0o700
+
+
+def test_the_advice_for_a_folder_that_was_created_again_works(books):
+    receipt = "receipt", "get", "books", "fees", "a", "--local", books, "-o", "a.json"
+    write(books)
+    assert command(*receipt).code == 0
+    shutil.rmtree(books)
+    write(books)
+    failed = command(*receipt)
+    assert failed.code == 6
+    assert command(*shlex.split(re.search("`stele (checkpoint .*?)`", failed.err)[1])).code == 0
+    assert command(*receipt).code == 0

@@ -9,3 +9,13 @@ Invariants:
   exclusive lock on that file, so a new user never reaches a node that is about to end.
 - The identity file appears only after the store is complete. A folder with it never begins empty.
 """
+
+import os
+import re
+
+is_folders_cluster = re.compile("local-[0-9a-f]{12}").fullmatch
+
+
+def new_cluster_name() -> str:
+    """The name that stands for the cluster in a new folder's checkpoints."""
+    return f"local-{os.urandom(6).hex()}"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import site
 import socket
 import subprocess
 from collections.abc import Iterator
@@ -122,6 +123,9 @@ def _launch(folder: int, report: socket.socket, *arguments: str) -> subprocess.P
     # The node serves other programs too, so this program's service manager and tracing are not for it.
     environment = {k: v for k, v in os.environ.items() if not k.startswith(("OTEL_", "NOTIFY_SOCKET"))}
     places = [Path(each).absolute() for each in environment.get("PYTHONPATH", "").split(os.pathsep) if each]
+    own = Path(__file__).parents[2]
+    if str(own) not in (*site.getsitepackages(), site.getusersitepackages()):
+        places.append(own)  # The program may have added it to sys.path.
     environment["PYTHONPATH"] = os.pathsep.join(str(each) for each in places if not _hides_server(each))
     return subprocess.Popen(  # noqa: S603
         module_command("stele.local.launcher", str(folder), *arguments),

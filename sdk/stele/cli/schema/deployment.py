@@ -87,7 +87,10 @@ class Deployment:
         records = {each.key: _record_of(each.data) async for each in self.ledger.scan(RECORDS)}
         if missing := records.keys() - {each.key for each in scripts}:
             names = ", ".join(sorted(records[key].file for key in missing))
-            raise Conflict(f"the ledger has run files that the folder lacks: {names}")
+            raise Conflict(
+                f"the ledger has run files that the folder lacks: {names}. Restore them; "
+                "to give up a failed file, delete only its unapplied statements"
+            )
         last = max(map(int, records), default=0)
         for script in scripts:
             if script.key in records:

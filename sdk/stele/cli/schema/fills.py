@@ -8,7 +8,7 @@ from typing import cast
 
 from stele.cli.schema.effects import Tables, table_called
 from stele.cli.shell.script import Step
-from stele.client import Document, Invalid
+from stele.client import Document, Invalid, TableInfo
 from stele.query.postgres import tokens as postgres
 from stele.query.postgres.quoting import quote_ident
 from stele.query.postgres.statement import parse
@@ -26,6 +26,12 @@ def _refusal(reason: str) -> Invalid:
     return Invalid(f"the statement is too large for one transaction, and cannot run in batches: {reason}")
 
 
+def _has_clock_default(table: TableInfo) -> bool:
+    fields = table.declaration.fields if table.declaration else ()
+    used = {token.word for each in fields for token in postgres.tokenize(each.default or "")}
+    return bool(used & (_CLOCKS | _CHANGING_CALLS))
+
+
 class Fill:
     """A statement that changes each row independently. Creating it raises Invalid for any other."""
 
@@ -40,12 +46,13 @@ class Fill:
         if (table := table_called(tables, name.value)) is None:
             raise _refusal(f"there is no table {name.value!r}")
         self.table = table
+        clocks = _CLOCKS | ({"DEFAULT"} if _has_clock_default(table) else set())
         for before, each, following in zip([name, *rest], rest, rest[1:], strict=False):
             is_table = each.kind in ("name", "quoted") and each.value.lower() == name.value.lower()
             is_field = before.word == "." and not step.is_postgres  # PostgreSQL has public.t.
             if is_table and not is_field and following.word not in (".", "="):
                 raise _refusal("it reads its own table, which earlier batches would change")
-            if each.word in _CLOCKS or (each.word in _CHANGING_CALLS and following.word == "("):
+            if each.word in clocks or (each.word in _CHANGING_CALLS and following.word == "("):
                 raise _refusal(f"{each.value} would differ between batches, so write a constant")
 
         depths = accumulate((each.word == "(") - (each.word == ")") for each in rest)

@@ -15,6 +15,7 @@ from stele.client.errors import NotFound, NotTrusted, Rollback, ServerFailed, Sp
 from stele.client.trust.majority import AWAITED_MAJORITY
 from stele.client.trust.memory import CheckpointMemory, Remembered
 from stele.common.text import NotText, restored
+from stele.local import is_folders_cluster
 from stele.verify.approvals import RequiredSigners
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint
 from stele.verify.errors import VerificationError
@@ -278,6 +279,15 @@ class Guard:
         """Raise VerificationFailed for a checkpoint of another ledger with this name."""
         shown = note.partition("\n")[0]
         found = Origin.parse(shown)
+        clusters = {cluster_of(shown), cluster_of(self.origin)}
+        if len(clusters) == 2 and all(map(is_folders_cluster, clusters)):
+            raise VerificationFailed(
+                f"the checkpoint is of {shown}, and this client trusts {self.origin}: it is another folder's, "
+                f"or the folder was deleted and created again. {forget_hint(found.ledger, self.verifier_key)}, "
+                "and make its policy again",
+                remembered=None if (newest := self.newest()) is None else newest.note,
+                seen=note,
+            )
         if not found.has_name_of(Origin.parse(self.origin)):
             return
         known = self.newest()
