@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import subprocess
 from pathlib import Path
 
@@ -23,6 +24,9 @@ COSIGNER_KEY = KEYS / "cosigner-key.pem"
 _UNFINISHED = Path(".creating.json")
 """The identity until the store is complete. No write is acknowledged while it exists."""
 
+_HARMLESS = (_UNFINISHED.name, ".DS_Store", ".gitignore", ".gitkeep", ".keep", "lost+found")
+"""What a new folder may already contain."""
+
 _MOUNTS = Path("/proc/self/mountinfo")
 _NETWORK_TYPES = frozenset(
     "9p afs beegfs ceph cifs drvfs fakeowner fuse gpfs lustre nfs nfs4 smb3 smbfs vboxsf virtiofs".split()  # noqa: SIM905
@@ -40,13 +44,16 @@ def prepare(folder: int, new_ledger: str, convert: bool) -> Identity:
     if identity is None:
         identity = read_identity(folder, _UNFINISHED) or _begin(new_ledger)
         KEYS.mkdir(exist_ok=True)
-        (KEYS / ".gitignore").write_bytes(b"*\n")
+        with open(".gitignore", "ab") as ignored:  # Git would publish the keys, and replace open files.
+            ignored.write(b"\n*\n")
         if not LOG_KEY.exists():
             create_log_key(LOG_KEY)
     elif not (directory.holds_database(HERE) and Path(directory.STORE, "CURRENT").exists()):
         raise FolderUnusable(
             f"its database, {directory.STORE}/, is missing or incomplete; put it back, or restore a backup"
         )
+    elif any(each.stat().st_mode & 0o077 for each in (LOG_KEY, COSIGNER_KEY)):
+        raise FolderUnusable(f"its keys are not private; run chmod -R go-rwx {shlex.quote(os.getcwd())}")
     elif not convert and has_previous_format(Path(directory.STORE)):
         raise FolderUnusable(
             "an earlier release wrote it, and could not open it after a conversion. Use that release, or "
@@ -66,7 +73,7 @@ def finish(identity: Identity, policy: str) -> None:
 def _begin(new_ledger: str) -> Identity:
     if directory.holds_database(HERE) or not new_ledger:
         raise FolderUnusable(f"{IDENTITY} is missing; add your copy of {KEYS}/ to the folder")
-    if found := sorted(each for each in os.listdir() if not each.startswith((".", "lost+found"))):
+    if found := sorted(each for each in os.listdir() if not each.startswith(_HARMLESS)):
         raise FolderUnusable(f"it has other files, such as {found[0]}; name a new or empty folder")
     HERE.chmod(0o700)
     identity = Identity(new_cluster_name(), new_ledger)

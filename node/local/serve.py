@@ -35,8 +35,9 @@ WATCH_INTERVAL_S = 0.1
 LOG_SIZE_BYTES_MAX = 1 << 20
 
 _NODE_ID = "local"
-_STORE_LOCK = Path(directory.STORE, "LOCK")
-"""RocksDB keeps this file open, so no other file can get its inode."""
+_OPEN_FILES = (f"{directory.STORE}/LOCK", directory.SYNCED)
+"""The store keeps these files open, so no other file can get their inodes. The mark changes with each write,
+so a program that replaces only changed files, as git and rsync do, replaces it too."""
 
 _log = structlog.get_logger("node")
 
@@ -62,7 +63,7 @@ class LocalNode(Node):
         self._identity = identity
         self._on_ready = on_ready
         self._socket = socket_path(folder)
-        self._store_inode = 0
+        self._inodes: list[int] = []
         self._used_s = 0.0
 
     async def _bind(self) -> list[socket.socket]:
@@ -81,7 +82,7 @@ class LocalNode(Node):
         self._on_ready()
 
     def _new_listener(self) -> socket.socket:
-        self._store_inode, self._used_s = _STORE_LOCK.stat().st_ino, time.monotonic()
+        self._inodes, self._used_s = _inodes(), time.monotonic()
         Path(USERS).touch()
         self._socket.unlink(missing_ok=True)
         listener = socket.socket(socket.AF_UNIX)
@@ -113,7 +114,7 @@ class LocalNode(Node):
     def _check_store(self) -> None:
         """Stop at once if the store is gone: RocksDB would go on writing to deleted files."""
         try:
-            is_there = _STORE_LOCK.stat().st_ino == self._store_inode
+            is_there = _inodes() == self._inodes
         except FileNotFoundError:
             is_there = False
         if not is_there:
@@ -138,6 +139,10 @@ class LocalNode(Node):
             if is_erasing:
                 _log.error("an erasure is unfinished; it continues when the folder is opened again")
         os.close(lock)
+
+
+def _inodes() -> list[int]:
+    return [os.stat(each).st_ino for each in _OPEN_FILES]
 
 
 def serve(folder: int, new_ledger: str, convert: bool, on_ready: Callable[[], None]) -> None:

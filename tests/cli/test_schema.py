@@ -221,7 +221,7 @@ def test_a_wrong_folder_runs_nothing(stele, apply, books, folder):
     size = books.info().size
     assert stele("schema", "apply", books.name, folder).code == 1
     (folder / "0.sql").write_text("CREATE TABLE u")
-    for name in ("00_twin.sql", "tables.sql", "1.1_more.sql"):
+    for name in ("00_twin.sql", "tables.sql", "1.1_more.sql", "2_users.down.sql"):
         apply("SELECT 1", name=name, code=1)
         (folder / name).unlink()
     for text in (
@@ -231,12 +231,17 @@ def test_a_wrong_folder_runs_nothing(stele, apply, books, folder):
         "BEGIN; DROP TABLE t; COMMIT",
         "\\quit",
         "UPDATE t SET",
+        "-- migrate:up\nSELECT 1;\n-- migrate:down\nDROP TABLE u;",
+        "SELECT 1;\r\n-- +goose Down\r\nDROP TABLE u;",
+        "SELECT 1;\r\n-- Down Migration\r\nDROP TABLE u;",
         "CREATE TABLE v (a int",
         "ALTER TABLE u ADD a int,, b",
         "CREATE INDEX ON u (a",
     ):
         apply(text, code=1)
         apply(text and POSTGRES + text, code=1)
+    (folder / "2_more").mkdir()
+    apply("SELECT 1", code=1)
     assert books.info().size == size
 
 
@@ -316,4 +321,5 @@ def test_the_file_of_a_deleted_record_does_not_run_again(stele, apply, books, fo
 def test_a_default_that_reads_the_clock_does_not_run_in_batches(apply, books):
     load(books, 1100)
     added = f"{POSTGRES}ALTER TABLE big ADD at timestamptz; ALTER TABLE big ALTER at SET DEFAULT now();"
-    assert "DEFAULT would differ" in apply(f"{added} UPDATE big SET at = DEFAULT;", code=1).err
+    apply(f"{added} UPDATE big SET at = DEFAULT;", code=1)
+    apply(f"{added} UPDATE big SET at = '2026-01-01Z';")

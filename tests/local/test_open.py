@@ -231,3 +231,25 @@ def test_the_advice_for_a_folder_that_was_created_again_works(books):
     assert failed.code == 6
     assert command(*shlex.split(re.search("`stele (checkpoint .*?)`", failed.err)[1])).code == 0
     assert command(*receipt).code == 0
+
+
+def test_a_write_survives_files_that_were_replaced_under_the_node(books):
+    with stele.open(books) as ledger:
+        write(books)
+        for each in [*books.glob("store/*.log"), books / "synced"]:
+            os.replace(shutil.copy(each, "copy"), each)
+        ledger.put("fees", "after", {})
+    end_node(books)
+    assert read(books, "after").proof
+
+
+def test_git_ignores_the_folder_and_the_advice_for_readable_keys_works(books):
+    write(books)
+    end_node(books)
+    subprocess.run(["git", "init", "-q"], check=True)
+    assert not subprocess.check_output(["git", "status", "--porcelain"])
+    subprocess.run(["chmod", "-R", "a+r", books], check=True)
+    with pytest.raises(FolderUnusable) as refused:
+        stele.open(books)
+    subprocess.run(shlex.split(str(refused.value).rpartition("; run ")[2]), check=True)
+    assert read(books).proof

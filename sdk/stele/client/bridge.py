@@ -17,7 +17,7 @@ import weakref
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterator
 from concurrent.futures import CancelledError, Future
 from functools import wraps
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, cast
+from typing import Any, Concatenate, Generic, NoReturn, ParamSpec, TypeVar, cast
 
 from stele.client.errors import OutcomeUnknown, SteleError
 from stele.client.limits import (
@@ -128,6 +128,9 @@ class LoopThread:
         self._running: _Running | None = None
         self._collected: weakref.finalize[[End], LoopThread] | None = None
         _threads.add(self)
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("a client or ledger cannot be pickled: open one in each worker process")
 
     def running(self) -> _Running:
         """The loop of this process. Raises SteleError when the client is closed."""

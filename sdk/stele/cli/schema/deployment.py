@@ -219,7 +219,7 @@ class _FileRun:
         begun = replace(begun or Begun("", seq, table_id=fill.table.id), hash=following.done_hash)
         if begun.table_id != fill.table.id:
             raise Conflict(f"the statement began on table {begun.table_id}, and must end on that table")
-        complain(f"{self._deployment.place}: changing {fill.table.name} in batches")
+        complain(f"{self._deployment.place}: changing {fill.table.name} in batches, each of which commits")
         size = BATCH_DOCUMENTS_MAX
         while batch := await self._next_batch(fill.table.name, begun, size):
             advanced = replace(begun, after_key=batch[-1].key)

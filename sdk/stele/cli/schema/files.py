@@ -20,6 +20,12 @@ from stele.query.syntax.parser import parse
 from stele.query.syntax.tokens import DEFINING, first_word
 
 _numbered = re.compile(r"([0-9]{1,20})(?:[-_ ].*)?\.sql", re.IGNORECASE).fullmatch
+_find_undo = re.compile(
+    r"^[ \t]*--+ *(migrate: *down|\+(goose|migrate) +down|!downs|// *@undo"
+    r"|down( +migration)? *$|create above /)",
+    re.IGNORECASE | re.MULTILINE,
+).search
+"""The comments with which dbmate, goose and similar tools begin the part that undoes a file."""
 
 
 class Script(NamedTuple):
@@ -42,9 +48,13 @@ def read_folder(folder: Path) -> list[Script]:
         if (named := _numbered(path.name)) is None:
             if path.suffix.lower() == ".sql":
                 raise InputError(f"{path}: the name must begin with a whole number, as in 001_accounts.sql")
+            if path.name[0].isdecimal() and path.is_dir():
+                raise InputError(f"{path} is a folder: move its statements into {path.name}.sql")
             if path.name[0].isdecimal() or path.is_dir():
                 complain(f"warning: skipping {path}, which is not a .sql file")
             continue
+        if path.stem.lower().endswith((".down", ".undo", ".rollback")):
+            raise InputError(f"{path} undoes another file, and would run like any other: remove it")
         if (number := int(named[1])) in found:
             raise InputError(f"{found[number].name} and {path.name} have the same number: renumber the newer")
         try:
@@ -60,6 +70,8 @@ def _script(number: int, path: Path) -> Script:
     text = restored(decode(path.read_bytes()))
     if not text.strip():
         raise InputError("the file is empty: write a statement or a comment")
+    if undo := _find_undo(text):
+        raise InputError(f"the statements after {undo[0].strip()!r} would run too: remove that part")
     units, hashes = [*_units(text)], [""]
     for unit in units:
         hashes.append(_sha256(json.dumps([hashes[-1], [(each.text, each.is_postgres) for each in unit]])))

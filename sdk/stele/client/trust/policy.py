@@ -282,9 +282,9 @@ class Guard:
         clusters = {cluster_of(shown), cluster_of(self.origin)}
         if len(clusters) == 2 and all(map(is_folders_cluster, clusters)):
             raise VerificationFailed(
-                f"the checkpoint is of {shown}, and this client trusts {self.origin}: it is another folder's, "
-                f"or the folder was deleted and created again. {forget_hint(found.ledger, self.verifier_key)}, "
-                "and make its policy again",
+                f"the checkpoint is of {shown}, and this client trusts {self.origin}: it is of another "
+                "folder, or the folder was deleted and created again. "
+                f"{forget_hint(found.ledger, self.verifier_key)}, and make its policy again",
                 remembered=None if (newest := self.newest()) is None else newest.note,
                 seen=note,
             )
