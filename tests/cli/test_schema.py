@@ -322,4 +322,4 @@ def test_a_default_that_reads_the_clock_does_not_run_in_batches(apply, books):
     load(books, 1100)
     added = f"{POSTGRES}ALTER TABLE big ADD at timestamptz; ALTER TABLE big ALTER at SET DEFAULT now();"
     apply(f"{added} UPDATE big SET at = DEFAULT;", code=1)
-    apply(f"{added} UPDATE big SET at = '2026-01-01Z';")
+    apply(f"{added} UPDATE big SET at = '2026-01-01 00:00:00+00';")
