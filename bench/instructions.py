@@ -13,7 +13,13 @@ from bench import limits
 from bench.connection import BenchmarkError
 from chaos.lab import builds
 
-CASES = ("put", "transfer", "select", "transfer in a batch", "transact", "put alone")
+SEALED = "verified get"
+"""The case that needs seals. It gets a node of its own, so that they add nothing to other cases."""
+
+CASES = (
+    *("put", "transfer", "get", SEALED, "select", "select columns", "select in PostgreSQL"),
+    *("transfer in a batch", "transact", "put alone"),
+)
 HANDLING, APPLY, CLIENT = "request handling", "apply", "client"
 LEADER = "leader"
 COLUMNS = (HANDLING, APPLY, LEADER, CLIENT)
@@ -47,6 +53,8 @@ def run(only: str, commit: str | None, folder: Path, report: Callable[[str], Non
 
 def counted(places: Sequence[Path], cases: Sequence[str], folder: Path) -> Counts:
     """Run the cases with the packages in `places`. Raises BenchmarkError if they fail."""
+    if SEALED in cases and (others := [each for each in cases if each != SEALED]):
+        return counted(places, others, folder) | counted(places, [SEALED], folder / "sealed")
     folder.mkdir()
     valgrind = ["valgrind", "--quiet", "--tool=callgrind", "--instr-atstart=no", "--dump-line=no"]
     valgrind += [f"--dump-before={MARK}", f"--callgrind-out-file={folder}/counts"]

@@ -23,19 +23,23 @@ from bench import bank_stele, limits, processes
 from bench.bank_load import Transfer, transfers
 from bench.connection import BenchmarkError
 from bench.documents import DOCUMENT, key
-from bench.instructions import APPLY, CLIENT, HANDLING
+from bench.instructions import APPLY, CLIENT, HANDLING, SEALED
 from consensus import limits as consensus_limits
 from node import limits as node_limits
 from node.app import Node, freeze_objects
 from node.config import Config
+from node.query import in_node
 from node.telemetry import configure_logging
 from node.trust.keys.signing_keys import create_log_key
-from stele.client import Client, Ledger
+from stele.client import Client, Ledger, TrustPolicy
+from stele.client.queries.postgres import Statement
 from storage.apply.machine import LedgerMachine
 
 T = TypeVar("T")
 _NEVER_S = 86_400.0
 _BODY_SIZE_BYTES_MAX = 1 << 20
+_BANK, _KEYED, _AUDITED = "bank", "keyed", "audited"
+_KEYED_ROWS = 100
 
 
 class Case(NamedTuple):
@@ -43,6 +47,7 @@ class Case(NamedTuple):
     callers: int = limits.BANK_CLIENTS
     operations_a_call: int = 1
     rounds: int = 2
+    ledger: str = _BANK
 
 
 def _without_conflicts() -> Iterator[Transfer]:
@@ -56,10 +61,24 @@ async def _put(ledger: Ledger, work: Iterator[Transfer]) -> None:
     await ledger.put("documents", key(next(work).payer), DOCUMENT)
 
 
+async def _select_columns(ledger: Ledger, work: Iterator[Transfer]) -> None:
+    (_,) = await ledger.query("SELECT id, balance FROM accounts WHERE id = ?", next(work).payer % _KEYED_ROWS)
+
+
+async def _select_in_postgres(ledger: Ledger, work: Iterator[Transfer]) -> None:
+    statement = Statement("SELECT * FROM accounts WHERE id = $1", [str(next(work).payer % _KEYED_ROWS)])
+    async for _ in ledger.postgres().run(statement):
+        pass
+
+
 CASES = {
     "put": Case(_put),
     "transfer": Case(bank_stele.FORMS["update"]),
+    "get": Case(bank_stele.FORMS["get"]),
+    SEALED: Case(bank_stele.FORMS["get"], ledger=_AUDITED),
     "select": Case(bank_stele.FORMS["select"]),
+    "select columns": Case(_select_columns, ledger=_KEYED),
+    "select in PostgreSQL": Case(_select_in_postgres, ledger=_KEYED),
     "transfer in a batch": Case(bank_stele.FORMS["write_many"], 1, limits.BANK_TRANSFERS_A_REQUEST, rounds=1),
     "transact": Case(bank_stele.FORMS["transact"], 8),
     "put alone": Case(_put, 1, rounds=4),
@@ -139,7 +158,7 @@ class Lockstep:
         LedgerMachine.apply = marked  # type: ignore[method-assign, assignment]
 
 
-async def _start(folder: Path, port: int) -> Node:
+async def _start(folder: Path, port: int, *, seals: bool = False) -> Node:
     create_log_key(folder / "log-key.pem")
     node = Node(
         Config(
@@ -149,7 +168,7 @@ async def _start(folder: Path, port: int) -> Node:
             http_port=port,
             raft_port=port + 1,
             insecure=True,
-            seal_interval_s=0,
+            seal_interval_s=node_limits.SEAL_INTERVAL_S if seals else 0,
             commit_delay_s=0,
             scrub_rows_per_s=0,
         )
@@ -158,16 +177,30 @@ async def _start(folder: Path, port: int) -> Node:
     return node
 
 
-async def _open(port: int) -> list[Ledger]:
-    clients = [Client(f"http://127.0.0.1:{port}") for _ in range(limits.BANK_CLIENTS)]
-    bank = await bank_stele.open_bank(clients[0], "bank")
+async def _open(port: int, name: str) -> list[Ledger]:
+    """Create a ledger, and return it once for each caller."""
+    trust = TrustPolicy.on_first_use() if name == _AUDITED else None
+    clients = [Client(f"http://127.0.0.1:{port}", trust=trust) for _ in range(limits.BANK_CLIENTS)]
+    await (_create_keyed if name == _KEYED else _create_bank)(clients[0], name)
+    return [each.ledger(name) for each in clients]
+
+
+async def _create_keyed(client: Client, name: str) -> None:
+    await client.create_ledger(name)
+    ledger = client.ledger(name)
+    await ledger.query("CREATE TABLE accounts (id INT PRIMARY KEY, balance DECIMAL(38, 2) NOT NULL)")
+    await ledger.query("INSERT INTO accounts ?", [{"id": each, "balance": 1} for each in range(_KEYED_ROWS)])
+
+
+async def _create_bank(client: Client, name: str) -> None:
+    bank = await bank_stele.open_bank(client, name)
     await bank.create_table("documents")
     await bank.query("SELECT * FROM accounts BY id WHERE id = ?", "0")
-    return [each.ledger(bank.name) for each in clients]
+    await bank.get("accounts", "0")
 
 
-async def _round(case: Case, ledgers: list[Ledger], work: Iterator[Transfer]) -> None:
-    await asyncio.gather(*[case.call(each, work) for each in ledgers[: case.callers]])
+async def _round(case: Case, ledgers: dict[str, list[Ledger]], work: Iterator[Transfer]) -> None:
+    await asyncio.gather(*[case.call(each, work) for each in ledgers[case.ledger][: case.callers]])
 
 
 def _instrument() -> None:
@@ -184,12 +217,14 @@ def _instrument() -> None:
 def main(folder: Path, names: list[str]) -> None:
     configure_logging("error", "n0")
     consensus_limits.SYNCED_AT_ONCE_S_MAX = math.inf  # Under valgrind, disks seem slow.
+    in_node.PLANNING_BURST_S = math.inf  # So does planning, which would leave statements to workers.
     # Large bodies are otherwise read by another process, which is not counted.
     node_limits.CANONICAL_AT_ONCE_SIZE_BYTES_MAX = _BODY_SIZE_BYTES_MAX
     both, port, work = Lockstep(), processes.free_ports(0, 1), _without_conflicts()
     both.mark_apply()
-    node = both.finish(both.node, _start(folder, port))
-    ledgers = both.finish(both.clients, _open(port))
+    node = both.finish(both.node, _start(folder, port, seals=SEALED in names))
+    needed = sorted({CASES[name].ledger for name in names})
+    ledgers = {each: both.finish(both.clients, _open(port, each)) for each in needed}
     both.node.stop_timers()
     both.clients.stop_timers()
     for name in names:  # Open connections, fill caches, and let the interpreter specialize the code.
