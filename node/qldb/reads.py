@@ -9,7 +9,7 @@ import msgspec
 
 from node.qldb.strand import Strand, Strands
 from node.query import qldb_blocks
-from node.query.reading import Page, Wanted
+from node.query.pages import DocumentRead, HoldIndex, Page, PastDeclaration, Wanted, WeighRanges
 from node.service.statement_reads import StatementReads, former_tables_of, provable_members, tables_of
 from stele.qldb.document import to_json
 from stele.qldb.ids import id_text
@@ -24,6 +24,8 @@ megabytes each."""
 
 _INDEX_STATES = {"building": "BUILDING", "failed": "FAILED"}
 
+_MayReadPast = DocumentRead | HoldIndex | WeighRanges | PastDeclaration
+
 
 @dataclass(kw_only=True)
 class DriverReads(StatementReads):
@@ -33,17 +35,16 @@ class DriverReads(StatementReads):
     """QLDB's blocks of the current page's revisions, by the number of our block."""
 
     async def page(self, wanted: Wanted) -> Page:
-        if wanted.past is not None:
+        if isinstance(wanted, _MayReadPast) and wanted.past is not None:
             if wanted.table == USER_TABLES:
                 if self.transaction is not None:
                     self.transaction.read_catalogue()
                 return Page([(each, to_json(table)) for each, table in self._user_tables()], None)
             self._strand = await self.strands.of(self.view.ledger)
             self._outlines = {}
-            rows = min(wanted.rows, QLDB_REVISIONS_AT_ONCE_MAX)
-            page = await super().page(
-                msgspec.structs.replace(wanted, table=self._table(wanted.table), rows=rows)
-            )
+            if isinstance(wanted, DocumentRead):
+                wanted = msgspec.structs.replace(wanted, rows=min(wanted.rows, QLDB_REVISIONS_AT_ONCE_MAX))
+            page = await super().page(msgspec.structs.replace(wanted, table=self._table(wanted.table)))
             return msgspec.structs.replace(page, outlines=self._outlines)
         return await super().page(wanted)
 
@@ -98,7 +99,9 @@ class DriverReads(StatementReads):
         }
         return {**shown, "message": index.detail} if index.state == "failed" else shown
 
-    def _committed(self, view: View, table: str, revisions: list[Revision], wanted: Wanted) -> list[Content]:
+    def _committed(
+        self, view: View, table: str, revisions: list[Revision], wanted: DocumentRead
+    ) -> list[Content]:
         return [(each.key, self._with_metadata(each)) for each in revisions]
 
     def _with_metadata(self, revision: Revision) -> bytes:

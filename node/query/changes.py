@@ -8,8 +8,8 @@ from typing import Literal
 
 import msgspec
 
-from node.query.pages import Page, Wanted
-from node.query.table_reader import TableReader
+from node.query.pages import Page, WalkChanges
+from node.query.table_reader import Link, Pager
 from stele.query.values.documents import read
 from stele.query.values.model import Value
 from stele.query.values.order import order_key
@@ -61,20 +61,16 @@ class Change(msgspec.Struct, frozen=True, array_like=True):
 _decode = msgspec.msgpack.Decoder(Change).decode
 
 
-class ChangeReader(TableReader):
-    """Reads pages that have the name of a table and a `Change` for each row."""
-
-    warn: Callable[[str], None]
-
-    def _decoded(self, wanted: Wanted, page: Page) -> Iterator[tuple[str, Value]]:
-        used = wanted.members or frozenset()
+def read_changes(wanted: WalkChanges, link: Link, warn: Callable[[str], None]) -> Iterator[tuple[str, Value]]:
+    """Read pages that have the name of a table and a `Change` for each row."""
+    for _, page in Pager(link).pages([wanted]):
         for warning in page.warnings:
-            self.warn(warning)
+            warn(warning)
         for table, encoded in page.documents:
             change = _decode(encoded)
-            if change.commit.is_context_erased and used & OF_CONTEXT:
-                self.warn(CONTEXT_ERASED)
-            yield change.key, _row(table, change, page, used)
+            if change.commit.is_context_erased and wanted.columns & OF_CONTEXT:
+                warn(CONTEXT_ERASED)
+            yield change.key, _row(table, change, page, wanted.columns)
 
 
 def _row(table: str, change: Change, page: Page, used: frozenset[str]) -> Value:

@@ -19,7 +19,7 @@ from node.query.changes import LEFT_OUT
 from node.query.codec import Codec, CodecName, codec
 from node.query.messages import Answer, Lacks, Postgres, Read, Refusal, Rows, StatementRequest, Write
 from node.query.missed import Missed
-from node.query.pages import ReadAhead
+from node.query.pages import CoverageWarnings, LagWarnings, ReadAhead, TakeNumbers
 from node.query.postgres import Described, check_repeatable_postgres, prepare_postgres, with_sqlstate
 from node.query.reading import IndexMissing, Page, ReadPages, Tables, Wanted, declaration_of
 from stele.format.errors import CanonicalError, InvalidName
@@ -305,7 +305,7 @@ def _with_coverage(
     found = [*warnings]
     for past in sources:
         if isinstance(past, JournalRange):
-            found += read_pages([Wanted(past.table, past=past, is_coverage=True)])[0].warnings
+            found += read_pages([CoverageWarnings(past.table, past)])[0].warnings
     is_counted = any(each.startswith(f"{LEFT_OUT}:") for each in found)
     return tuple(each for each in dict.fromkeys(found) if each != LEFT_OUT or not is_counted)
 
@@ -323,7 +323,7 @@ def _lag_warnings(ask: StatementRequest, sources: Iterable[Past], read_pages: Re
         # Replicas of 0.3.0 must sign the same warnings for AS OF TIME.
         is_asked = is_mirrored and (isinstance(past, JournalRange) or not ask.is_cosigned)
         if is_asked or moment.source_time_us is not None:
-            wanted = Wanted(past.table, past=past, is_lag=True, is_cosigned=ask.is_cosigned)
+            wanted = LagWarnings(past.table, past, is_cosigned=ask.is_cosigned)
             found.update(read_pages([wanted])[0].warnings)
     return sorted(found)
 
@@ -467,7 +467,7 @@ def _changed(
 
 
 def _numbers(read_pages: ReadPages, table: str, column: str, count: int) -> Sequence[int]:
-    return read_pages([Wanted(table, rows=count, numbered=column)])[0].numbers
+    return read_pages([TakeNumbers(table, column, count)])[0].numbers
 
 
 def _as_stored(tables: Sequence[Table], values: Codec, table: str, key: str | None, value: Value) -> Value:

@@ -7,9 +7,9 @@ from itertools import pairwise
 
 from msgspec.json import decode
 
-from node.query.pages import Page, Wanted
+from node.query.pages import DocumentRead, Page, Wanted
 from stele.query.missed import UNPARSED, Names, dotted_warning, spellings_in, unparsed_warning
-from stele.query.plan.past import History, JournalRange, Snapshot
+from stele.query.plan.past import History, Snapshot
 from stele.query.values.names import fold
 
 
@@ -21,6 +21,8 @@ class Missed:
         self._reported: set[Names] = set()
 
     def examine(self, wanted: Wanted, page: Page) -> None:
+        if not isinstance(wanted, DocumentRead):
+            return
         past, paths = wanted.past, self._paths
         of_revisions = isinstance(past, History) or (isinstance(past, Snapshot) and past.committed)
         if of_revisions:
@@ -28,7 +30,7 @@ class Missed:
         signs = {each: [*_signs(each)] for each in paths if "." in ".".join(each)}
         if isinstance(past, History):  # Erasures search in this way.
             signs |= {(name,): [b'"%b":' % name.encode()] for name in UNPARSED if (name,) not in paths}
-        if not signs or isinstance(past, JournalRange):
+        if not signs:
             return
         text = b"".join([payload for _, payload in page.documents])
         for path in signs:

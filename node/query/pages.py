@@ -1,4 +1,4 @@
-"""Requests of a statement for documents, and the node's responses."""
+"""Requests of a statement to the node, and the node's responses."""
 
 from __future__ import annotations
 
@@ -8,65 +8,162 @@ import msgspec
 
 from stele.format.limits import INTEGER_MAX
 from stele.query.plan.journal import Walk
-from stele.query.plan.past import Past
+from stele.query.plan.past import History, JournalRange, Past, Snapshot
 from stele.query.values.indexed import Contents
 from stele.rules.declaration import Declaration
 
+_Ranges = tuple[tuple[bytes, bytes], ...]
+"""The lower and upper bounds of ranges of an index (stele.format.index_keys)."""
 
-class Wanted(msgspec.Struct, frozen=True):
-    """A request for documents of a table.
 
-    Requests the document with `key`; or those after the key `after` whose keys begin with `prefix`; or those
-    in the range from `low` to `high` of an `index` (stele.format.index_keys), after the entry `place`. `past`
-    selects an earlier moment or revisions; in a history, `after` is the value from the previous page. `rows`
-    is the largest number of documents.
-
-    Five requests about an `index` return no documents. `is_survey` asks for its contents, for which the node
-    may read `rows` documents. `watched` are ranges to add to the transaction's read set. `is_hold` asks to
-    make it readable as of `past`. `totalled` are ranges whose count and sum it asks for; with
-    `group_fields`, for each value of so many first fields, in pages that continue if `place` is not empty.
-    `weighed` are ranges, the first from `place` on, of which it asks whether a scan costs less.
-
-    Revisions need only the `members` that a statement uses (node.query.revisions). With `key`, `version`
-    selects one revision of a history.
-
-    `is_declaration` asks only for the declaration of `past` (`declaration_of`). `is_target` asks only
-    whether a reference may name `key`. A scan with `field` leaves out documents that cannot have a field of
-    that name, and they do not count as read: the scan only decides what a name in the statement means.
-    """
-
+class _Request(msgspec.Struct, frozen=True, tag=True):
     table: str
+
+
+class _Read(_Request, frozen=True, kw_only=True):
+    """A request for at most `rows` documents. `past` selects an earlier moment, or revisions."""
+
+    past: Snapshot | History | None = None
+    rows: int = 1
+    members: frozenset[str] | None = None
+    """The members of revisions that the statement uses (node.query.revisions); None for all."""
+
+
+class ByKey(_Read, frozen=True):
+    """The document with `key`. In a history: one `version`, or the revisions behind a page's `after`."""
+
+    key: str
+    version: int | None = None
     after: str = ""
-    key: str | None = None
+
+
+class Scan(_Read, frozen=True):
+    """The documents behind a page's `after` whose keys begin with `prefix`."""
+
     prefix: str = ""
-    index: str | None = None
-    low: bytes = b""
-    high: bytes = b""
+    after: str = ""
+    field: str | None = None
+    """Leaves out documents that cannot have this field. Such a scan only decides what a name in the statement
+    means, so its documents do not count as read."""
+
+
+class ByIndex(_Read, frozen=True):
+    """The documents in a range of an index, behind the entry `place`."""
+
+    index: str
+    low: bytes
+    high: bytes
     descending: bool = False
     place: bytes = b""
-    past: Past | None = None
+
+
+class HasTarget(_Request, frozen=True):
+    """Whether a reference may name `key`."""
+
+    key: str
+
+
+class SurveyIndex(_Request, frozen=True):
+    """The contents of an index, for which the node may read `rows` documents."""
+
+    index: str
+    rows: int
+
+
+class WatchRanges(_Request, frozen=True):
+    """Adds ranges of an index to the transaction's read set."""
+
+    index: str
+    ranges: _Ranges
+
+
+class HoldIndex(_Request, frozen=True):
+    """Makes an index readable as of `past`."""
+
+    index: str
+    past: Snapshot
+
+
+class WeighRanges(_Request, frozen=True):
+    """Whether a scan costs less than ranges of an index, the first from `place` on."""
+
+    index: str
+    ranges: _Ranges
+    place: bytes
+    past: Snapshot | None
+
+
+class Total(_Request, frozen=True):
+    """The count and the sum of ranges of an index."""
+
+    index: str
+    ranges: _Ranges
+
+
+class GroupTotals(_Request, frozen=True):
+    """As `Total`, for each value of so many first `fields`. A `place` continues the previous request."""
+
+    index: str
+    ranges: _Ranges
+    fields: int
+    place: bytes = b""
+
+
+class PastDeclaration(_Request, frozen=True):
+    """The declaration by which a statement binds `past`."""
+
+    past: Past
+
+
+class WalkChanges(_Request, frozen=True):
+    """At most `rows` rows of `changes()` behind a page's `after`, with the used `columns`."""
+
+    past: JournalRange
+    walk: Walk
+    columns: frozenset[str]
+    after: str = ""
     rows: int = 1
-    is_survey: bool = False
-    watched: tuple[tuple[bytes, bytes], ...] = ()
-    is_hold: bool = False
-    totalled: tuple[tuple[bytes, bytes], ...] = ()
-    is_declaration: bool = False
-    group_fields: int = 0
-    is_target: bool = False
-    field: str | None = None
-    weighed: tuple[tuple[bytes, bytes], ...] = ()
-    members: frozenset[str] | None = None
-    version: int | None = None
-    numbered: str | None = None
-    """Asks only for `rows` numbers from the counter of this column."""
-    walk: Walk | None = None
-    """For `changes()`, whose used columns are the `members`."""
-    is_lag: bool = False
-    """Asks only for warnings about commits of a source that `past` may lack."""
-    is_cosigned: bool = False
-    """With `is_lag`: only the warnings that replicas of 0.4.0 sign, too."""
-    is_coverage: bool = False
-    """Asks only for warnings about what the finished walks of `changes()` have left out."""
+
+
+class CoverageWarnings(_Request, frozen=True):
+    """Warnings about what the finished walks of `changes()` have left out."""
+
+    past: JournalRange
+
+
+class LagWarnings(_Request, frozen=True):
+    """Warnings about commits of a source that `past` may lack."""
+
+    past: Snapshot | JournalRange
+    is_cosigned: bool
+    """Asks only for the warnings that replicas of 0.4.0 sign, too."""
+
+
+class TakeNumbers(_Request, frozen=True):
+    """Takes `count` numbers from the counter of a column. No other request writes."""
+
+    column: str
+    count: int
+
+
+DocumentRead = ByKey | Scan | ByIndex
+
+Wanted = (
+    DocumentRead
+    | HasTarget
+    | SurveyIndex
+    | WatchRanges
+    | HoldIndex
+    | WeighRanges
+    | Total
+    | GroupTotals
+    | PastDeclaration
+    | WalkChanges
+    | CoverageWarnings
+    | LagWarnings
+    | TakeNumbers
+)
+"""`StatementReads.page` answers each of these. They pass only between a node and its own workers."""
 
 
 def history_after(key: str, seq: int = INTEGER_MAX, leaf_index: int = 0) -> str:

@@ -9,10 +9,23 @@ from functools import partial
 from msgspec.structs import replace
 
 from node import limits
-from node.query.changes import ChangeReader
+from node.query.changes import read_changes
 from node.query.codec import Codec, JsonCodec
+from node.query.pages import (
+    ByIndex,
+    ByKey,
+    GroupTotals,
+    HasTarget,
+    HoldIndex,
+    PastDeclaration,
+    ReadAhead,
+    Scan,
+    SurveyIndex,
+    Total,
+    WalkChanges,
+    WatchRanges,
+)
 from node.query.pages import Page as Page
-from node.query.pages import ReadAhead
 from node.query.pages import ReadPages as ReadPages
 from node.query.pages import Wanted as Wanted
 from node.query.table_reader import Link, TableReader, is_key
@@ -50,7 +63,7 @@ def declaration_of(past: Past, read_pages: ReadPages) -> Declaration | None:
     never had another type; a revision from before a field was declared may hold any value in it. None also if
     the table or the moment does not exist, which reading the source reports.
     """
-    (page,) = read_pages([Wanted(past.table, past=past, is_declaration=True)])
+    (page,) = read_pages([PastDeclaration(past.table, past)])
     return page.declarations[0] if page.declarations else None
 
 
@@ -94,16 +107,14 @@ class Tables(dict[str | Past, Documents]):
 
         self._schemas = {each.name: each for each in found}
         for each in found:
-            self[each.name] = self._documents(Wanted(each.name), each.documents, is_counted=each.is_counted)
+            self[each.name] = self._documents(Scan(each.name), each.documents, is_counted=each.is_counted)
 
     def __missing__(self, past: Past) -> Documents:
         if isinstance(past, JournalRange):
             return self._journal(past)
         schema = self._schemas.get(past.table)
         is_indexed = schema is not None and isinstance(past, Snapshot) and past.moment is not None
-        return self._documents(
-            Wanted(past.table, past=past), schema.documents if schema and is_indexed else 0
-        )
+        return self._documents(Scan(past.table, past=past), schema.documents if schema and is_indexed else 0)
 
     def _journal(self, past: JournalRange) -> JournalTable:
         if not isinstance(self._link.values, JsonCodec):
@@ -112,11 +123,9 @@ class Tables(dict[str | Past, Documents]):
         def walked(walk: Walk, used: Paths) -> Iterator[tuple[str, Value]]:
             if walk.keys is not None:
                 walk = replace(walk, keys=frozenset(filter(is_key, walk.keys)))
-            members = frozenset([each for each in CHANGE.fields if below(used, each)])
-            wanted = Wanted(past.table, past=past, walk=walk, members=members)
-            reader = ChangeReader(wanted, self._link, None, _Indexes(Table(past.table), self._ask, past))
-            reader.warn = self._warn_of_erasure
-            return reader.all()
+            columns = frozenset([each for each in CHANGE.fields if below(used, each)])
+            wanted = WalkChanges(past.table, past, walk, columns)
+            return read_changes(wanted, self._link, self._warn_of_erasure)
 
         found = JournalTable(lambda: walked(Walk(), WHOLE), lambda key: ())
         found.walked = walked
@@ -127,15 +136,14 @@ class Tables(dict[str | Past, Documents]):
         pages = self._ask(wanted)
         for each, page in zip(wanted, pages, strict=False):
             self._count(each, len(page.documents))
-            if page.is_key_taken and each.key is not None:
+            if page.is_key_taken and isinstance(each, ByKey):
                 self._taken_keys[each.table].add(each.key)
         return pages
 
     def _count(self, wanted: Wanted, count: int) -> None:
         """Count documents that were read. Raises IndexMissing."""
-        self.documents_read[wanted.table, wanted.index] += count
-        is_scan = wanted.key is None and not (wanted.prefix or wanted.low or wanted.high or wanted.past)
-        if not is_scan or wanted.table not in self._missing_indexes or self._scanned_max is None:
+        self.documents_read[wanted.table, wanted.index if isinstance(wanted, ByIndex) else None] += count
+        if wanted.table not in self._missing_indexes or self._scanned_max is None or not _reads_all(wanted):
             return
         before = self._scanned[wanted.table]
         self._scanned[wanted.table] += count
@@ -152,7 +160,7 @@ class Tables(dict[str | Past, Documents]):
             f"would avoid: {index}"
         )
 
-    def _documents(self, wanted: Wanted, size: int = 0, *, is_counted: bool = False) -> Documents:
+    def _documents(self, wanted: Scan, size: int = 0, *, is_counted: bool = False) -> Documents:
         schema = self._schemas.get(wanted.table) or Table(wanted.table)
         indexes = _Indexes(schema, self._ask, wanted.past)
         tables: dict[Projection | None, Documents] = {}
@@ -175,7 +183,7 @@ class Tables(dict[str | Past, Documents]):
                 found.in_any_order = reader.in_any_order
             if self._prefers_speed and not found.is_large:  # Else a hash table may not fit in memory.
                 found.lookups_max = max(size // REQUEST_DOCUMENTS, QUICK_REQUESTS)
-            found.has_key = lambda key: self._ask([replace(wanted, key=key, is_target=True)])[0].has_key
+            found.has_key = lambda key: self._ask([HasTarget(wanted.table, key)])[0].has_key
             found.has_field = reader.has_field
             found.taken_keys = self._taken_keys[wanted.table]
             if isinstance(self._link.values, JsonCodec):
@@ -183,6 +191,13 @@ class Tables(dict[str | Past, Documents]):
             return found
 
         return table(None)
+
+
+def _reads_all(wanted: Wanted) -> bool:
+    """Whether a request is part of a read of all present documents."""
+    if isinstance(wanted, ByIndex):
+        return not (wanted.low or wanted.high or wanted.past)
+    return isinstance(wanted, Scan) and not (wanted.prefix or wanted.past)
 
 
 class _Indexes:
@@ -218,15 +233,15 @@ class _Indexes:
         while (found := self._contents[index]) is None:
             if index in self._can_survey and not (is_needed and self._can_survey[index]):
                 return ANYTHING
-            (page,) = self._ask(
-                [Wanted(self._table.name, index=index, rows=limits.QUERY_PAGE_ROWS, is_survey=True)]
-            )
+            (page,) = self._ask([SurveyIndex(self._table.name, index, limits.QUERY_PAGE_ROWS)])
             self._contents[index], self._can_survey[index] = page.contents, page.after is not None
         return found[place]
 
     def hold(self, index: str) -> bool:
+        if not isinstance(self._past, Snapshot):
+            return False
         if index not in self._held:
-            (page,) = self._ask([Wanted(self._table.name, index=index, past=self._past, is_hold=True)])
+            (page,) = self._ask([HoldIndex(self._table.name, index, self._past)])
             # The earlier documents may have added to the contents.
             self._held[index], self._contents[index] = page.is_held, page.contents
         return self._held[index]
@@ -234,14 +249,14 @@ class _Indexes:
     def total(self, index: str, wanted: Sequence[index_keys.Range]) -> tuple[int, int] | None:
         if not wanted:
             return 0, 0
-        (page,) = self._ask([Wanted(self._table.name, index=index, totalled=tuple(wanted))])
+        (page,) = self._ask([Total(self._table.name, index, tuple(wanted))])
         return None if page.total is None else (page.total[0], int(page.total[1]))
 
     def subtotals(
         self, index: str, ranges: Sequence[index_keys.Range], fields: int
     ) -> list[tuple[bytes, int, int]] | None:
         found: list[tuple[bytes, int, int]] = []
-        wanted = Wanted(self._table.name, index=index, totalled=tuple(ranges), group_fields=fields)
+        wanted = GroupTotals(self._table.name, index, tuple(ranges), fields)
         while ranges:
             (page,) = self._ask([wanted])
             if page.subtotals is None:
@@ -249,7 +264,7 @@ class _Indexes:
             found += [(group, count, int(units)) for group, count, units in page.subtotals]
             if page.place is None:
                 break
-            wanted = replace(wanted, totalled=(), place=page.place)
+            wanted = replace(wanted, ranges=(), place=page.place)
         return found
 
     def is_watched(self, index: str) -> bool:
@@ -257,4 +272,4 @@ class _Indexes:
 
     def watch(self, index: str, wanted: Sequence[Range]) -> None:
         if entries := entries_in(wanted, self.declared(index), INDEX_VALUES_SIZE_BYTES_MAX):
-            self._ask([Wanted(self._table.name, index=index, watched=tuple(entries))])
+            self._ask([WatchRanges(self._table.name, index, tuple(entries))])

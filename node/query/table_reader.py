@@ -5,13 +5,24 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from itertools import chain, repeat
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, TypeVar
 
 from msgspec.structs import replace
 
 from node import limits
 from node.query.codec import Codec
-from node.query.pages import Page, ReadAhead, ReadPages, Wanted, history_after
+from node.query.pages import (
+    ByIndex,
+    ByKey,
+    DocumentRead,
+    Page,
+    ReadAhead,
+    ReadPages,
+    Scan,
+    WalkChanges,
+    WeighRanges,
+    history_after,
+)
 from node.query.revisions import members_in, read_revisions
 from stele.format.errors import InvalidName
 from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX
@@ -45,6 +56,7 @@ COMPLETION_REVISIONS = 16
 """Requesting the members of one revision costs about as much as sending those of so many unasked."""
 
 _Pair = tuple[str, Value]
+_Paged = TypeVar("_Paged", bound=DocumentRead | WalkChanges)
 
 
 class Link(NamedTuple):
@@ -63,23 +75,67 @@ class IndexKeys(Protocol):
         ...
 
 
-class TableReader:
+class Pager:
+    """Follows requests to their last pages, which grow on the way."""
+
+    def __init__(self, link: Link) -> None:
+        self._read_pages, self._read_ahead = link.read_pages, link.read_ahead
+
+    def pages(self, wanted: Sequence[_Paged]) -> Iterator[tuple[_Paged, Page]]:
+        """Read the requested pages in order, each with its request.
+
+        The first pages of several requests are fetched together.
+        """
+        begin, at_once = 0, 1
+        while begin < len(wanted):
+            parts = [replace(each, rows=QUERY_FIRST_PAGE_ROWS) for each in wanted[begin : begin + at_once]]
+            pages = self._read_pages(parts)
+            for part, page in zip(parts, pages, strict=False):
+                yield part, page
+                if page.after is not None or page.place is not None:
+                    yield from self._rest(part, page)
+            begin += len(pages)
+            at_once = min(4 * at_once, QUERY_PAGES_AT_ONCE)
+
+    def _rest(self, first: _Paged, page: Page) -> Iterator[tuple[_Paged, Page]]:
+        rows_requested = first.rows
+        following = self._following(first, page, rows_requested)
+        while (wanted := following) is not None:
+            (page,) = self._read_pages([wanted])
+            rows_requested += wanted.rows
+            following = self._following(wanted, page, rows_requested)
+            if following is not None and rows_requested > LONG_READ_DOCUMENTS:
+                self._read_ahead(following)
+            yield wanted, page
+
+    def _following(self, wanted: _Paged, page: Page, rows_requested: int) -> _Paged | None:
+        """The request for the next page, if there is one."""
+        if page.place is not None:  # Each document of an index needs a seek, so its pages stay small.
+            return replace(wanted, place=page.place, rows=min(4 * wanted.rows, limits.QUERY_PAGE_ROWS))
+        if page.after is None:
+            return None
+        rows_max = LONG_READ_PAGE_ROWS if rows_requested > LONG_READ_DOCUMENTS else limits.QUERY_PAGE_ROWS
+        return replace(wanted, after=page.after, rows=min(4 * wanted.rows, rows_max))
+
+
+class TableReader(Pager):
     """Reads the table that `wanted` names. A `projection` is only for documents as JSON."""
 
     def __init__(
         self,
-        wanted: Wanted,
+        wanted: Scan,
         link: Link,
         declaration: Declaration | None,
         indexes: IndexKeys,
         projection: Projection | None = None,
     ) -> None:
+        super().__init__(link)
         past = wanted.past
         self._of_revisions = isinstance(past, History) or (isinstance(past, Snapshot) and past.committed)
         if projection is not None and self._of_revisions:
             wanted = replace(wanted, members=members_in(projection.used))
         self._wanted = wanted
-        self._read_pages, self._read_ahead, self._values = link
+        self._values = link.values
         self._declaration = declaration
         self._indexes = indexes
         self._projection = projection
@@ -113,10 +169,10 @@ class TableReader:
         return chain.from_iterable(self._by_index_or_scan(index, parts, wanted))
 
     def _by_index_or_scan(
-        self, index: str, parts: Sequence[Wanted], wanted: Sequence[Range]
+        self, index: str, parts: Sequence[ByIndex], wanted: Sequence[Range]
     ) -> Iterator[Iterable[_Pair]]:
         seen: set[str] = set()
-        pages = self._pages(parts)
+        pages = self.pages(parts)
         for request, page in pages:
             yield self._decoded(request, page)
             seen.update([key for key, _ in page.documents])
@@ -126,26 +182,35 @@ class TableReader:
                 # Other documents could fail or warn, although the conditions drop them.
                 fields = max(len(each.equal) + (each.span != ranges.ANY) for each in wanted)
                 layout = self._indexes.layout(index, max(fields, 1))
-                scan = self._pages([self._wanted])
-                pages = ((own, _within_index(found, layout, parts, seen)) for own, found in scan)
-            yield from (self._decoded(*each) for each in pages)
+                for own, found in self.pages([self._wanted]):
+                    yield self._decoded(own, _within_index(found, layout, parts, seen))
+            else:
+                yield from (self._decoded(*each) for each in pages)
             return
 
-    def _prefers_scan(self, parts: Sequence[Wanted], last: Wanted, page: Page) -> bool:
+    def _prefers_scan(self, parts: Sequence[ByIndex], last: ByIndex, page: Page) -> bool:
         """Whether a scan costs less than the rest of `parts`, after the page of `last`."""
         spans = [(each.low, each.high) for each in parts]
         rest = spans[spans.index((last.low, last.high)) + (page.place is None) :]
-        question = replace(self._wanted, index=last.index, weighed=tuple(rest), place=page.place or b"")
+        past = last.past if isinstance(last.past, Snapshot) else None
+        question = WeighRanges(last.table, last.index, tuple(rest), page.place or b"", past)
         return bool(rest) and self._read_pages([question])[0].prefers_scan
 
-    def _of_index(self, index: str, wanted: Sequence[Range], descending: bool) -> list[Wanted]:
+    def _of_index(self, index: str, wanted: Sequence[Range], descending: bool) -> list[ByIndex]:
         entries = entries_in(wanted, self._indexes.declared(index), INDEX_VALUES_SIZE_BYTES_MAX)
-        part = replace(self._wanted, index=index, descending=descending)
-        return [replace(part, low=low, high=high) for low, high in (entries[::-1] if descending else entries)]
+        whole = self._wanted
+        return [
+            ByIndex(whole.table, index, low, high, descending, past=whole.past, members=whole.members)
+            for low, high in (entries[::-1] if descending else entries)
+        ]
 
-    def _with_key(self, key: Value) -> list[Wanted]:
+    def _by_key(self, key: str, version: int | None = None) -> ByKey:
+        whole = self._wanted
+        return ByKey(whole.table, key, version, past=whole.past, members=whole.members)
+
+    def _with_key(self, key: Value) -> list[ByKey]:
         """The request for a document with this key; none for an invalid key."""
-        return [replace(self._wanted, key=key)] if type(key) is str and is_key(key) else []
+        return [self._by_key(key)] if type(key) is str and is_key(key) else []
 
     def _within_keys(self, wanted: Range) -> Iterator[_Pair]:
         keys = keys_of(wanted)
@@ -161,48 +226,15 @@ class TableReader:
                 return
             yield key, document
 
-    def _documents(self, wanted: Sequence[Wanted]) -> Iterator[_Pair]:
-        return chain.from_iterable(self._decoded(*each) for each in self._pages(wanted))
+    def _documents(self, wanted: Sequence[DocumentRead]) -> Iterator[_Pair]:
+        return chain.from_iterable(self._decoded(*each) for each in self.pages(wanted))
 
-    def _pages(self, wanted: Sequence[Wanted]) -> Iterator[tuple[Wanted, Page]]:
-        """Read the requested pages in order, each with its request.
-
-        The first pages of several requests are fetched together.
-        """
-        begin, at_once = 0, 1
-        while begin < len(wanted):
-            parts = [replace(each, rows=QUERY_FIRST_PAGE_ROWS) for each in wanted[begin : begin + at_once]]
-            pages = self._read_pages(parts)
-            for part, page in zip(parts, pages, strict=False):
-                yield part, page
-                if page.after is not None or page.place is not None:
-                    yield from self._rest(part, page)
-            begin += len(pages)
-            at_once = min(4 * at_once, QUERY_PAGES_AT_ONCE)
-
-    def _rest(self, first: Wanted, page: Page) -> Iterator[tuple[Wanted, Page]]:
-        rows_requested = first.rows
-        following = self._following(first, page, rows_requested)
-        while (wanted := following) is not None:
-            (page,) = self._read_pages([wanted])
-            rows_requested += wanted.rows
-            following = self._following(wanted, page, rows_requested)
-            if following is not None and rows_requested > LONG_READ_DOCUMENTS:
-                self._read_ahead(following)
-            yield wanted, page
-
-    def _following(self, wanted: Wanted, page: Page, rows_requested: int) -> Wanted | None:
-        """The request for the next page, if there is one."""
-        if page.after is None and page.place is None:
-            return None
-        # Each document of an index needs a seek, so that its pages take longer.
-        is_long = rows_requested > LONG_READ_DOCUMENTS and wanted.index is None
-        rows = min(4 * wanted.rows, LONG_READ_PAGE_ROWS if is_long else limits.QUERY_PAGE_ROWS)
+    def _following(self, wanted: _Paged, page: Page, rows_requested: int) -> _Paged | None:
         completes_many = self._completed * COMPLETION_REVISIONS > self._revisions
         members = self._wanted.members if completes_many else self._first_members
-        return replace(wanted, after=page.after or "", place=page.place or b"", rows=rows, members=members)
+        return super()._following(replace(wanted, members=members), page, rows_requested)
 
-    def _decoded(self, wanted: Wanted, page: Page) -> Iterable[_Pair]:
+    def _decoded(self, wanted: DocumentRead, page: Page) -> Iterable[_Pair]:
         declaration = page.declarations[0] if page.declarations else self._declaration
         if self._projection is None:
             return self._whole(page, declaration)
@@ -238,7 +270,7 @@ class TableReader:
         """Complete a revision whose page lacked some of its members."""
         self._count(revision)
         metadata = revision["metadata"]
-        (page,) = self._read_pages([replace(self._wanted, key=metadata["id"], version=metadata["version"])])
+        (page,) = self._read_pages([self._by_key(metadata["id"], metadata["version"])])
         ((_, whole),) = self._whole(page, page.declarations[0] if page.declarations else self._declaration)
         revision.clear()
         revision.update(whole)
@@ -252,7 +284,7 @@ def is_key(text: str) -> bool:
     return True
 
 
-def _within_index(page: Page, layout: Layout, parts: Sequence[Wanted], seen: Container[str]) -> Page:
+def _within_index(page: Page, layout: Layout, parts: Sequence[ByIndex], seen: Container[str]) -> Page:
     """A page of a scan, with the unseen documents that these ascending ranges of an index have."""
     lows = [each.low for each in parts]
     keys = keys_in(layout, [payload for _, payload in page.documents])

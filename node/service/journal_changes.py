@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from node import limits
 from node.query.changes import LEFT_OUT, OF_AUTHOR, OF_CONTENTS, Change, Commit, Side
-from node.query.pages import Page, Wanted
+from node.query.pages import Page, WalkChanges
 from node.service.authors import Authors, principal_in
 from node.service.source_times import commit_of, commit_time_us, members_of
 from stele.format.limits import INTEGER_MAX
@@ -130,9 +130,9 @@ class JournalChanges:
             )
         return found
 
-    def page(self, wanted: Wanted) -> Page:
+    def page(self, wanted: WalkChanges) -> Page:
         """The page from the place `after` on. It may be short or empty without being the last one."""
-        walk, used = wanted.walk or Walk(), wanted.members or frozenset()
+        walk, used = wanted.walk, wanted.columns
         rows_max = min(wanted.rows, limits.QUERY_PAGE_ROWS)
         found: list[tuple[str, bytes]] = []
         declarations: list[Declaration | None] = []

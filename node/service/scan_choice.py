@@ -8,7 +8,7 @@ from __future__ import annotations
 from itertools import pairwise
 
 from node.ledger.reads import Reads
-from node.query.pages import Wanted
+from node.query.pages import WeighRanges
 from storage import limits
 from storage.index.reading import IndexRange
 from storage.view import View
@@ -20,16 +20,16 @@ JUMP_COST = 16
 """The further cost of a block that is not cached."""
 
 
-async def prefers_scan(reads: Reads, view: View, wanted: Wanted, index: str) -> bool:
-    """Count the entries of `wanted.weighed`, until reading their documents would cost more than a scan."""
+async def prefers_scan(reads: Reads, view: View, wanted: WeighRanges) -> bool:
+    """Count the entries of `wanted.ranges`, until reading their documents would cost more than a scan."""
     use = view.table_use(wanted.table)
     cost_left = (use.documents + use.revisions) // 2  # A scan only skips a row that is not live.
     jump_cost = JUMP_COST if use.size_bytes > limits.BLOCK_CACHE_SIZE_BYTES // 2 else 0
     after = wanted.place
-    for low, high in wanted.weighed:
+    for low, high in wanted.ranges:
         while True:
             async with reads.turn():
-                entries = view.index_entries(wanted.table, index, IndexRange(low, high, after))
+                entries = view.index_entries(wanted.table, wanted.index, IndexRange(low, high, after))
             # Keys that follow the index, as those of a log follow its times, are in the same blocks.
             descents = sum([key < before for (_, before), (_, key) in pairwise(entries)])
             jumps = 2 * min(descents, len(entries) - descents)

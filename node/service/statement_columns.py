@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from msgspec.json import encode
 
-from node.query.reading import Page, Wanted
+from node.query.pages import ByKey, Page, Scan
 from stele.rules.declaration import Field
 from storage.view import TableInfo
 
@@ -25,7 +25,7 @@ _NUMERIC = {"INT": (64, 2, 0), "FLOAT": (53, 2, None)}
 """Precision, its radix, and scale."""
 
 
-def columns_page(ledger: str, tables: Iterable[TableInfo], wanted: Wanted) -> Page:
+def columns_page(ledger: str, tables: Iterable[TableInfo], wanted: ByKey | Scan) -> Page:
     """A page of the columns of `tables`, which are sorted by name. Keys sort by table and position."""
     rows: list[tuple[str, bytes]] = []
     for table in tables:
@@ -35,7 +35,7 @@ def columns_page(ledger: str, tables: Iterable[TableInfo], wanted: Wanted) -> Pa
             continue
         for position, field in enumerate(table.declaration.fields, 1):
             key = f"{table.name} {position:05}"
-            if key > wanted.after and wanted.key in (None, key):
+            if key > wanted.after and (isinstance(wanted, Scan) or wanted.key == key):
                 rows.append((key, encode(_column(ledger, table.name, position, field))))
     return Page(rows, None)
 

@@ -17,7 +17,27 @@ from node.ledger.past import NotPast, TimeAhead
 from node.ledger.transaction import Transaction
 from node.problems import Problem
 from node.query.messages import StatementRequest
-from node.query.pages import Page, Wanted, history_after
+from node.query.pages import (
+    ByIndex,
+    ByKey,
+    CoverageWarnings,
+    DocumentRead,
+    GroupTotals,
+    HasTarget,
+    HoldIndex,
+    LagWarnings,
+    Page,
+    PastDeclaration,
+    Scan,
+    SurveyIndex,
+    TakeNumbers,
+    Total,
+    WalkChanges,
+    Wanted,
+    WatchRanges,
+    WeighRanges,
+    history_after,
+)
 from node.query.revisions import MEMBERS
 from node.service.counters import Counters
 from node.service.journal_changes import Extent, JournalChanges
@@ -63,6 +83,9 @@ SUBTOTAL_STEPS_AT_ONCE = 64
 
 COMMIT_DISORDER_US = 2_000_000
 """PostgreSQL reads its clock before it writes a commit, so commit times ascend only roughly."""
+
+_Unnamed = TakeNumbers | PastDeclaration | WalkChanges | CoverageWarnings | LagWarnings
+"""Requests whose `table` does not count as read."""
 
 _decode_entry = msgspec.json.Decoder(CatalogueEntry).decode
 
@@ -110,13 +133,13 @@ class StatementReads:
             self._subtotals.clear()
             self._addends = None
 
-    async def _survey(self, wanted: Wanted, index: str) -> Page:
+    async def _survey(self, wanted: SurveyIndex) -> Page:
         async with self.views.reads.turn():
-            survey = self.view.index_survey(wanted.table, index, wanted.rows)
+            survey = self.view.index_survey(wanted.table, wanted.index, wanted.rows)
             if survey is None or survey.after is not None:
                 return Page([], None if survey is None else "")
             if self.transaction is not None:
-                survey = self.transaction.with_writes(wanted.table, index, survey)
+                survey = self.transaction.with_writes(wanted.table, wanted.index, survey)
         return Page([], contents=survey.contents)
 
     def pages_for(self, ask: StatementRequest) -> ReadPage:
@@ -128,12 +151,12 @@ class StatementReads:
 
         async def noted(wanted: Wanted) -> Page:
             page = await self.page(wanted)
-            if isinstance(wanted.past, JournalRange):
-                keys = None if wanted.walk is None or wanted.walk.keys is None else sorted(wanted.walk.keys)
+            if isinstance(wanted, WalkChanges):
+                keys = None if wanted.walk.keys is None else sorted(wanted.walk.keys)
                 for name in dict(page.documents):
                     notes.examined(self.view.ledger, name, ask.statement, keys)
             elif page.documents and wanted.table not in INFORMATION_SCHEMA:
-                is_scan = wanted.key is None and wanted.index is None and not wanted.prefix
+                is_scan = isinstance(wanted, Scan) and not wanted.prefix
                 keys = None if is_scan else [key for key, _ in page.documents]
                 notes.examined(self.view.ledger, self._table(wanted.table), ask.statement, keys)
             elif page.subtotals or (page.total and page.total[0]):  # The keys of its documents are not known.
@@ -148,34 +171,61 @@ class StatementReads:
 
     async def page(self, wanted: Wanted) -> Page:
         """Read a page. Raises Problem, and what reading a view or a transaction raises."""
-        page = await self._page(wanted)
-        if wanted.field is None:
-            return page
-        member = msgspec.json.encode(wanted.field).lower() + b":"
-        candidates = [each for each in page.documents if member in each[1].lower()]
-        return msgspec.structs.replace(page, documents=candidates)
-
-    async def _page(self, wanted: Wanted) -> Page:
-        if wanted.numbered is not None:
-            if self.counters is None or self.transaction is None:
-                raise Problem("query-invalid", "a statement that only reads cannot number new rows")
-            numbers = await self.counters.take(self.transaction, wanted.table, wanted.numbered, wanted.rows)
-            return Page([], numbers=numbers)
-        past = wanted.past
-        if isinstance(past, JournalRange):
-            return await self._changes(wanted, past)
-        if isinstance(past, Snapshot):
-            if wanted.is_lag:
-                return Page(
-                    [], warnings=await self._mirrors.table_warnings(past, is_cosigned=wanted.is_cosigned)
-                )
-            past = await self._mirrors.in_ledger(past)
-        if wanted.is_declaration and past is not None:
-            return Page([], declarations=[await self._declaration(wanted.table, past)])
-        if wanted.table not in INFORMATION_SCHEMA:
+        if not isinstance(wanted, _Unnamed) and wanted.table not in INFORMATION_SCHEMA:
             self.names.add(table_name(wanted.table))
-        if past is None:
-            return await self._documents(wanted)
+        match wanted:
+            case ByKey():
+                return await (self._of_past(wanted, wanted.past) if wanted.past else self._by_key(wanted))
+            case ByIndex():
+                return await (self._of_past(wanted, wanted.past) if wanted.past else self._by_index(wanted))
+            case Scan():
+                page = await (self._of_past(wanted, wanted.past) if wanted.past else self._scan(wanted))
+                return page if wanted.field is None else _with_field(page, wanted.field)
+            case HasTarget(table, key):
+                return Page([], has_key=self._has_target(table, key))
+            case SurveyIndex():
+                return await self._survey(wanted)
+            case WatchRanges(table, index, ranges):
+                self._watch(table, index, ranges)
+                return Page([])
+            case HoldIndex(table, index, past):
+                return await self._hold(await self._view_of(table, past), table, index)
+            case WeighRanges():
+                view = await self._view_of(wanted.table, wanted.past) if wanted.past else self.view
+                return Page([], prefers_scan=await prefers_scan(self.views.reads, view, wanted))
+            case Total(table, index, ranges):
+                return await self._total(table, index, ranges)
+            case GroupTotals():
+                return await self._next_subtotals(wanted)
+            case PastDeclaration():
+                return Page([], declarations=[await self._past_declaration(wanted)])
+            case WalkChanges():
+                return await self._changes(wanted)
+            case CoverageWarnings():
+                return Page([], warnings=await self._coverage_warnings(wanted.past))
+            case LagWarnings():
+                return Page([], warnings=await self._lag_warnings(wanted))
+            case TakeNumbers():
+                return Page([], numbers=await self._take_numbers(wanted))
+
+    async def _take_numbers(self, wanted: TakeNumbers) -> Sequence[int]:
+        if self.counters is None or self.transaction is None:
+            raise Problem("query-invalid", "a statement that only reads cannot number new rows")
+        return await self.counters.take(self.transaction, wanted.table, wanted.column, wanted.count)
+
+    async def _view_of(self, table: str, past: Snapshot) -> View:
+        moment = (await self._mirrors.in_ledger(past)).moment
+        view = self.view if moment is None else await self._as_of(moment)
+        self._check_readable(table)
+        return view
+
+    def _check_readable(self, table: str) -> None:
+        if not self._may_read(table_name(table)):
+            raise Problem("query-invalid", f"there is no table {table!r}")
+
+    async def _of_past(self, wanted: DocumentRead, past: Snapshot | History) -> Page:
+        if isinstance(past, Snapshot):
+            past = await self._mirrors.in_ledger(past)
         moment = past.end if isinstance(past, History) else past.moment
         if isinstance(past, History) and past.end is not None:
             if _is_before(past.end, past.start):
@@ -183,7 +233,7 @@ class StatementReads:
             if await self._seq_of(past.end) is None:
                 return Page([], None)  # The ledger did not exist yet.
         view = self.view if moment is None else await self._as_of(moment)
-        if wanted.table in INFORMATION_SCHEMA:
+        if wanted.table in INFORMATION_SCHEMA and not isinstance(wanted, ByIndex):
             if self.transaction is not None and moment is None:
                 self.transaction.read_catalogue()
             if wanted.table != USER_TABLES:
@@ -194,12 +244,7 @@ class StatementReads:
             tables += [(each.name, each) for each in tables_of(view)]
             shown = [(key, _described(view, each)) for key, each in tables if self._may_read(each.name)]
             return Page(shown, None)
-        if not self._may_read(table_name(wanted.table)):
-            raise Problem("query-invalid", f"there is no table {wanted.table!r}")
-        if wanted.is_hold and wanted.index is not None:
-            return await self._hold(view, wanted.table, wanted.index)
-        if wanted.weighed and wanted.index is not None:
-            return Page([], prefers_scan=await prefers_scan(self.views.reads, view, wanted, wanted.index))
+        self._check_readable(wanted.table)
         page = await self._revisions(view, wanted, past)
         if self.transaction is not None and moment is None:
             self._remember(self.transaction, wanted, page)
@@ -207,47 +252,47 @@ class StatementReads:
             return msgspec.structs.replace(page, declarations=[await self._declaration(wanted.table, past)])
         return page
 
-    async def _revisions(self, view: View, wanted: Wanted, past: Snapshot | History) -> Page:
-        if isinstance(past, History):
-            return await self._history(view, wanted, past)
-        if wanted.index is not None:
+    async def _revisions(self, view: View, wanted: DocumentRead, past: Snapshot | History) -> Page:
+        if isinstance(wanted, ByIndex):
             async with self.views.reads.turn():
                 if not past.committed:
                     documents, place = view.index_contents(wanted.table, wanted.index, *_range(wanted))
                     return Page(documents, place=place)
                 found = view.index_range(wanted.table, wanted.index, *_range(wanted))
             return Page(self._committed(view, wanted.table, found.revisions, wanted), place=found.after)
-        if wanted.key is None and not past.committed:
+        if isinstance(past, History):
+            return await self._history(view, wanted, past)
+        if isinstance(wanted, Scan) and not past.committed:
             return await self._scanned(view, wanted)
         revisions, after = await self._current(view, wanted)
         if past.committed:
             return Page(self._committed(view, wanted.table, revisions, wanted), after)
         return Page([(each.key, each.payload) for each in revisions], after)
 
-    async def _scanned(self, view: View, wanted: Wanted) -> Page:
+    async def _scanned(self, view: View, wanted: Scan) -> Page:
         async with self.views.reads.turn():
             documents, after = view.contents(
                 wanted.table, wanted.prefix, wanted.after, wanted.rows, limits.QUERY_PAGE_SIZE_BYTES
             )
         return Page(documents, after)
 
-    async def _documents(self, wanted: Wanted) -> Page:
-        if wanted.index is not None:
-            return await self._by_index(wanted, wanted.index)
-        if wanted.key is not None and wanted.is_target:
-            # The commit checks references again, so a concurrent update of the target is no conflict.
-            target = self.view.get(wanted.table, wanted.key)
-            if target is not None and target.op == "put":
-                return Page([], has_key=True)
-            return Page([], has_key=bool(self.transaction and self.transaction.get(wanted.table, wanted.key)))
-        if wanted.key is not None:
-            if self.transaction is None:
-                revisions, _ = await self._current(self.view, wanted)
-                return Page([(each.key, each.payload) for each in revisions])
-            found = self.transaction.get(wanted.table, wanted.key)
-            if found is None:
-                return Page([], is_key_taken=self.transaction.is_key_taken(wanted.table, wanted.key))
-            return Page([(found.key, found.payload)])
+    def _has_target(self, table: str, key: str) -> bool:
+        # The commit checks references again, so a concurrent update of the target is no conflict.
+        target = self.view.get(table, key)
+        if target is not None and target.op == "put":
+            return True
+        return bool(self.transaction and self.transaction.get(table, key))
+
+    async def _by_key(self, wanted: ByKey) -> Page:
+        if self.transaction is None:
+            revisions, _ = await self._current(self.view, wanted)
+            return Page([(each.key, each.payload) for each in revisions])
+        found = self.transaction.get(wanted.table, wanted.key)
+        if found is None:
+            return Page([], is_key_taken=self.transaction.is_key_taken(wanted.table, wanted.key))
+        return Page([(found.key, found.payload)])
+
+    async def _scan(self, wanted: Scan) -> Page:
         if self.transaction is None:
             return await self._scanned(self.view, wanted)
         async with self.views.reads.turn():
@@ -261,24 +306,17 @@ class StatementReads:
             )
         return Page(documents, after)
 
-    async def _by_index(self, wanted: Wanted, index: str) -> Page:
-        if wanted.is_survey:
-            return await self._survey(wanted, index)
-        if wanted.weighed:
-            return Page([], prefers_scan=await prefers_scan(self.views.reads, self.view, wanted, index))
-        if wanted.group_fields:
-            return await self._next_subtotals(wanted, index)
-        if wanted.totalled:
-            return await self._total(wanted.table, index, wanted.totalled)
-        if wanted.watched and self.transaction is not None:
-            for low, high in wanted.watched:
-                self.transaction.remember_index(wanted.table, index, low, high, None, descending=False)
-            return Page([])
+    def _watch(self, table: str, index: str, ranges: Sequence[tuple[bytes, bytes]]) -> None:
+        if self.transaction is not None:
+            for low, high in ranges:
+                self.transaction.remember_index(table, index, low, high, None, descending=False)
+
+    async def _by_index(self, wanted: ByIndex) -> Page:
         async with self.views.reads.turn():
             if self.transaction is None:
-                documents, place = self.view.index_contents(wanted.table, index, *_range(wanted))
+                documents, place = self.view.index_contents(wanted.table, wanted.index, *_range(wanted))
                 return Page(documents, place=place)
-            page = self.transaction.index_range(wanted.table, index, *_range(wanted))
+            page = self.transaction.index_range(wanted.table, wanted.index, *_range(wanted))
         if len(page.documents) == 1:
             self.transaction.remember_found(wanted.table, page.documents[0].key)
         return Page([(each.key, each.payload) for each in page.documents], place=page.after)
@@ -302,31 +340,29 @@ class StatementReads:
             if len(taken) < TOTALS_AT_ONCE:
                 return Page([], total=(count, str(units)))
 
-    async def _next_subtotals(self, wanted: Wanted, index: str) -> Page:
+    async def _next_subtotals(self, wanted: GroupTotals) -> Page:
         async with self.views.reads.turn():
             if not wanted.place:
-                self._addends = self._begin_subtotals(wanted, index)
+                self._addends = self._begin_subtotals(wanted)
             steps = [None] if self._addends is None else [*islice(self._addends, SUBTOTAL_STEPS_AT_ONCE)]
         if None in steps:
             return Page([])
         found = [(group, count, str(units)) for step in steps for group, count, units in step or ()]
         return Page([], place=b"+" if len(steps) == SUBTOTAL_STEPS_AT_ONCE else None, subtotals=found)
 
-    def _begin_subtotals(self, wanted: Wanted, index: str) -> Iterator[list[Addend] | None] | None:
-        table, transaction = wanted.table, self.transaction
+    def _begin_subtotals(self, wanted: GroupTotals) -> Iterator[list[Addend] | None] | None:
+        table, index, transaction = wanted.table, wanted.index, self.transaction
         if transaction is not None and transaction.writes_to(table):
             return None
         if (table, index) not in self._subtotals:
             self._subtotals[table, index] = Subtotals.of(self.views.store, self.view, table, index)
         if (subtotals := self._subtotals[table, index]) is None:
             return None
-        if transaction is not None:
-            for low, high in wanted.totalled:
-                transaction.remember_index(table, index, low, high, None, descending=False)
-        return subtotals.addends([Range(*each) for each in wanted.totalled], wanted.group_fields)
+        self._watch(table, index, wanted.ranges)
+        return subtotals.addends([Range(*each) for each in wanted.ranges], wanted.fields)
 
-    async def _current(self, view: View, wanted: Wanted) -> tuple[list[Revision], str | None]:
-        if wanted.key is not None:
+    async def _current(self, view: View, wanted: ByKey | Scan) -> tuple[list[Revision], str | None]:
+        if isinstance(wanted, ByKey):
             found = view.get(wanted.table, wanted.key)
             exists = found is not None and found.op == "put" and found.erased_by is None
             return [found] if found is not None and exists else [], None
@@ -340,7 +376,7 @@ class StatementReads:
             )
         return page.revisions, page.after
 
-    def _remember(self, transaction: Transaction, wanted: Wanted, page: Page) -> None:
+    def _remember(self, transaction: Transaction, wanted: DocumentRead, page: Page) -> None:
         """Add a read of revisions to the transaction's read set.
 
         Revisions are read from the view, without the transaction's writes.
@@ -349,7 +385,7 @@ class StatementReads:
         table = self.view.table(name)
         if table is None or table.state == "dropped" or wanted.table not in (name, table.id):
             return  # A dropped table never changes.
-        if wanted.index is not None:
+        if isinstance(wanted, ByIndex):
             last = self.view.get(name, page.documents[-1][0]) if page.documents and page.place else None
             if last is not None or page.place is None:
                 transaction.remember_index(
@@ -360,7 +396,7 @@ class StatementReads:
                     None if last is None else last.payload,
                     descending=wanted.descending,
                 )
-        elif wanted.key is not None:
+        elif isinstance(wanted, ByKey):
             transaction.remember_key(name, wanted.key)
         elif isinstance(wanted.past, History):
             transaction.remember_keys(name)  # Its pages are in block order, so all keys count as read.
@@ -398,17 +434,21 @@ class StatementReads:
 
     # The journal.
 
-    async def _changes(self, wanted: Wanted, past: JournalRange) -> Page:
-        if wanted.is_declaration:
-            return Page([])
-        if wanted.is_coverage:
-            if (walked := self._journals.get(past)) is None:
-                return Page([])
-            gaps = await self._mirrors.gap_warnings(past, walked.extent.recorded, walked.asked_tables)
-            return Page([], warnings=[*walked.omissions(), *gaps])
+    async def _coverage_warnings(self, past: JournalRange) -> Sequence[str]:
+        if (walked := self._journals.get(past)) is None:
+            return ()
+        gaps = await self._mirrors.gap_warnings(past, walked.extent.recorded, walked.asked_tables)
+        return [*walked.omissions(), *gaps]
+
+    async def _lag_warnings(self, wanted: LagWarnings) -> Sequence[str]:
+        if isinstance(wanted.past, Snapshot):
+            return await self._mirrors.table_warnings(wanted.past, is_cosigned=wanted.is_cosigned)
+        await self._journal(wanted.past)  # Refuses an invalid period.
+        return await self._mirrors.period_warnings(wanted.past)
+
+    async def _changes(self, wanted: WalkChanges) -> Page:
+        past = wanted.past
         changes = await self._journal(past)
-        if wanted.is_lag:
-            return Page([], warnings=await self._mirrors.period_warnings(past))
         if self.transaction is not None and not wanted.after and (past.end is None or past.end.seq is None):
             self.transaction.read_catalogue()
             for table in tables_of(self.view):
@@ -460,6 +500,12 @@ class StatementReads:
 
     # The past.
 
+    async def _past_declaration(self, wanted: PastDeclaration) -> Declaration | None:
+        past = wanted.past
+        if isinstance(past, Snapshot):
+            past = await self._mirrors.in_ledger(past)
+        return None if isinstance(past, JournalRange) else await self._declaration(wanted.table, past)
+
     async def _declaration(self, table: str, past: Snapshot | History) -> Declaration | None:
         """As `declaration_of`."""
         if table in INFORMATION_SCHEMA or not self._may_read(table_name(table)):
@@ -492,7 +538,7 @@ class StatementReads:
             cost_left -= found
         return Page([])
 
-    async def _history(self, view: View, wanted: Wanted, past: History) -> Page:
+    async def _history(self, view: View, wanted: ByKey | Scan, past: History) -> Page:
         table = self._history_table(wanted.table)
         try:
             view.check_table(table)
@@ -501,7 +547,7 @@ class StatementReads:
             return Page([], None)  # It was created after `end`.
         since = await self._since(past)
         async with self.views.reads.turn():
-            if wanted.key is not None and wanted.version is not None:
+            if isinstance(wanted, ByKey) and wanted.version is not None:
                 page = RevisionPage(view.history(table, wanted.key, wanted.version + 1, 1), None)
             else:
                 page = view.revisions(
@@ -510,7 +556,7 @@ class StatementReads:
                     _place(wanted.after),
                     _revisions_at_once(wanted),
                     limits.QUERY_PAGE_SIZE_BYTES,
-                    key=wanted.key,
+                    key=wanted.key if isinstance(wanted, ByKey) else None,
                 )
             documents, after = self._committed(view, table, page.revisions, wanted), page.after
         seqs = [each.seq for each in page.revisions]
@@ -547,7 +593,9 @@ class StatementReads:
         self.views.store.check_identity(ledger, self.view.ledger_id)
         return self.views.store.seq_at(ledger, moment.time_us)
 
-    def _committed(self, view: View, table: str, revisions: list[Revision], wanted: Wanted) -> list[Content]:
+    def _committed(
+        self, view: View, table: str, revisions: list[Revision], wanted: DocumentRead
+    ) -> list[Content]:
         """Revisions with their metadata, by key."""
         found = None if is_table_id(table) else view.table(table)
         if view.seq not in self._texts:
@@ -571,7 +619,7 @@ class NamedReads:
         """As `read_page`. Raises Problem (query-too-large)."""
         page = await self._read_page(wanted)
         found = self.keys.setdefault(wanted.table, {})
-        if wanted.key is not None:
+        if isinstance(wanted, ByKey | HasTarget):
             found[wanted.key] = None
         found.update(dict.fromkeys(key for key, _ in page.documents))
         if sum(map(len, self.keys.values())) > limits.QUERY_READS_MAX:
@@ -583,13 +631,20 @@ class NamedReads:
         return page
 
 
-def _range(wanted: Wanted) -> tuple[IndexRange, int, int]:
+def _with_field(page: Page, name: str) -> Page:
+    """The page without the documents that cannot have a field of this name."""
+    member = encode(name).lower() + b":"
+    candidates = [each for each in page.documents if member in each[1].lower()]
+    return msgspec.structs.replace(page, documents=candidates)
+
+
+def _range(wanted: ByIndex) -> tuple[IndexRange, int, int]:
     """The index range to read, and the limits of a page."""
     span = IndexRange(wanted.low, wanted.high, wanted.place, wanted.descending)
     return span, wanted.rows, limits.QUERY_PAGE_SIZE_BYTES
 
 
-def _revisions_at_once(wanted: Wanted) -> int:
+def _revisions_at_once(wanted: DocumentRead) -> int:
     """A hash or an author takes several times as long as reading the revision."""
     is_slow = wanted.members is None or not wanted.members.isdisjoint(("hash", "author"))
     return min(wanted.rows, limits.QUERY_PAGE_ROWS) if is_slow else wanted.rows

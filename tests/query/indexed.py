@@ -10,6 +10,7 @@ import msgspec
 
 from node.query import reading
 from node.query.codec import CodecName, codec
+from node.query.pages import ByKey, DocumentRead, Scan, SurveyIndex
 from node.query.reading import Page, Wanted
 from stele.query.plan.past import History, Past
 from stele.query.syntax.schema import Index
@@ -77,7 +78,7 @@ class Indexed:
 
     def _past_page(self, wanted: Wanted, past: Past) -> Page:
         found = list(enumerate(self._past(past)))
-        if wanted.key is not None:
+        if isinstance(wanted, ByKey):
             found = [each for each in found if each[1][0] == wanted.key]
         elif isinstance(past, History):
             found = found[int(wanted.after or 0) :]
@@ -93,17 +94,19 @@ class Indexed:
     def _page(self, wanted: Wanted) -> Page:
         size_bytes = len(msgspec.msgpack.encode(wanted))
         self.request_size_bytes_max = max(self.request_size_bytes_max, size_bytes)
-        if wanted.past is not None and wanted.index is None:
+        if not isinstance(wanted, DocumentRead | SurveyIndex):
+            return Page([])
+        if isinstance(wanted, ByKey | Scan) and wanted.past is not None:
             return self._past_page(wanted, wanted.past)
         documents = self._tables[wanted.table]
-        if wanted.key is not None:
+        if isinstance(wanted, ByKey):
             return self._answer([wanted.key] if wanted.key in documents else [], wanted)
-        if wanted.index is None:
+        if isinstance(wanted, Scan):
             behind = (key for key in documents if key > wanted.after and key.startswith(wanted.prefix))
             keys = list(islice(behind, PAGE_DOCUMENTS))
             return self._answer(keys, wanted, after=keys[-1] if len(keys) == PAGE_DOCUMENTS else None)
         (index,) = (each for each in self.indexes[wanted.table] if each.name == wanted.index)
-        if wanted.is_survey:
+        if isinstance(wanted, SurveyIndex):
             survey, layout = Survey(len(index.fields)), layout_of(index.fields, self._declaration)
             for document in documents.values():
                 surveyed(survey, layout, Document(msgspec.json.encode(document)))

@@ -16,6 +16,7 @@ import pytest
 from node import limits
 from node.query import execution, table_reader
 from node.query.messages import Answer, Postgres, Rows, StatementRequest
+from node.query.pages import ByKey, Scan
 from node.service.revision_texts import RevisionTexts
 from node.service.statement_reads import StatementReads
 from stele.query.execute import grouping, sorting
@@ -248,7 +249,7 @@ def test_a_history_gets_hashes_only_near_the_rows_of_the_answer(events, monkeypa
     assert 0 < len(rows) <= len(hashed) < 30
     requests = []
     rows, _ = ask(events, "SELECT * FROM history(e) AS h WHERE h.data.n <> 5", requests=requests)
-    assert sum(wanted.version is not None for wanted, _ in requests) < 10
+    assert sum(isinstance(wanted, ByKey) and wanted.version is not None for wanted, _ in requests) < 10
     assert len(rows) > 150
 
 
@@ -295,7 +296,7 @@ def test_a_wide_range_of_an_index_becomes_a_scan(tmp_path, monkeypatch, field, b
     source, requests = source.format(driver.store.view(LEDGER).seq), []
     rows, _ = ask(driver, f"SELECT VALUE {field} FROM {source} WHERE {field} < {below}", requests=requests)
     assert sorted(map(int, rows)) == [*range(below)]
-    assert any(wanted.index is None and page.documents for wanted, page in requests) == scans
+    assert any(isinstance(wanted, Scan) and page.documents for wanted, page in requests) == scans
     others_fail = f"SELECT VALUE COUNT(*) FROM {source} LET 1 / ({field} - 499) AS r WHERE {field} < {below}"
     assert ask(driver, others_fail) == ([b"%d" % below], ())
     rows, _ = ask(driver, f"SELECT VALUE {field} FROM {source} WHERE {field} < {below} ORDER BY {field}")
@@ -327,7 +328,7 @@ def test_a_scan_in_place_of_an_index_reads_the_same_documents(tmp_path, monkeypa
     text = f"SELECT VALUE n FROM t WHERE {condition}"
     rows, warnings = ask(driver, text, requests=requests)
     by_scan = sorted(each for payloads, *_ in decoded for each in payloads)
-    assert any(wanted.index is None and page.documents for wanted, page in requests)
+    assert any(isinstance(wanted, Scan) and page.documents for wanted, page in requests)
     decoded.clear()
     monkeypatch.setattr(table_reader, "LONG_READ_DOCUMENTS", 1 << 30)
     expected, expected_warnings = ask(driver, text)

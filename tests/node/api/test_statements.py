@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from node import limits
+from node.query.pages import ByIndex, SurveyIndex
 from node.query.reading import Page, Wanted
 from node.service.statement_reads import StatementReads
 from node.service.statements import Statements
@@ -185,7 +186,7 @@ def test_a_running_statement_keeps_an_index_that_is_replaced(
 
     async def disturbed(self: StatementReads, wanted: Wanted) -> Page:
         found = await page(self, wanted)
-        if wanted.index is not None and not replaced:
+        if isinstance(wanted, ByIndex | SurveyIndex) and not replaced:
             replaced.append(wanted.index)
             await asyncio.to_thread(replace, "m")
         return found

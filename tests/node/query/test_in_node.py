@@ -12,6 +12,7 @@ from node.query import in_node
 from node.query.cost_limits import cheap_names
 from node.query.execution import prepare
 from node.query.messages import StatementRequest
+from node.query.pages import ByKey, SurveyIndex, WatchRanges
 from node.query.reading import Page
 from node.service.query_workers import QueryWorkers
 from stele.qldb.ion import read_text, write_binary
@@ -56,11 +57,11 @@ class Node:
 
         async def page(wanted):
             read.append(wanted)
-            if wanted.index is not None:
+            if hasattr(wanted, "index"):
                 await asyncio.sleep(0)  # As for a turn.
-            if wanted.is_survey or wanted.watched:
+            if isinstance(wanted, SurveyIndex | WatchRanges):
                 return Page([], contents=(Contents(),))
-            key = wanted.key or "a"
+            key = wanted.key if isinstance(wanted, ByKey) else "a"
             return Page([(key, encode(DOCUMENTS[key]))] if key in DOCUMENTS else [])
 
         try:
