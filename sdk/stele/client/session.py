@@ -525,9 +525,11 @@ class LedgerSession:
     def as_sent(self, request: Request) -> Request:
         """As `of_this_ledger`, for a request that may wait for cosignatures."""
         if self.trust is not None:
-            request = replace(request, unrepeated=(NOT_COSIGNED,))  # `with_quorum` repeats it.
+            request = request.copy()
+            request.unrepeated = (NOT_COSIGNED,)  # `with_quorum` repeats it.
         if self._known_guard is not None and request.query and "cosigners" in request.query:
-            request = replace(request, instead_of_cosigners=self._known_guard.legacy_wait_query)
+            request = request.copy()
+            request.instead_of_cosigners = self._known_guard.legacy_wait_query
         return self.of_this_ledger(request)
 
     def of_this_ledger(self, request: Request) -> Request:

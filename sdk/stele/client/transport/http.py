@@ -146,9 +146,13 @@ class Request:
             headers.setdefault("Content-Type", "application/json")
         return headers
 
+    def copy(self) -> Request:
+        """A shallow copy. Far quicker than `replace`."""
+        return Request(*_members_of(self))
+
     def with_parameter(self, name: str, value: str) -> Request:
-        """The request with a further query parameter. Far quicker than `replace`."""
-        other = Request(*_members_of(self))
+        """The request with a further query parameter."""
+        other = self.copy()
         other.query = {**(self.query or {}), name: value}
         return other
 
@@ -544,7 +548,8 @@ class Transport:
         """As `open`; the caller must close the response."""
         if authorization is not None:
             self._watched().session.headers["Authorization"] = authorization  # For its probes.
-            request = replace(request, headers={**(request.headers or {}), "Authorization": authorization})
+            request = request.copy()
+            request.headers = {**(request.headers or {}), "Authorization": authorization}
         refusal: Exception | None = None
         tls_failure: aiohttp.ClientSSLError | None = None
         for url in self.route.order(time.monotonic(), leader_last=request.leader_last):

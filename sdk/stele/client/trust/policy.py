@@ -10,6 +10,8 @@ import shlex
 from collections.abc import Awaitable, Callable
 from copy import copy
 from dataclasses import dataclass, replace
+from functools import lru_cache, partial
+from typing import Final
 
 from stele.client.errors import NotFound, NotTrusted, Rollback, ServerFailed, SplitView, VerificationFailed
 from stele.client.trust.majority import AWAITED_MAJORITY
@@ -19,6 +21,7 @@ from stele.local import is_folders_cluster
 from stele.verify.approvals import RequiredSigners
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint
 from stele.verify.errors import VerificationError
+from stele.verify.limits import CHECKPOINTS_CACHED_MAX
 from stele.verify.merkle import verify_consistency
 from stele.verify.note import ED25519, VerifierKey
 from stele.verify.origin import Origin
@@ -245,7 +248,7 @@ class Guard:
         """The policy as given, before it was updated to the cluster's present keys."""
         carried = memory.carried(str(self.given))
         self.policy = self.given if carried is None else Policy.parse(carried.policy)
-        self.origin = name_of(verifier_key)
+        self.origin: Final = name_of(verifier_key)
         self.signers = [each for each in trust.signers if each.ledger in (None, ledger)]
         try:
             self.verifier = ProofVerifier(self.policy, ledger_id, origin=self.origin, signers=self.signers)
@@ -254,8 +257,13 @@ class Guard:
         self._cosigners = self.policy.cosigners()
         spoke = [VerifierKey.parse(text).public_key for text in memory.log_keys(verifier_key)]
         keys = [VerifierKey(self.origin, ED25519, public) for public in spoke]
-        self.log = Policy(tuple(dict.fromkeys([*self.given.logs, *keys])))
+        self.log: Final = Policy(tuple(dict.fromkeys([*self.given.logs, *keys])))
         """All known keys of the log, without cosigners. Sufficient for checkpoints of the past."""
+        # Each read opens the remembered note twice. The verdict depends only on that note, `log` and
+        # `origin`. Failures are not cached.
+        self._open_cached = lru_cache(CHECKPOINTS_CACHED_MAX)(
+            partial(open_checkpoint, policy=self.log, origin=self.origin)
+        )
         self._memory = memory
         self._fetch = fetch
         self._departure = departure
@@ -278,6 +286,8 @@ class Guard:
     def check_origin(self, note: str) -> None:
         """Raise VerificationFailed for a checkpoint of another ledger with this name."""
         shown = note.partition("\n")[0]
+        if shown == self.origin:
+            return
         found = Origin.parse(shown)
         clusters = {cluster_of(shown), cluster_of(self.origin)}
         if len(clusters) == 2 and all(map(is_folders_cluster, clusters)):
@@ -405,7 +415,7 @@ class Guard:
         return open_checkpoint(note, self.log, self.origin, self.newest())
 
     def _open(self, remembered: Remembered) -> Checkpoint:
-        return open_checkpoint(remembered.note, self.log, self.origin)
+        return self._open_cached(remembered.note)
 
     def _split_advice(self) -> str:
         """A recovery that lost blocks looks like a rewritten journal once the ledger has grown again."""
