@@ -37,6 +37,7 @@ from bench import (
     source,
     standby,
     statemap,
+    sustained,
     throughput,
     tpch,
     tpch_postgres,
@@ -100,6 +101,30 @@ def compare(
         print(f"\nSaved as {path}")
 
     _with_clusters(measured, data, only, against=against, insecure=insecure, seals=seals)
+
+
+@app.command(name="sustained")
+def sustained_command(
+    *,
+    documents: Documents = limits.SUSTAINED_DOCUMENTS,
+    seconds: Seconds = limits.SUSTAINED_SECONDS,
+    rounds: Repeats = limits.SUSTAINED_ROUNDS,
+    only: str | None = None,
+    data: Path | None = None,
+) -> None:
+    """Measure sustained gets, puts and bulk load on a full ledger, beside etcd. Takes half an hour.
+
+    Parameters
+    ----------
+    documents: number of documents that each peer gets first
+    seconds: duration of a round; with one connection, a third of it
+    rounds: how often Stele and etcd take turns in each case
+    only: measure only this one, stele or etcd
+    data: folder for the clusters' data; by default a temporary one under var/
+    """
+    if only is None and not etcd.installed():
+        raise BenchmarkError("etcd is not on the PATH; install it (Debian: etcd-server), or use --only stele")
+    _with_clusters(lambda peers, _: sustained.run(peers, documents, seconds, rounds, _show), data, only)
 
 
 @app.command(name="bank")

@@ -9,9 +9,9 @@ import asyncio
 import re
 import ssl
 from array import array
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import count
+from itertools import cycle
 from math import ceil
 from time import perf_counter
 from typing import cast
@@ -19,6 +19,8 @@ from typing import cast
 from bench import limits
 
 _CONTENT_LENGTH = re.compile(rb"\r\ncontent-length: *(\d+)\r\n", re.IGNORECASE)
+# The errors of etcd have trailer fields (RFC 9112 section 7.1.2).
+_LAST_CHUNK = re.compile(rb"\r\n0\r\n(?:[\w-]+:[^\r\n]*\r\n)*\r\n\Z")
 
 
 class BenchmarkError(Exception):
@@ -56,6 +58,10 @@ class Measurement:
         self.generator_cpu_s += other.generator_cpu_s
         self.peer_cpu_s += other.peer_cpu_s
 
+    def refuse(self, reason: str) -> None:
+        self.refused += 1
+        self.first_refusal = self.first_refusal or reason[:2000]
+
     @property
     def answered_per_s(self) -> float:
         return len(self.latencies_s) / self.elapsed_s if self.elapsed_s else 0.0
@@ -76,15 +82,14 @@ def response_end(data: bytes) -> int:
     if length is not None:
         end = head + 4 + int(length[1])
         return end if len(data) >= end else -1
-    return len(data) if data.endswith(b"\r\n0\r\n\r\n") else -1
+    return len(data) if _LAST_CHUNK.search(data, head) else -1
 
 
 class _Caller(asyncio.Protocol):
     """Sends each request as soon as the previous one is answered, until the deadline."""
 
-    def __init__(self, requests: Sequence[bytes], turn: "count[int]", into: Measurement) -> None:
+    def __init__(self, requests: Iterator[bytes], into: Measurement) -> None:
         self._requests = requests
-        self._turn = turn
         self._into = into
         self._buffer = b""
         self._sent_s = 0.0
@@ -101,7 +106,7 @@ class _Caller(asyncio.Protocol):
 
     def _send(self, now_s: float) -> None:
         self._sent_s = now_s
-        self._transport.write(self._requests[next(self._turn) % len(self._requests)])
+        self._transport.write(next(self._requests))
 
     def data_received(self, data: bytes) -> None:
         if self._buffer:
@@ -116,8 +121,7 @@ class _Caller(asyncio.Protocol):
         if data[9:10] == b"2":
             self._into.latencies_s.append(now_s - self._sent_s)
         else:
-            self._into.refused += 1
-            self._into.first_refusal = self._into.first_refusal or data.decode(errors="replace")[:2000]
+            self._into.refuse(data.decode(errors="replace"))
         if now_s >= self._deadline_s or len(self._into.latencies_s) >= limits.SAMPLES_MAX:
             self._end(None)
         else:
@@ -138,29 +142,35 @@ async def measure(
     address: Address, requests: Sequence[bytes], *, connections: int, seconds: float
 ) -> Measurement:
     """Keep ``connections`` callers busy for ``seconds``; raises BenchmarkError if a connection breaks."""
-    loop = asyncio.get_running_loop()
     result = Measurement()
-    turn = count()
-    pairs = [
-        await loop.create_connection(
-            lambda: _Caller(requests, turn, result), address.host, address.port, ssl=address.tls
-        )
-        for _ in range(connections)
-    ]
-    began_s = perf_counter()
+    await keep_busy(address, cycle(requests), result, connections=connections, seconds=seconds)
+    return result
+
+
+async def keep_busy(
+    address: Address, requests: Iterator[bytes], into: Measurement, *, connections: int, seconds: float
+) -> None:
+    """Like `measure`, with endless requests. After an error, ``into`` has the responses so far."""
+    loop = asyncio.get_running_loop()
+    pairs = []
     try:
+        for _ in range(connections):
+            pair = await loop.create_connection(
+                lambda: _Caller(requests, into), address.host, address.port, ssl=address.tls
+            )
+            pairs.append(pair)
+        began_s = perf_counter()
         for _, caller in pairs:
             caller.begin(began_s + seconds)
         async with asyncio.timeout(seconds + limits.ANSWER_TIMEOUT_S):
             await asyncio.gather(*(caller.finished for _, caller in pairs))
-        result.elapsed_s = perf_counter() - began_s
+        into.elapsed_s += perf_counter() - began_s
     except TimeoutError:
         raise BenchmarkError(f"no answer within {limits.ANSWER_TIMEOUT_S:.0f} s") from None
     finally:
         for transport, caller in pairs:
             caller.finished.cancel()
             transport.close()
-    return result
 
 
 async def ask(address: Address, request: bytes) -> tuple[int, bytes]:

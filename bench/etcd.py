@@ -9,7 +9,7 @@ import json
 import shutil
 import subprocess
 import time
-from base64 import b64decode, b64encode
+from base64 import b64encode
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -21,6 +21,7 @@ from bench.documents import DOCUMENT_BYTES, key
 from bench.peer import Load
 
 MEMBERS = 3
+_VALUE = b64encode(DOCUMENT_BYTES)
 
 
 def installed() -> bool:
@@ -39,7 +40,7 @@ class Etcd:
         self._members: list[subprocess.Popen[bytes]] = []
         told = subprocess.run(["etcd", "--version"], capture_output=True, text=True, check=True)
         self.version = told.stdout.splitlines()[0].removeprefix("etcd Version: ")
-        self.command = "three times: etcd --name … --data-dir … (defaults otherwise), JSON gateway /v3/kv"
+        self.command = f"three times: etcd --quota-backend-bytes {limits.ETCD_QUOTA_BYTES} …, JSON gateway"
 
     def _client_port(self, number: int) -> int:
         return self._port + number
@@ -61,6 +62,7 @@ class Etcd:
                 "initial-cluster": members,
                 "initial-cluster-state": "new",
                 "log-level": "error",
+                "quota-backend-bytes": str(limits.ETCD_QUOTA_BYTES),
             }
             command = ["etcd", *(f"--{name}={value}" for name, value in options.items())]
             self._members.append(processes.start(command, self._folder / f"m{number}.log"))
@@ -89,12 +91,22 @@ class Etcd:
         return [member.pid for member in self._members]
 
     def puts(self) -> Sequence[bytes]:
-        return [request("POST", "/v3/kv/put", put_body(number)) for number in range(limits.KEYS)]
+        return [self.put(number) for number in range(limits.KEYS)]
 
-    def gets(self) -> Sequence[bytes]:
+    def put(self, number: int) -> bytes:
+        return request("POST", "/v3/kv/put", put_body(number))
+
+    def get(self, number: int) -> bytes:
         # Reads are linearizable unless "serializable" is set.
-        bodies = (json.dumps({"key": encoded(key(number).encode())}) for number in range(limits.KEYS))
-        return [request("POST", "/v3/kv/range", body.encode()) for body in bodies]
+        return request("POST", "/v3/kv/range", b'{"key":"%b"}' % encoded_key(number))
+
+    async def write_batch(self, numbers: range) -> None:
+        leader, size = await self.leader(), limits.ETCD_TRANSACTION_OPERATIONS
+        for offset in range(0, len(numbers), size):
+            transaction = transaction_body(numbers[offset : offset + size])
+            status, body = await ask(leader, request("POST", "/v3/kv/txn", transaction))
+            if status != 200:
+                raise BenchmarkError(f"etcd refused a transaction: {status} {body[:300]!r}")
 
     async def load(self, load: Load, documents: int, seconds: float) -> Loaded:
         """etcd has no bulk load: use the largest allowed transactions over parallel connections."""
@@ -108,22 +120,20 @@ class Etcd:
             raise BenchmarkError(f"etcd refused a transaction: {result.first_refusal}")
         return Loaded(size * len(result.latencies_s), result.elapsed_s)
 
-    async def check(self) -> None:
-        leader = await self.leader()
-        await ask(leader, self.puts()[0])
-        status, body = await ask(leader, self.gets()[0])
-        if status != 200 or b64decode(json.loads(body)["kvs"][0]["value"]) != DOCUMENT_BYTES:
+    async def check_document(self, number: int) -> None:
+        status, body = await ask(await self.leader(), self.get(number))
+        if status != 200 or _VALUE not in body:
             raise BenchmarkError(f"etcd did not give back what was written: {status} {body[:300]!r}")
 
 
-def encoded(data: bytes) -> str:
-    return b64encode(data).decode()
+def encoded_key(number: int) -> bytes:
+    return b64encode(key(number).encode())
 
 
 def put_body(number: int) -> bytes:
-    return json.dumps({"key": encoded(key(number).encode()), "value": encoded(DOCUMENT_BYTES)}).encode()
+    return b'{"key":"%b","value":"%b"}' % (encoded_key(number), _VALUE)
 
 
 def transaction_body(numbers: range) -> bytes:
-    puts = [{"requestPut": json.loads(put_body(number))} for number in numbers]
-    return json.dumps({"success": puts}).encode()
+    puts = (b'{"requestPut":%b}' % put_body(number) for number in numbers)
+    return b'{"success":[%b]}' % b",".join(puts)

@@ -26,6 +26,22 @@ DOCUMENTS_MAX: Final = 50_000_000
 BULK_CHUNK_LINES: Final = 200
 # The maximum that etcd accepts (--max-txn-ops).
 ETCD_TRANSACTION_OPERATIONS: Final = 128
+# With its default of 2 GiB, etcd would refuse all writes after a few million documents.
+ETCD_QUOTA_BYTES: Final = 8 << 30
+
+SUSTAINED_DOCUMENTS: Final = 1_000_000
+SUSTAINED_SECONDS: Final = 60.0
+SUSTAINED_SINGLE_SHARE: Final = 1 / 3
+"""The length of a round with one connection, as a share of the other rounds."""
+SUSTAINED_ROUNDS: Final = 3
+SUSTAINED_CONNECTIONS: Final = 64
+SUSTAINED_STREAMS: Final = 4
+SUSTAINED_BATCH_DOCUMENTS: Final = 20 * ETCD_TRANSACTION_OPERATIONS
+SUSTAINED_BATCH_TIMEOUT_S: Final = 90.0
+SUSTAINED_SPARE_S: Final = 315.0
+"""For the first load and all pauses between rounds. After a slow load, the pauses are shorter."""
+SUSTAINED_OTHERS_CORES_MAX: Final = 0.1
+"""If the peer that is not being measured uses more, the report says so."""
 
 RESPONSE_SIZE_BYTES_MAX: Final = 1 << 20
 SAMPLES_MAX: Final = 20_000_000

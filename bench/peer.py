@@ -43,8 +43,16 @@ class Peer(Protocol):
         """One request per key that writes the document."""
         ...
 
-    def gets(self) -> Sequence[bytes]:
-        """One linearizable read per key."""
+    def put(self, number: int) -> bytes:
+        """The request that writes the document with this number."""
+        ...
+
+    def get(self, number: int) -> bytes:
+        """The request for a linearizable read of the document with this number."""
+        ...
+
+    async def write_batch(self, numbers: range) -> None:
+        """Write documents for `get` in the fastest way. Repeat it after BenchmarkError or OSError."""
         ...
 
     async def load(self, load: Load, documents: int, seconds: float) -> Loaded:
@@ -54,6 +62,6 @@ class Peer(Protocol):
         """
         ...
 
-    async def check(self) -> None:
-        """Write one document and read it back; raises BenchmarkError if it differs."""
+    async def check_document(self, number: int) -> None:
+        """Read a document back; raises BenchmarkError if it is missing or differs."""
         ...

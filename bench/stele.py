@@ -120,12 +120,18 @@ class Stele:
         return range(self._port + 100, self._port + 100 + self._nodes)
 
     def puts(self) -> Sequence[bytes]:
-        paths = (f"{TABLE}/documents/{key(number)}" for number in range(limits.KEYS))
-        return [request("PUT", path, DOCUMENT_BYTES) for path in paths]
+        return [self.put(number) for number in range(limits.KEYS)]
 
-    def gets(self) -> Sequence[bytes]:
+    def put(self, number: int) -> bytes:
+        return request("PUT", f"{TABLE}/documents/{key(number)}", DOCUMENT_BYTES)
+
+    def get(self, number: int) -> bytes:
         # Reads are linearizable by default.
-        return [request("GET", f"{TABLE}/documents/{key(number)}") for number in range(limits.KEYS)]
+        return request("GET", f"{TABLE}/documents/{key(number)}")
+
+    async def write_batch(self, numbers: range) -> None:
+        path, load_id = f"{LEDGER}/bulk?table=transfers", f"batch-{key(numbers.start)}"
+        await bulk.load_stream(await self.leader(), path, load_id, numbers.start, len(numbers))
 
     async def load(self, load: Load, documents: int, seconds: float) -> bulk.Loaded:
         """New documents go to an empty ledger, so that all loads have the same start."""
@@ -135,10 +141,8 @@ class Stele:
         path = f"{BULK_LEDGER}{self._loads}/bulk?table=transfers"
         return await bulk.load(self.leader, path, streams=load.streams, documents=documents)
 
-    async def check(self) -> None:
-        leader = await self.leader()
-        await ask(leader, self.puts()[0])
-        status, body = await ask(leader, self.gets()[0])
+    async def check_document(self, number: int) -> None:
+        status, body = await ask(await self.leader(), self.get(number))
         if status != 200 or json.loads(body)["data"] != DOCUMENT:
             raise BenchmarkError(f"Stele did not give back what was written: {status} {body[:300]!r}")
 

@@ -42,7 +42,7 @@ class Row:
 
 CASES: dict[str, Callable[[Peer], Sequence[bytes]]] = {
     "put one document": lambda peer: peer.puts(),
-    "strong get": lambda peer: peer.gets(),
+    "strong get": lambda peer: [peer.get(number) for number in range(limits.KEYS)],
 }
 
 
@@ -55,8 +55,8 @@ async def run(peers: Sequence[Peer], plan: Plan, report: Callable[[Row], None]) 
         report(row)
 
     for peer in peers:
-        await peer.check()
         await fill(peer)
+        await peer.check_document(0)
     for case, requests_of in CASES.items():
         requests = {peer.name: requests_of(peer) for peer in peers}
         for connections in plan.connections:
@@ -80,15 +80,22 @@ async def run(peers: Sequence[Peer], plan: Plan, report: Callable[[Row], None]) 
 
 async def rest(peers: Sequence[Peer]) -> None:
     """Wait until all peers are idle, so that compactions or snapshots do not slow the next measurement."""
-    deadline_s = monotonic() + limits.REST_TIMEOUT_S
+    if not await came_to_rest(peers, limits.REST_TIMEOUT_S):
+        raise BenchmarkError(f"the peers were still busy after {limits.REST_TIMEOUT_S:g} s")
+
+
+async def came_to_rest(peers: Sequence[Peer], timeout_s: float) -> bool:
+    """Wait until all peers are idle; returns False if the time is over first."""
+    deadline_s = monotonic() + timeout_s
     used_s, rested_s = [peer_cpu_s(peer) for peer in peers], 0.0
     while rested_s < limits.REST_S:
         if monotonic() > deadline_s:
-            raise BenchmarkError(f"the peers were still busy after {limits.REST_TIMEOUT_S:g} s")
+            return False
         await asyncio.sleep(limits.REST_PERIOD_S)
         before_s, used_s = used_s, [peer_cpu_s(peer) for peer in peers]
         cores = max(now - before for now, before in zip(used_s, before_s, strict=True)) / limits.REST_PERIOD_S
         rested_s = rested_s + limits.REST_PERIOD_S if cores <= limits.REST_CORES_MAX else 0.0
+    return True
 
 
 async def measure_turn(

@@ -24,6 +24,7 @@ async def serving(handler: Handler) -> tuple[asyncio.Server, Address]:
         b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello",
         b"HTTP/1.1 201 Created\r\ncontent-length: 0\r\n\r\n",
         b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n",
+        b"HTTP/1.1 503 Unavailable\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\nA-Trailer: b\r\n\r\n",
     ],
 )
 def test_a_response_ends_where_it_ends(answer: bytes) -> None:
