@@ -7,6 +7,7 @@ Python, and can contain addresses or the order of a set.
 import ast
 import inspect
 import re
+import tomllib
 from collections.abc import Iterator
 from functools import cache
 from importlib import import_module
@@ -31,16 +32,25 @@ Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 
 def python() -> Iterator[str]:
+    listed = tomllib.loads(Path(__file__).with_name("public_names.toml").read_text(encoding="utf-8"))
     packages = [import_module(name) for name in PACKAGES]
     rows = [(link(each.__name__, each.__name__), prose(each.__doc__).splitlines()[0]) for each in packages]
     yield table(("package", "purpose"), rows)
     for package in packages:
-        names = ["open", "open_async"] if package.__name__ == "stele" else sorted(package.__all__)
+        names = listed["stele"] if package.__name__ == "stele" else sorted(package.__all__)
         yield f"## {package.__name__}"
         yield ",\n".join(link(name, f"{package.__name__}.{name}") for name in names)
         for name in names:
             yield f"### {package.__name__}.{name}"
             yield from export(package, name)
+    yield "## Other public names"
+    yield "These names are public too. Some of them have moved, and give a `DeprecationWarning`."
+    rows = [
+        (f"`{module}`", ", ".join(f"`{name}`" for name in names))
+        for module, names in listed.items()
+        if module != "stele"
+    ]
+    yield table(("module", "names"), rows)
 
 
 def export(package: ModuleType, name: str) -> Iterator[str]:

@@ -7,6 +7,8 @@ import dataclasses
 import inspect
 import pkgutil
 import re
+import tomllib
+import warnings
 from importlib import import_module
 from pathlib import Path
 
@@ -18,10 +20,8 @@ from stele.cli.main import build_app
 
 PACKAGES = ("client", "verify", "hardware", "backup", "load", "journal")
 """What they export is public."""
-MODULES = re.compile(
-    r"stele\.((verify|format|audit|witness)\.\w+|(common\.)?text|qldb\.(document|original|export\.block))"
-)
-"""Their functions and classes are public."""
+LISTED = tomllib.loads((Path(__file__).parents[3] / "docs/public_names.toml").read_text())
+"""The other public names, by module."""
 
 
 def arguments(function):
@@ -51,16 +51,25 @@ def members(name, value):
                 yield f"{name}.{member}", arguments(found) if callable(found) else ()
 
 
+def exported():
+    for each in pkgutil.iter_modules(stele.__path__):
+        if each.name in PACKAGES:
+            package = import_module(f"stele.{each.name}")
+            yield from (f"{package.__name__}:{name}" for name in getattr(package, "__all__", ()))
+
+
+def listed():
+    return [f"{module}:{name}" for module, names in LISTED.items() for name in names]
+
+
 def python_names():
-    for each in pkgutil.walk_packages(stele.__path__, "stele."):
-        if each.name.removeprefix("stele.") in PACKAGES or MODULES.fullmatch(each.name):
-            module = import_module(each.name)
-            defined = [
-                name for name, value in vars(module).items() if getattr(value, "__module__", "") == each.name
-            ]
-            for name in getattr(module, "__all__", defined):
-                if not name.startswith("_"):
-                    yield from members(f"{each.name}:{name}", getattr(module, name))
+    for name in (*exported(), *listed()):
+        try:
+            with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+                value = pkgutil.resolve_name(name)
+        except (ImportError, AttributeError):  # This program also runs with releases that predate a name.
+            continue
+        yield from members(name, value)
 
 
 def commands(name, app):
