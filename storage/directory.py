@@ -207,11 +207,16 @@ def keep_copy(path: Path) -> Path:
     kept, part = path / f"{KEPT}{marked_at:{_TIME_FORMAT}}-behind", path / CHECKPOINT
     if not kept.exists():
         remove(part)
-        shutil.copytree(path / STORE, part, copy_function=_link_or_copy)
+        copy_store(path / STORE, part)
         sync_tree(part)
         part.rename(kept)
         sync_directory(path)
     return kept
+
+
+def copy_store(source: Path, destination: Path) -> None:
+    """Copy a closed store. Its tables never change and may take gigabytes, so they get hard links."""
+    shutil.copytree(source, destination, copy_function=_link_or_copy)
 
 
 def _link_or_copy(source: str, destination: str) -> None:

@@ -17,7 +17,7 @@ from chaos.lab.cluster import Cluster
 from chaos.lab.commands import CommandFailed
 from chaos.lab.node import Node
 from node.fatal import FATAL_EXIT_CODE
-from storage.directory import STORE
+from storage.directory import STORE, copy_store
 
 Damage = Literal["shortened log", "shortened manifest", "older store"]
 
@@ -107,7 +107,7 @@ class SyncedDataLost:
         # A node that has acknowledged a write is not replacing its store with a snapshot.
         await self._write()
         await self._node.kill()
-        await asyncio.to_thread(shutil.copytree, self._store, older, copy_function=_link_or_copy)
+        await asyncio.to_thread(copy_store, self._store, older)
         try:
             await self._node.start()
             await self._write()
@@ -159,11 +159,3 @@ def _record_offsets(log: bytes) -> list[int]:
             _, size_bytes, _ = _HEADER.unpack_from(log, offset)
             offset += _HEADER.size + size_bytes
     return offsets
-
-
-def _link_or_copy(source: str, destination: str) -> None:
-    """Tables never change, and may take gigabytes."""
-    if source.endswith(".sst"):
-        os.link(source, destination)
-    else:
-        shutil.copy2(source, destination)

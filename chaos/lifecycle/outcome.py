@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import traceback
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 
 
@@ -15,6 +17,16 @@ class Outcome:
     lines: list[str] = field(default_factory=list)
     steps: Counter[str] = field(default_factory=Counter)
     violations: dict[str, str] = field(default_factory=dict)
+
+    @contextmanager
+    def recording(self) -> Iterator[ExitStack]:
+        """Context manager: holds the resources of the seed, and records an exception as a violation."""
+        with ExitStack() as stack:
+            try:
+                yield stack
+            except Exception as error:  # The model may no longer match the nodes, so the seed ends.
+                self.violations[f"no step fails with {type(error).__name__}"] = str(error)
+                self.lines.append(traceback.format_exc())
 
 
 def summary(outcomes: Sequence[Outcome]) -> Iterator[str]:

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import traceback
 from collections.abc import Callable, Mapping
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from pathlib import Path
 
 from chaos.lab.clock import Clock
@@ -26,12 +25,8 @@ ROUND_STEPS = STEPS | ALTERATIONS | CHORES | (expiry.STEPS | CREATIONS | REVERTS
 
 def play(seed: int, folder: Path, clock: Clock) -> Outcome:
     outcome = Outcome(seed)
-    with ExitStack() as stack:
-        try:
-            _play(World(folder, outcome, stack, clock))
-        except Exception as error:  # The model may no longer match the ledger, so the seed ends.
-            outcome.violations[f"no step fails with {type(error).__name__}"] = str(error)
-            outcome.lines.append(traceback.format_exc())
+    with outcome.recording() as stack:
+        _play(World(folder, outcome, stack, clock))
     return outcome
 
 

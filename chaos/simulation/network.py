@@ -7,10 +7,11 @@ messages need no change here.
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import cast
 
 from chaos.simulation.faults import Weather
 from chaos.simulation.scheduler import Scheduler
-from consensus.raft.messages import Message, decode_message, encode
+from consensus.raft.messages import Message, decode_frame, encode
 
 _DELAY_S_MIN = 0.0002
 _LATE_FACTOR = 50
@@ -69,7 +70,7 @@ class Network:
         if (source, target) in self.blocked:
             self.dropped += 1
         else:
-            self._deliver(source, target, life, decode_message(body))
+            self._deliver(source, target, life, cast(Message, decode_frame(body)))
 
     def calm(self) -> None:
         """Ends all faults."""

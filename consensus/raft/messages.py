@@ -171,7 +171,6 @@ class Outbox:
 
 
 _encoder = msgspec.msgpack.Encoder()
-_message_decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
 _frame_decoder: msgspec.msgpack.Decoder[Message | Notice] = msgspec.msgpack.Decoder(Message | Notice)
 
 encode = _encoder.encode
@@ -200,14 +199,6 @@ def size_of(message: Message) -> int:
     if isinstance(message, InstallSnapshot):
         return _MESSAGE_SIZE_BYTES + len(message.data)
     return _MESSAGE_SIZE_BYTES
-
-
-def decode_message(body: bytes | memoryview) -> Message:
-    """Decodes a Raft message. Raises MalformedMessage."""
-    try:
-        return _message_decoder.decode(body)
-    except msgspec.MsgspecError as error:
-        raise MalformedMessage(f"not a message: {error}") from error
 
 
 def decode_frame(body: bytes | memoryview) -> Message | Notice:

@@ -7,7 +7,7 @@ import pytest
 
 from consensus import membership
 from consensus.membership import Location, Member, Membership, MembershipInvalid
-from consensus.raft.messages import Contacts, decode_message, encode_for
+from consensus.raft.messages import Contacts, decode_frame, encode_for
 from tests.consensus.test_membership import refusal
 
 PLAIN = Membership((Member("n0", "a", "h", 1), Member("n1", "a", "h", 2)))
@@ -26,7 +26,7 @@ def test_the_mark_outlasts_new_disks_and_addresses():
     changed = MARKED.with_incarnation("s", b"1" * 16).with_incarnation("s", b"2" * 16)
     changed = changed.with_location("s", Location("elsewhere", 9))
     assert membership.decode(membership.encode(changed)) == changed
-    assert decode_message(encode_for(13, Contacts(5, changed))) == Contacts(5, changed)
+    assert decode_frame(encode_for(13, Contacts(5, changed))) == Contacts(5, changed)
     assert (changed["s"].standby, changed["s"].voter, changed["s"].returning) == (True, False, False)
     assert refusal(changed.promoted, "s") == "member-is-standby"
 

@@ -32,7 +32,6 @@ from consensus.raft.messages import (
     TimeoutNow,
     VoteResponse,
     decode_frame,
-    decode_message,
     encode,
     encode_for,
 )
@@ -58,15 +57,14 @@ MESSAGES = st.one_of(
 
 @given(MESSAGES)
 def test_a_message_is_read_as_it_was_written(message: Message) -> None:
-    assert decode_message(encode(message)) == message
+    assert decode_frame(encode(message)) == message
 
 
 @given(st.binary(max_size=limits.NOTICE_SIZE_BYTES_MAX))
 def test_a_notice_is_no_message_of_raft(body: bytes) -> None:
     encoded = encode(Notice(body))
     assert decode_frame(encoded) == Notice(body)
-    with pytest.raises(MalformedMessage):
-        decode_message(encoded)
+    assert not isinstance(decode_frame(encoded), Message)
 
 
 def test_a_notice_that_is_too_long_is_refused() -> None:
@@ -77,8 +75,8 @@ def test_a_notice_that_is_too_long_is_refused() -> None:
 @given(st.binary(max_size=200))
 def test_arbitrary_bytes_are_refused_or_exact(data: bytes) -> None:
     with contextlib.suppress(MalformedMessage):
-        message = decode_message(data)
-        assert decode_message(encode(message)) == message
+        message = decode_frame(data)
+        assert decode_frame(encode(message)) == message
 
 
 @pytest.mark.parametrize(
@@ -102,7 +100,7 @@ def test_arbitrary_bytes_are_refused_or_exact(data: bytes) -> None:
 )
 def test_what_does_not_fit_its_type_exactly_is_refused(body: bytes) -> None:
     with pytest.raises(MalformedMessage):
-        decode_message(body)
+        decode_frame(body)
 
 
 @pytest.mark.parametrize(
