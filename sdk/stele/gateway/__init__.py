@@ -1,1 +1,18 @@
-"""A gateway that speaks the protocol of PostgreSQL to its clients, and HTTP to the cluster."""
+"""A gateway that speaks the protocol of PostgreSQL to its clients, and HTTP to the cluster.
+
+A `conversation` handles a connection's messages, `execution` runs its statements, and `transactions` decides
+when they commit. The package keeps these invariants:
+
+1. The gateway has no rights of its own. Each connection has a client with its user's token, and the nodes
+   decide what it may do (`login`).
+2. A transaction is at most one transaction of the ledger, or one CREATE, ALTER or DROP. Only
+   stele.commit_in_parts splits it, and an error then says what is already committed (`parts`).
+3. A cancellation or `statement_timeout` never interrupts a commit. If the gateway ends a connection before
+   the client has the outcome, it reports the outcome as unknown (`cancellation`, `server`).
+4. A failed transaction commits nothing more, unless a savepoint revives it. A savepoint cannot undo a write,
+   so it revives a transaction only if no write has followed it.
+5. A query does not see writes that its session makes later: open results are read before a write begins.
+6. With stele.cosigned, a statement that returns stored rows is verified or refused.
+7. Messages, statements and rows count against one budget. Each connection keeps a reserve, and the budget
+   never refuses the rows of a committed write (`memory`).
+"""

@@ -17,14 +17,14 @@ CLIENT_CHECK_INTERVAL_S = 1.0
 
 
 class Cancellation:
-    """`is_committing` holds from the start of a commit until the client has its outcome."""
-
     def __init__(self) -> None:
         self._timeout: asyncio.Timeout | None = None
+        """None outside a statement and during a commit, so that `cancel` then interrupts nothing."""
         self._check: asyncio.TimerHandle
         self._cause = ""
         self._is_asked = False
         self.is_committing = False
+        """Holds from the start of a commit until the client has its outcome, or that of a part is known."""
 
     @asynccontextmanager
     async def statement(self, timeout_s: float | None, has_left: Callable[[], bool]) -> AsyncIterator[None]:

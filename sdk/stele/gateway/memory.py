@@ -11,6 +11,7 @@ from stele.gateway.errors import Refusal
 @dataclass
 class Budget:
     used_bytes: int = 0
+    """The sum of all open accounts. Reserves, and sizes that need not fit, can take it above the limit."""
 
 
 class Account:

@@ -95,6 +95,7 @@ class Portal:
     tag: str | None = None
     owes_description: bool = False
     is_committed: bool = False
+    """The write is committed, so an error in sending its rows must not pass for a failed write."""
     is_cosigned: bool = False
     ahead: deque[bytes | Refusal] = field(default_factory=deque)
     """Encoded batches that were read before the client has asked for them, and the error after them."""

@@ -32,6 +32,7 @@ _NOW_US = Statement("SELECT (extract(epoch FROM now()) * 1000000)::bigint")
 class _Savepoint(NamedTuple):
     name: str
     writes: int
+    """`_written` when it was set. A rollback to the savepoint requires the same number."""
     settings: Values
     cursors: Mapping[str, Portal]
 
@@ -39,7 +40,6 @@ class _Savepoint(NamedTuple):
 class Transactions:
     """Outside a block of BEGIN, the statements up to the next ReadyForQuery are an implicit transaction.
 
-    `committed` has the writes that stele.commit_in_parts has committed before the transaction's end.
     Methods raise Refusal and SteleError.
     """
 
@@ -55,9 +55,13 @@ class Transactions:
         self._registry, self._notify = registry, notify
         self._settings_before = settings.values
         self._savepoints: list[_Savepoint] = []
+        """Oldest first. Emptied when a part fails to commit, or a rollback would have to undo a write."""
         self._open: PostgresTransaction | None = None
+        """Begun on first use. It is cleared before its commit or abort is awaited, so it ends only once."""
         self.status = TransactionStatus.IDLE
-        self._uncommitted, self.committed = Tally(), Tally()
+        self._uncommitted = Tally()
+        self.committed = Tally()
+        """What stele.commit_in_parts has committed. It outlasts a failed commit, whose error reports it."""
         self.definition: Statement | None = None
         """A CREATE, ALTER or DROP that waits for the commit, because nodes take none in a transaction."""
 
