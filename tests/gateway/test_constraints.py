@@ -75,3 +75,19 @@ def test_the_catalogue_shows_counters_and_constraints_as_postgres_does(database)
 
     with running() as server:
         assert answers(database.dsn) == answers(server.dsn)
+
+
+def test_a_column_of_any_name_gets_unnamed_constraints_and_indexes(database):
+    with psycopg.connect(database.dsn, autocommit=True) as connection:
+        connection.execute(
+            'CREATE TABLE u ("a/b" int UNIQUE, "a b" int UNIQUE, "a-b" int UNIQUE, "größe" int)'
+        )
+        connection.execute('ALTER TABLE u ADD UNIQUE ("größe")')
+        connection.execute('CREATE INDEX ON u ("a/b", "größe")')
+        connection.execute('CREATE TABLE v (id int PRIMARY KEY, "a*/b" int REFERENCES v CHECK ("a*/b" > 0))')
+        connection.execute("INSERT INTO u VALUES (1, 1, 1, 1)")
+        for place, name in enumerate(("u_a_b_key", "u_a_b_key1", "u_a-b_key", "u_gr__e_key")):
+            row = [int(each == place) for each in range(4)]
+            with pytest.raises(psycopg.errors.UniqueViolation) as raised:
+                connection.execute("INSERT INTO u VALUES (%s, %s, %s, %s)", row)
+            assert raised.value.diag.constraint_name == name

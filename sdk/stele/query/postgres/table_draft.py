@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import UTC
 from itertools import count
@@ -303,7 +304,8 @@ class TableDraft:
         if name is not None and name.text in self._relations:
             raise exists(name)
         suffix = "key" if is_constraint else "idx"
-        text = self._free_name(names, suffix, self._relations) if name is None else name.text
+        words = [re.sub(r"[^A-Za-z0-9_-]", "_", each) for each in names]  # Indexes have stricter names.
+        text = self._free_name(words, suffix, self._relations) if name is None else name.text
         if is_constraint:
             self._unique[text] = names[0]
         self._relations.add(text)
