@@ -75,8 +75,8 @@ CHECKPOINTS_HELD_MAX = 500_000
 TRIAL_JUDGED_WITHIN_S = 300.0
 """A trial that is not judged by then is reported as such."""
 
-QUIET_TIMEOUT_S = 60.0
-"""How long idle nodes may take to finish pending work."""
+QUIET_TIMEOUT_S = 100.0
+"""How long idle nodes may take to finish pending work. It exceeds their KEEPALIVE_TIMEOUT_S."""
 
 SAMPLE_PERIOD_S = 1.0
 """How often descriptors and memory of the processes are sampled."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import re
 import time
 from collections.abc import Collection
@@ -28,18 +27,17 @@ async def held_at_rest(nodes: Collection[Node]) -> dict[str, AtRest]:
             url = f"{node.http}/metrics"
             async with aiohttp.request("GET", url, timeout=timeout, headers=HEADERS) as answer:
                 found = _TASKS.search(await answer.read())
-            descriptors = len(os.listdir(f"/proc/{node.pid}/fd"))
+            if found is not None and (pid := node.pid) is not None:
+                held[node.id] = leaks.at_rest(pid, tasks=int(float(found[1])))
         except (aiohttp.ClientError, TimeoutError, OSError):
             continue
-        if found is not None:
-            held[node.id] = AtRest(int(float(found[1])), descriptors)
     return held
 
 
 async def held_in_the_end(nodes: Collection[Node], before: dict[str, AtRest]) -> dict[str, AtRest]:
     """Like `held_at_rest`, but waits until no node holds more than it may, compared with `before`.
 
-    Waits at most QUIET_TIMEOUT_S, in which nodes finish pending work.
+    Waits at most QUIET_TIMEOUT_S, in which nodes finish pending work and close idle connections.
     """
     deadline_s = time.monotonic() + limits.QUIET_TIMEOUT_S
     while True:

@@ -468,9 +468,9 @@ class Laboratory:
         before = self.result.held_before
         after = await quiet.held_in_the_end(self._cluster.nodes.values(), before)
         self.result.anomalies += leaks.check_rest(before, after)
-        for what in leaks.AtRest._fields:
-            self.result.judged[f"{what} before"] = sum(getattr(each, what) for each in before.values())
-            self.result.judged[f"{what} after"] = sum(getattr(each, what) for each in after.values())
+        for what in leaks.REST_GROWTH_MAX.by_name():
+            self.result.judged[f"{what} before"] = sum(each.by_name()[what] for each in before.values())
+            self.result.judged[f"{what} after"] = sum(each.by_name()[what] for each in after.values())
 
     async def stop(self) -> None:
         self._history_file.close()

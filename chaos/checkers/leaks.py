@@ -5,11 +5,14 @@ from __future__ import annotations
 import os
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
 from chaos.checkers.anomaly import Anomaly
+from storage.directory import STORE
+from storage.limits import OPEN_FILES_MAX
 
 SAMPLES_MIN = 40
 """Minimum for a verdict: a process with fewer samples had just started or was killed."""
@@ -36,12 +39,36 @@ class AtRest(NamedTuple):
     """The resources of an idle node."""
 
     tasks: int
-    descriptors: int
+    sockets: int
+    table_files: int
+    deleted_files: int
+    other_descriptors: int
+
+    def by_name(self) -> dict[str, int]:
+        return {name.replace("_", " "): count for name, count in self._asdict().items()}
 
 
-REST_GROWTH_MAX = AtRest(tasks=8, descriptors=100)
-"""Allowed growth over the node that used most before the load: a leader has a few more tasks, and a larger
-store more files. Under load, descriptors follow the number of clients and cannot be judged."""
+REST_GROWTH_MAX = AtRest(
+    tasks=8, sockets=12, table_files=OPEN_FILES_MAX, deleted_files=0, other_descriptors=24
+)
+"""Allowed growth over the node that used most before the load. A leader has a few more tasks and sockets, and
+query workers have pipes. RocksDB keeps each table file open up to its limit, so those follow the size of the
+store. Under load, sockets follow the number of clients and cannot be judged."""
+
+
+def at_rest(pid: int, tasks: int) -> AtRest:
+    """Counts the descriptors of a process by kind. Raises OSError if it is gone.
+
+    Each table file of the store counts once. Duplicates and the files of copies count as others.
+    """
+    targets = []
+    for link in Path(f"/proc/{pid}/fd").iterdir():
+        with suppress(FileNotFoundError):  # The descriptor has just been closed.
+            targets.append(link.readlink())
+    sockets = sum(each.name.startswith("socket:") for each in targets)
+    tables = len({each for each in targets if each.match(f"{STORE}/*.sst")})
+    deleted = sum(each.name.endswith(" (deleted)") for each in targets)
+    return AtRest(tasks, sockets, tables, deleted, len(targets) - sockets - tables - deleted)
 
 
 def sample(node: str, pid: int) -> Sample | None:
@@ -84,16 +111,16 @@ def check_rest(before: Mapping[str, AtRest], after: Mapping[str, AtRest]) -> lis
     found = [
         Anomaly("nothing leaks", f"{node} no longer reports its resources") for node in before.keys() - after
     ]
-    for what, growth_max in REST_GROWTH_MAX._asdict().items():
-        held = {node: getattr(each, what) for node, each in before.items()}
+    for what, growth_max in REST_GROWTH_MAX.by_name().items():
+        held = {node: each.by_name()[what] for node, each in before.items()}
         limit = max(held.values(), default=0) + growth_max
         found += [
             Anomaly(
                 "nothing leaks",
-                f"{node}: from {held.get(node, 0)} to {getattr(each, what)} {what} while idle",
+                f"{node}: from {held.get(node, 0)} to {each.by_name()[what]} {what} while idle",
             )
             for node, each in after.items()
-            if getattr(each, what) > limit
+            if each.by_name()[what] > limit
         ]
     return found
 

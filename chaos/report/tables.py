@@ -32,8 +32,14 @@ _JUDGES = {
     "reads of the past": "and of histories: all match the journal",
     "tasks before": "in all event loops, while idle before the load",
     "tasks after": "in all event loops, while idle after the load: no leaks",
-    "descriptors before": "in all nodes, while idle before the load",
-    "descriptors after": "in all nodes, while idle after the load",
+    "sockets before": "in all nodes, while idle before the load",
+    "sockets after": "once idle connections have been closed",
+    "table files before": "open in all stores",
+    "table files after": "one descriptor for each file, so they follow the size of the stores",
+    "deleted files before": "still open, so their space is not free",
+    "deleted files after": "zero is expected",
+    "other descriptors before": "logs, locks, pipes and event loops",
+    "other descriptors after": "also the pipes of query workers",
 }
 """An explanation of each count in a verdict, in display order."""
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -63,15 +64,48 @@ def test_what_grows_for_ever_leaks() -> None:
 
 
 def test_what_is_left_over_at_rest_leaks() -> None:
-    before = {"n0": AtRest(13, 40), "n1": AtRest(17, 44), "n2": AtRest(13, 40)}
+    follower = AtRest(tasks=13, sockets=12, table_files=0, deleted_files=0, other_descriptors=20)
+    before = {"n0": follower, "n1": follower._replace(tasks=17, sockets=16), "n2": follower}
     # One that was a follower may lead by now.
     assert leaks.check_rest(before, {**before, "n0": before["n1"], "n1": before["n0"]}) == []
-    (leak,) = leaks.check_rest(before, {**before, "n2": AtRest(40, 40)})
+    (leak,) = leaks.check_rest(before, {**before, "n2": follower._replace(tasks=40)})
     assert leak.what == "n2: from 13 to 40 tasks while idle"
-    (leak,) = leaks.check_rest(before, {**before, "n2": AtRest(13, 200)})
-    assert "200 descriptors" in leak.what
+    assert leaks.check_rest(before, {**before, "n2": follower._replace(table_files=200)}) == []
+    for kind, count in {
+        "sockets": 40,
+        "table_files": 5000,
+        "deleted_files": 1,
+        "other_descriptors": 60,
+    }.items():
+        (leak,) = leaks.check_rest(before, {**before, "n2": follower._replace(**{kind: count})})
+        assert f"{count} {kind.replace('_', ' ')}" in leak.what
     (silent,) = leaks.check_rest(before, {"n0": before["n0"], "n2": before["n2"]})
     assert "n1" in silent.what
+
+
+def test_descriptors_are_counted_by_kind(tmp_path: Path) -> None:
+    (tmp_path / "store").mkdir()
+    with (
+        socket.socket() as connection,
+        (tmp_path / "store/1.sst").open("wb") as table,
+        (tmp_path / "store/1.sst").open("rb") as again,
+        (tmp_path / "store/2.sst").open("wb") as deleted,
+        (tmp_path / "1.sst").open("wb") as copy,
+        subprocess.Popen(
+            ["cat"],
+            bufsize=0,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            pass_fds=[each.fileno() for each in (connection, table, again, deleted, copy)],
+        ) as holder,
+    ):
+        Path(deleted.name).unlink()
+        # After its first echo, the program opens no more libraries.
+        holder.stdin.write(b"x")
+        holder.stdout.read(1)
+        found = leaks.at_rest(holder.pid, tasks=0)
+    assert found == AtRest(tasks=0, sockets=1, table_files=1, deleted_files=1, other_descriptors=5)
 
 
 def test_this_process_can_be_sampled() -> None:
