@@ -31,7 +31,9 @@ BENCH ?=
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup run test test-system test-faults test-slow simulate chaos check check-typescript docs format bench lock clean
+CHECKS := check-lint check-types check-types-macos check-types-windows check-imports check-typescript-if-possible
+.PHONY: help setup run test-quick test test-system test-faults test-slow simulate chaos
+.PHONY: check $(CHECKS) check-typescript docs format bench lock clean
 
 help:  ## show this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
@@ -68,7 +70,10 @@ IN_MEMORY = $(shell df -Pm /dev/shm 2>/dev/null | awk 'NR == 2 && $$4 >= 4096 { 
 # System tests also run programs and build an image there.
 IN_MEMORY_FOR_PROGRAMS = $(if $(shell grep -sE '^\S+ /dev/shm .*(noexec|nodev)' /proc/mounts),,$(IN_MEMORY))
 
-test: $(STAMP)  ## run the tests that need nothing but Python
+test-quick: $(STAMP)  ## run a few tests of every package, in about a minute
+	@PYTEST_DEBUG_TEMPROOT=$(IN_MEMORY) $(PYTEST) -n $(WORKERS) $$(grep -o '^tests/[^ ]*' tests/quick.txt)
+
+test: $(STAMP)  ## run the tests that need nothing but Python, in several minutes
 	PYTEST_DEBUG_TEMPROOT=$(IN_MEMORY) $(PYTEST) -n $(WORKERS) -m "not system and not slow"
 
 # In the order of their names, the longest do not come last.
@@ -101,12 +106,25 @@ MYPY_FOR = $(BIN)/mypy --platform $(1) --cache-dir .mypy_cache/$(1) --no-warn-un
 UNIX_ONLY := ^sdk/stele/(backup/|gateway/|local/|cli/demo_client)
 
 check: $(STAMP)  ## formatting, lint, types and import rules; for TypeScript, it needs Node.js 20
+	@$(MAKE) --no-print-directory --jobs $(WORKERS) --output-sync $(CHECKS)
+
+check-lint: $(STAMP)
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
+
+check-types: $(STAMP)
 	$(BIN)/mypy
+
+check-types-macos: $(STAMP)
 	$(call MYPY_FOR,darwin)
+
+check-types-windows: $(STAMP)
 	$(call MYPY_FOR,win32) --follow-imports silent --exclude '$(UNIX_ONLY)' sdk/stele pytest_stele.py
+
+check-imports: $(STAMP)
 	$(BIN)/lint-imports
+
+check-typescript-if-possible:
 	@if .ci/has-node; then $(MAKE) --no-print-directory check-typescript; \
 	else .ci/lacking "make check of $(TYPESCRIPT): needs Node.js 20.3 with npm"; fi
 

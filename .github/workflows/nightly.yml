@@ -28,10 +28,10 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: "22"
-      - name: Install programs
+      - name: Install micromamba, with which .ci/run installs programs
         run: |
-          sudo apt-get update -qq
-          sudo apt-get install -y -qq --no-install-recommends iproute2 nftables postgresql
+          "$CONDA/bin/conda" create -y -q -p "$RUNNER_TEMP/tools" --override-channels -c conda-forge micromamba
+          sudo ln -s "$RUNNER_TEMP/tools/bin/micromamba" /usr/local/bin/
       - run: make setup PYTHON=python3.14
       # Network namespaces and disk images need root.
       - name: Run
@@ -39,4 +39,4 @@ jobs:
           TARGET: ${{ matrix.target }}
         run: |
           sudo git config --system --add safe.directory "$PWD"
-          sudo env "PATH=$PATH" TEST_STRICT=1 make "$TARGET" CHAOS="--minutes 30"
+          sudo env "PATH=$PATH" TEST_STRICT=1 CHAOS="--minutes 30" .ci/run "$TARGET"

@@ -13,13 +13,14 @@ concurrency:
 
 jobs:
   test:
-    name: Python ${{ matrix.python }}
+    name: ${{ matrix.part }}, Python ${{ matrix.python }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:
         python: ["3.11", "3.14"]
+        part: [checks, test, test-system, test-faults]
     env:
       PYTHON: python${{ matrix.python }}
       TEST_STRICT: "1"
@@ -34,11 +35,11 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: "22"
-      - name: Install actionlint
+      - name: Install micromamba, with which .ci/run installs programs
         run: |
-          "$CONDA/bin/conda" create -y -q -p "$RUNNER_TEMP/tools" --override-channels -c conda-forge actionlint
-          echo "$RUNNER_TEMP/tools/bin" >>"$GITHUB_PATH"
-      - run: .ci/run
+          "$CONDA/bin/conda" create -y -q -p "$RUNNER_TEMP/tools" --override-channels -c conda-forge micromamba
+          sudo ln -s "$RUNNER_TEMP/tools/bin/micromamba" /usr/local/bin/
+      - run: .ci/run ${{ matrix.part }}
 
   other-systems:
     name: ${{ matrix.system }}

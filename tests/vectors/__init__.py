@@ -12,18 +12,20 @@ from stele.format.note import SigningKey
 from tests.house.tree import ROOT
 
 FOLDER = Path(os.environ.get("TEST_VECTORS") or ROOT.parent / "shared")
+MARKER = FOLDER / "qldb-vectors.json"
+"""Tells the folder of vectors from an unrelated folder of that name. .ci/run looks for the same file."""
 
 
 def text_of(file):
     """The text of a file.
 
-    Without the folder, the calling test or module is skipped. If the folder exists or is named, it fails.
+    Without the vectors, the calling test or module is skipped. If only this file is missing, it fails.
     """
+    if not os.environ.get("TEST_VECTORS") and not os.path.isfile(MARKER):
+        pytest.skip("needs other projects' test vectors (CONTRIBUTING.md)", allow_module_level=True)
     path = FOLDER / file
     if not path.exists():
-        if os.environ.get("TEST_VECTORS") or FOLDER.exists():
-            pytest.fail(f"{path} is missing: set TEST_VECTORS to the folder of test vectors", pytrace=False)
-        pytest.skip("needs other projects' test vectors (CONTRIBUTING.md)", allow_module_level=True)
+        pytest.fail(f"{path} is missing: set TEST_VECTORS to the folder of test vectors", pytrace=False)
     return path.read_text(encoding="utf-8")
 
 
