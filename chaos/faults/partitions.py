@@ -30,13 +30,13 @@ def bridge(middle: str, left: Collection[str], right: Collection[str]) -> list[L
 
 
 def ring(everybody: Sequence[str]) -> list[Link]:
-    """Connects each node only to its two neighbours."""
+    """Connects each node only to its two neighbours. Three nodes form a line, or no link would be cut."""
     count = len(everybody)
     return [
         (everybody[a], everybody[b])
         for a in range(count)
         for b in range(count)
-        if a != b and (a - b) % count not in (1, count - 1)
+        if abs(a - b) > 1 and (count == 3 or abs(a - b) < count - 1)
     ]
 
 
