@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import fields
 from decimal import Decimal
 
+from node.query.codec import CodecName
 from stele.query.plan.explain import Reading
 from stele.query.plan.statement import Plan
 from stele.query.postgres.tokens import tokenize
@@ -19,6 +20,12 @@ TREE_NODES_MAX = 64
 LOWERED_NODES_MAX = 192
 """In PostgreSQL's dialect, where `*` is expanded, and each column is a path with a name of its own."""
 
+DOCUMENTS_MAX = 8
+DOCUMENT_PARTS_MAX: Mapping[CodecName, int] = {"json": 128, "ion": 64}
+"""What a statement may read. Parts are commas and brackets, which bound the values before decoding."""
+
+READ_SIZE_BYTES_MAX: Mapping[CodecName, int] = {"json": 8 << 10, "ion": 2 << 10}
+
 VALUES_MAX = 256
 TEXT_LENGTH_MAX = 32 << 10
 """Values, and their characters, in the parameters of a run, and again in its documents and rows."""
@@ -27,6 +34,7 @@ NUMBER_DIGITS_MAX = 40
 """Before the point, and after it."""
 
 _NUMBER_MAX = 10**NUMBER_DIGITS_MAX
+_NUMBER_MIN = 1 / _NUMBER_MAX
 
 _STATEMENTS = (tree.Select, tree.Insert, tree.Update, tree.Delete)
 _PARTS = (
@@ -41,6 +49,15 @@ _BEFORE_BRACKETS = words("AND CAST COALESCE CONFLICT NOT NOW OR RETURNING SELECT
 
 class TooCostly(Exception):
     """A statement exceeds a bound of this module, and belongs in a worker process."""
+
+
+def check_documents(documents: Sequence[bytes], codec: CodecName) -> None:
+    """Raise TooCostly if the documents are too many or too large to decode."""
+    if len(documents) > DOCUMENTS_MAX or sum(map(len, documents)) > READ_SIZE_BYTES_MAX[codec]:
+        raise TooCostly
+    text = b"".join(documents)
+    if len(text) - len(text.translate(None, b",[{")) > DOCUMENT_PARTS_MAX[codec]:
+        raise TooCostly
 
 
 class ValueBudget:
@@ -58,14 +75,17 @@ class ValueBudget:
                 each = each.whole
             if isinstance(each, str):
                 self._length -= len(each)
-                each = each.strip()
-                if each[-1:].isdigit() or each[-1:] == ".":  # Beside a decimal, a text can be a number.
-                    _check_number(decimal_in(each) or 0)
+                # Beside a decimal, a text can be a number.
+                if _may_be_long(each) and (number := decimal_in(each.strip())):
+                    _check_number(number)
+            elif type(each) is dict:
+                self._length -= sum(map(len, filter(None, each)))
+                rest += each.values()
             elif isinstance(each, (int, float, Decimal)):
                 _check_number(each)
             elif isinstance(each, (list, tuple)):
                 rest += each
-            elif isinstance(each, (dict, Mapping)):
+            elif isinstance(each, Mapping):
                 for name, member in each.items():
                     self._length -= len(name or "")
                     rest.append(member)
@@ -76,13 +96,19 @@ class ValueBudget:
         self._values -= len(rest)
 
 
+def _may_be_long(number: str) -> bool:
+    return len(number) > NUMBER_DIGITS_MAX or "e" in number or "E" in number
+
+
 def _check_number(number: float | Decimal) -> None:
     if isinstance(number, Decimal):
+        if number.is_finite() and not _may_be_long(Decimal.__str__(number)):
+            return
         exponent = number.as_tuple().exponent
         is_short = isinstance(exponent, int) and exponent >= -NUMBER_DIGITS_MAX
         is_short = is_short and number.adjusted() < NUMBER_DIGITS_MAX
     else:
-        is_short = not number or 1 / _NUMBER_MAX < abs(number) < _NUMBER_MAX
+        is_short = not number or _NUMBER_MIN < abs(number) < _NUMBER_MAX
     if not is_short:
         raise TooCostly
 

@@ -120,7 +120,7 @@ def schemas_of(tables: Iterable[Table]) -> tuple[Table, ...]:
 def former_declarations(ask: StatementRequest, sources: Sources, read_pages: ReadPages) -> Former:
     """The declarations of a statement's past sources, at the moments that `ask` gives. Raises REFUSED."""
     parameters = codec_named(ask.codec).parameters(deepcopy(ask.parameters), ask.types)
-    row = (Run({}, parameters, _context(ask)),)
+    row = (Run({}, parameters, context_of(ask)),)
     found = []
     for name, source in sources.items():
         # EXPLAIN needs no parameters, and the run reports a wrong number of them.
@@ -148,7 +148,7 @@ def sources_of(
     return past_sources(statement, names, codec_named(codec_name).literals, dropped=dropped)
 
 
-def _context(ask: StatementRequest) -> RunContext:
+def context_of(ask: StatementRequest) -> RunContext:
     return RunContext(
         ask.transaction, None if ask.now is None else Timestamp.at(ask.now), ask.user, ask.ledger
     )
@@ -199,7 +199,7 @@ def execute(
     if postgres is not None and ask.describes:
         return Answer(msgspec.json.encode(postgres.description))
     found = _Found(ask, values, send, b"" if postgres is None else postgres.columns_line)
-    context = _context(ask)
+    context = context_of(ask)
     missed = Missed(paths, context.warn)
 
     def read_on(wanted: Sequence[Wanted]) -> Sequence[Page]:
@@ -333,11 +333,13 @@ def _observed(readings: Sequence[Reading], readers: Tables) -> list[Observed]:
     for each in readings:
         used = each.totals or each.access.index
         index = None if used is None else used.name
-        documents = readers.documents_read[each.table, index]
-        found.append(
-            Observed(each.table, each.conditions[:CONDITIONS_LENGTH_MAX], index, each.wanted, 1, documents)
-        )
+        found.append(observed(each, index, readers.documents_read[each.table, index]))
     return found
+
+
+def observed(reading: Reading, index: str | None, documents: int) -> Observed:
+    conditions = reading.conditions[:CONDITIONS_LENGTH_MAX]
+    return Observed(reading.table, conditions, index, reading.wanted, 1, documents)
 
 
 class _TooLarge(Exception):

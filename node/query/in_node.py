@@ -16,8 +16,9 @@ from typing import Any, TypeVar, cast
 from msgspec import msgpack
 
 from node.query.codec import Codec, CodecName
-from node.query.cost_limits import TooCostly, ValueBudget, cheap_names
+from node.query.cost_limits import TooCostly, ValueBudget, cheap_names, check_documents
 from node.query.execution import REFUSED, Prepared, codec_named, execute, prepare, refusal_of, schemas_of
+from node.query.lookup import LookedUp, ReadDocument, is_lookup, look_up
 from node.query.messages import Answer, Lacks, Postgres, Read, Refusal, Rows, StatementRequest
 from node.query.reading import Page, Wanted
 from stele.query.syntax.schema import Table
@@ -38,14 +39,12 @@ SCHEMAS_SIZE_BYTES_MAX = 4 << 10
 """The declarations and indexes of the tables that a statement names."""
 
 PAGES_MAX = 6
-DOCUMENTS_MAX = 8
-DOCUMENT_PARTS_MAX: Mapping[CodecName, int] = {"json": 128, "ion": 64}
-"""What a statement may read. Parts are commas and brackets, which bound the values before decoding."""
-
-READ_SIZE_BYTES_MAX: Mapping[CodecName, int] = {"json": 8 << 10, "ion": 2 << 10}
 PARAMETERS_SIZE_BYTES_MAX: Mapping[CodecName, int] = {"json": 2 << 10, "ion": 512}
 
+_LEFT_TO_GENERAL_PATH = (TooCostly, *REFUSED)
+
 _ReadPage = Callable[[Wanted], Awaitable[Page]]
+_Text = tuple[str, CodecName, Postgres | None]
 _PlanKey = tuple[str, tuple[Table, ...], CodecName, bool, Postgres | None]
 _Key = TypeVar("_Key")
 _Kept = TypeVar("_Kept")
@@ -55,7 +54,9 @@ class InNode:
     """The statements that a worker has found cheap, and their plans."""
 
     def __init__(self) -> None:
-        self._names: OrderedDict[tuple[str, CodecName, Postgres | None], frozenset[str]] = OrderedDict()
+        self._names: OrderedDict[_Text, frozenset[str]] = OrderedDict()
+        self._lookups: OrderedDict[_Text, frozenset[str]] = OrderedDict()
+        """The statements that have read by key. This is only a hint: each run finds its plan again."""
         self._plans: OrderedDict[_PlanKey, Prepared | None] = OrderedDict()
         self._planning_paid_s = 0.0
         """The time at which the planning so far is within PLANNING_SHARE."""
@@ -66,18 +67,41 @@ class InNode:
 
     def attempt(self, ask: StatementRequest, read_page: _ReadPage) -> Attempt | None:
         """Prepare to run a statement in the node; None if it needs a worker."""
-        names = self._names.get((ask.statement, ask.codec, ask.postgres))
-        if names is None:
+        text = ask.statement, ask.codec, ask.postgres
+        names = self._names.get(text)
+        if names is None or _has_long_parameters(ask):
             return None
-        self._names.move_to_end((ask.statement, ask.codec, ask.postgres))
-        given = msgpack.encode((ask.parameters, ask.types))
-        if len(given) > PARAMETERS_SIZE_BYTES_MAX[ask.codec]:
-            return None
+        self._names.move_to_end(text)
         tables = [each for each in ask.tables if fold(each.name) in names]
         if ask.postgres is not None and ask.writes_max:
             tables = _with_linked(tables, ask.tables)
         prepared = self._prepared(ask, schemas_of(tables))
-        return None if prepared is None else Attempt(ask, prepared, tables, read_page)
+        if prepared is None:
+            return None
+        if is_lookup(prepared.plan):
+            _keep(self._lookups, text, names, STATEMENTS_KEPT)
+        return Attempt(ask, prepared, tables, read_page)
+
+    def look_up(
+        self, ask: StatementRequest, named: Callable[[frozenset[str]], tuple[Table, ...]], read: ReadDocument
+    ) -> LookedUp | None:
+        """Run a SELECT by key at once; None if it needs the general path. Raises what `read` raises.
+
+        `named` gives the sender's tables that have these folded names, as `schemas_of` would.
+        """
+        text = ask.statement, ask.codec, ask.postgres
+        names = self._lookups.get(text)
+        if names is None or ask.describes or ask.as_of_us is not None or _has_long_parameters(ask):
+            return None
+        self._lookups.move_to_end(text)
+        tables = named(names)
+        prepared = self._prepared(ask, tables)
+        if prepared is None or not is_lookup(prepared.plan):
+            return None
+        try:
+            return look_up(ask, prepared, tables, _BoundedCodec(codec_named(ask.codec)), read)
+        except _LEFT_TO_GENERAL_PATH:
+            return None
 
     def _prepared(self, ask: StatementRequest, schemas: tuple[Table, ...]) -> Prepared | None:
         key = ask.statement, schemas, ask.codec, ask.strict, ask.postgres
@@ -101,6 +125,10 @@ class InNode:
         self._planning_paid_s = max(self._planning_paid_s, now_s) + (thread_time() - began_s) / PLANNING_SHARE
         _keep(self._plans, key, prepared, PLANS_KEPT)
         return prepared
+
+
+def _has_long_parameters(ask: StatementRequest) -> bool:
+    return len(msgpack.encode((ask.parameters, ask.types))) > PARAMETERS_SIZE_BYTES_MAX[ask.codec]
 
 
 def _with_linked(named: Sequence[Table], tables: Sequence[Table]) -> list[Table]:
@@ -196,8 +224,9 @@ class Attempt:
                 raise TooCostly
             self._read.append((wanted[0], self._at_once(wanted[0])))
         asked, page = self._read[self._replayed]
-        if asked != wanted[0] or not self._has_read_little():
+        if asked != wanted[0]:
             raise TooCostly
+        check_documents([each for _, read in self._read for _, each in read.documents], self._ask.codec)
         self._replayed += 1
         return [page]
 
@@ -211,13 +240,6 @@ class Attempt:
         except Exception as error:  # It must not pass for an error of the statement.
             raise _Interrupted(wanted, _raised(error)) from None
         raise _Interrupted(wanted, _resumed(steps, awaited))
-
-    def _has_read_little(self) -> bool:
-        documents = [document for _, page in self._read for _, document in page.documents]
-        if len(documents) > DOCUMENTS_MAX or sum(map(len, documents)) > READ_SIZE_BYTES_MAX[self._ask.codec]:
-            return False
-        text = b"".join(documents)
-        return len(text) - len(text.translate(None, b",[{")) <= DOCUMENT_PARTS_MAX[self._ask.codec]
 
 
 class _BoundedCodec:

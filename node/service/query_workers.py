@@ -105,7 +105,7 @@ class QueryWorkers:
 
     allowed: QueryLimits = field(default_factory=QueryLimits)
     statistics: QueryStatistics = field(default_factory=QueryStatistics, init=False)
-    _in_node: InNode = field(default_factory=InNode, init=False)
+    in_node: InNode = field(default_factory=InNode, init=False)
     _turns: asyncio.Semaphore = field(
         default_factory=lambda: asyncio.Semaphore(limits.QUERIES_MAX), init=False
     )
@@ -127,7 +127,7 @@ class QueryWorkers:
         raise.
         """
         ask = replace(ask, scanned_max=QUERY_SCANNED_MAX, refuses_scans=self.allowed.is_strict)
-        attempt = self._in_node.attempt(ask, read_page)
+        attempt = self.in_node.attempt(ask, read_page)
         found = None if attempt is None else await attempt.run()
         if attempt is None or found is None:
             found = await self._in_worker(ask, read_page if attempt is None else attempt.page, take)
@@ -169,7 +169,7 @@ class QueryWorkers:
             if not running.is_long:
                 self._turns.release()
         if isinstance(found, Answer) and found.cheap_names is not None:
-            self._in_node.admit(ask, found.cheap_names)
+            self.in_node.admit(ask, found.cheap_names)
         return found
 
     async def _note(self, message: Lacks | Rows | Read, ask: StatementRequest, take: TakeRows) -> None:

@@ -255,7 +255,7 @@ class StatementReads:
     async def _revisions(self, view: View, wanted: DocumentRead, past: Snapshot | History) -> Page:
         if isinstance(wanted, ByIndex):
             async with self.views.reads.turn():
-                if not past.committed:
+                if isinstance(past, Snapshot) and not past.committed:
                     documents, place = view.index_contents(wanted.table, wanted.index, *_range(wanted))
                     return Page(documents, place=place)
                 found = view.index_range(wanted.table, wanted.index, *_range(wanted))
@@ -285,8 +285,8 @@ class StatementReads:
 
     async def _by_key(self, wanted: ByKey) -> Page:
         if self.transaction is None:
-            revisions, _ = await self._current(self.view, wanted)
-            return Page([(each.key, each.payload) for each in revisions])
+            payload = content_of(self.view, wanted.table, wanted.key)
+            return Page([] if payload is None else [(wanted.key, payload)])
         found = self.transaction.get(wanted.table, wanted.key)
         if found is None:
             return Page([], is_key_taken=self.transaction.is_key_taken(wanted.table, wanted.key))
@@ -364,8 +364,7 @@ class StatementReads:
     async def _current(self, view: View, wanted: ByKey | Scan) -> tuple[list[Revision], str | None]:
         if isinstance(wanted, ByKey):
             found = view.get(wanted.table, wanted.key)
-            exists = found is not None and found.op == "put" and found.erased_by is None
-            return [found] if found is not None and exists else [], None
+            return [found] if found is not None and _has_content(found) else [], None
         async with self.views.reads.turn():
             page = view.scan(
                 wanted.table,
@@ -629,6 +628,16 @@ class NamedReads:
             )
             raise Problem("query-too-large", detail, limit=limits.QUERY_READS_MAX)
         return page
+
+
+def content_of(view: View, table: str, key: str) -> bytes | None:
+    """A document, unless it is absent, deleted or erased. Raises what reading a view raises."""
+    found = view.get(table, key)
+    return found.payload if found is not None and _has_content(found) else None
+
+
+def _has_content(revision: Revision) -> bool:
+    return revision.op == "put" and revision.erased_by is None
 
 
 def _with_field(page: Page, name: str) -> Page:

@@ -9,7 +9,9 @@ from msgspec.structs import replace
 
 from node.access.roles import Principal
 from node.ledger.transaction import Transaction
+from node.query.execution import schemas_of
 from stele.query.syntax.schema import Index, Table
+from stele.query.values.names import fold
 from stele.rules.contexts import SOURCE_TABLE
 from storage.index.reading import HeldIndex, IndexInfo
 from storage.view import SchemaStamp, TableInfo, View
@@ -30,6 +32,8 @@ class _Schema(NamedTuple):
     stamp: SchemaStamp | None
     tables: list[_Forms]
     indexes: Mapping[tuple[str, str], HeldIndex]
+    for_plans: list[tuple[str, Table]]
+    """The folded name of each table, and what plans depend on."""
 
 
 _SCHEMAS: dict[int, _Schema] = {}
@@ -55,6 +59,22 @@ def hold_tables(view: View, principal: Principal, transaction: Transaction | Non
     return found
 
 
+def named_schemas(view: View, principal: Principal, names: frozenset[str]) -> tuple[Table, ...]:
+    """As `schemas_of` for those of `hold_tables` that have these folded names. No index stays held."""
+    try:
+        tables = _held_schema(view).for_plans
+    finally:
+        view.release_indexes()
+    ledger, found = view.ledger, []
+    for folded, table in tables:
+        if folded in names:
+            name = table.name
+            may_read, may_write = principal.may("read", ledger, name), principal.may("write", ledger, name)
+            if may_read or may_write:
+                found.append(replace(table, may_read=may_read, may_write=may_write))
+    return tuple(found)
+
+
 def _held_schema(view: View) -> _Schema:
     stamp = view.schema_stamp()
     schema = None if stamp is None else _SCHEMAS.get(id(stamp.catalogue))
@@ -66,9 +86,9 @@ def _held_schema(view: View) -> _Schema:
     ):
         view.hold_again(schema.indexes)
         return schema
-    schema = _Schema(
-        stamp, [_forms(view, each) for each in tables_of(view, with_system=True)], view.held_indexes
-    )
+    tables = [_forms(view, each) for each in tables_of(view, with_system=True)]
+    for_plans = [(fold(each.name), each) for each in schemas_of(each.plain for each in tables)]
+    schema = _Schema(stamp, tables, view.held_indexes, for_plans)
     if stamp is not None:
         _SCHEMAS[id(stamp.catalogue)] = schema
         if len(_SCHEMAS) > LEDGERS_CACHED:

@@ -7,6 +7,7 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
+from functools import partial
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -15,7 +16,7 @@ from msgspec.json import decode
 from msgspec.structs import replace
 
 from node import limits
-from node.access.roles import Principal
+from node.access.roles import Principal, require
 from node.ledger.committer import Submit
 from node.ledger.transaction import Transaction
 from node.problems import Problem, idempotency_key_refused
@@ -27,7 +28,8 @@ from node.service.query_workers import QueryWorkers, TakeRows
 from node.service.schema_changes import SchemaChanges, row_of, show_block
 from node.service.schema_claims import SchemaClaims
 from node.service.sender import Sender
-from node.service.statement_reads import NamedReads, StatementReads
+from node.service.statement_reads import NamedReads, StatementReads, content_of
+from node.service.statement_tables import named_schemas
 from node.service.stored_refusals import with_names
 from node.service.views import Views
 from node.service.writer import (
@@ -133,6 +135,8 @@ class Statements:
         self, sender: Sender, view: View, ask: StatementRequest, *, names_reads: bool = False
     ) -> Done:
         """Run a query, and return all rows at once. Raises Problem, and what reading raises."""
+        if not names_reads and (done := await self._look_up(sender, view, ask)) is not None:
+            return done
         reads = StatementReads(sender, self.views, view)
         with reads.tables() as tables:
             read_page = reads.pages_for(ask)
@@ -148,6 +152,23 @@ class Statements:
             await reads.check()
         keys = None if named is None else {table: [*read] for table, read in named.keys.items()}
         return Done(found.lines, view.seq, reads=keys, warnings=found.warnings, erased=erased, tag=found.tag)
+
+    async def _look_up(self, sender: Sender, view: View, ask: StatementRequest) -> Done | None:
+        """The result of a SELECT by key (node.query.lookup); None if it needs the general path."""
+        named = partial(named_schemas, view, sender.principal)
+        found = self.workers.in_node.look_up(ask, named, partial(content_of, view))
+        if found is None:
+            return None
+        table = found.observed.table
+        self.workers.statistics.add(view.ledger_id, [found.observed])
+        if (notes := sender.read_notes) is not None:
+            notes.is_postgres = ask.postgres is not None
+            if found.keys:
+                notes.examined(view.ledger, table, ask.statement, found.keys)
+        erased = view.erased(table)
+        await sender.check()
+        require(sender.principal, "read", view.ledger, table)
+        return Done(found.lines, view.seq, warnings=found.warnings, erased=erased, tag=found.tag)
 
     async def describe(self, sender: Sender, view: View, ask: StatementRequest) -> bytes:
         """The JSON of a Description of a statement in PostgreSQL's dialect. Raises Problem."""
@@ -185,6 +206,11 @@ class Statements:
 
         In PostgreSQL's dialect, the last rows are in the result, so that a short one needs no stream.
         """
+        if transaction is None and (done := await self._look_up(sender, view, ask)) is not None:
+            if ask.postgres is not None:
+                return done
+            await take(done.lines)
+            return done._replace(lines=b"")
         reads = StatementReads(sender, self.views, view, transaction)
         ask = ask if transaction is None else self._in_transaction(transaction, ask)
 

@@ -91,7 +91,7 @@ async def node():
 
 async def compare(node, admitted, ask, *, is_in_node):
     """Run `ask` in a worker, and again after `admitted` has shown that its text is cheap."""
-    node.workers._in_node = in_node.InNode()
+    node.workers.in_node = in_node.InNode()
     ledger_id = b"%d" % node.in_worker
     expected = await node.run(ask, ledger_id + b"worker")
     await node.run(admitted)

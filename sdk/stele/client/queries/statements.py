@@ -515,7 +515,7 @@ class Queries:
     ) -> Request:
         changes = may_change(statement)
         # An idempotency key does not cover table definitions: a repeated DROP could drop a new table.
-        defines = first_word(statement) in DEFINING
+        defines = changes and first_word(statement) in DEFINING
         warn_of_wrapped_parameter(statement, parameters)
         body = {"statement": statement, **parameter_members(parameters), **signed}
         return Request(

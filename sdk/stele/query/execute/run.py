@@ -135,9 +135,10 @@ class RunContext:
     """
 
     __slots__ = (
+        "_began_ns",
+        "_now",
         "as_stored",
         "ledger",
-        "now",
         "numbers",
         "rows",
         "transaction",
@@ -150,7 +151,7 @@ class RunContext:
         self, transaction: str | None = None, now: Timestamp | None = None, user: str = "", ledger: str = ""
     ) -> None:
         self.transaction, self.user, self.ledger = transaction, user, ledger
-        self.now = Timestamp.at(time_ns() // 1_000) if now is None else now
+        self._now, self._began_ns = now, time_ns()
         self.rows = 0
         self.warnings: list[str] = []
         self.whole_tables: set[str] = set()
@@ -159,6 +160,12 @@ class RunContext:
         """A new document as later reads of its table return it, for RETURNING."""
         self.numbers: Callable[[str, str, int], Sequence[int]] = lambda table, column, count: ()
         """Takes so many numbers from the counter of a column; fewer if it has no more."""
+
+    @property
+    def now(self) -> Timestamp:
+        if self._now is None:
+            self._now = Timestamp.at(self._began_ns // 1_000)
+        return self._now
 
     def warn(self, message: str) -> None:
         """Add a warning for the sender of the statement, once."""

@@ -224,7 +224,10 @@ def _ranges(equal: Sequence[Term], spans: Sequence[Term]) -> Ranges:
             if matches is None:
                 return [*others, *map(Range, beginnings)]
             values, around_values = matches
-            around_values = ranges.union([*around_values, *term.others(row, held)])
+            around_values = [*around_values, *term.others(row, held)]
+            if len(values) == len(equal) == 1 and not around_values and not spans:  # As for most lookups.
+                return [Range((values[0],))]
+            around_values = ranges.union(around_values)
             others += [Range(each, span) for span in around_values for each in beginnings]
             distinct = sorted({order_key(each): each for each in values}.items(), key=lambda pair: pair[0])
             if len(distinct) * len(beginnings) > RANGES_MAX:

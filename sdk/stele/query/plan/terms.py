@@ -255,9 +255,13 @@ class Terms:
     ) -> Term:
         elsewhere = [None] if field.may_be_elsewhere else []
         is_key = not field.names
+        plain_types = (str,) if is_key else (str, int)  # These need no conversion.
 
         def values(row: Row, held: IndexField) -> Matches:
-            given = [held.taken(each) for each in candidates(row) if is_known(plain(each))]
+            given = candidates(row)
+            if len(given) == 1 and type(given[0]) in plain_types and not (elsewhere or held.declared):
+                return held.equal(given[0])
+            given = [held.taken(each) for each in given if is_known(plain(each))]
             if is_key and any(
                 type(each) is not str if self._finds_others else type(each) in TAKING_TEXTS for each in given
             ):

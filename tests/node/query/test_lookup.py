@@ -1,0 +1,148 @@
+"""A SELECT by key has a worker's response, log of reads and statistics, whatever has changed."""
+
+import json
+from itertools import count
+from unittest.mock import patch
+
+import pytest
+
+from node.query import in_node
+from node.query.in_node import InNode
+from node.query.statistics import QueryStatistics
+from node.service.query_workers import QueryWorkers
+from stele.client import BlockingClient
+from tests.node.guarded import Guarded
+
+BY_KEY = "SELECT * FROM t BY k WHERE k = ?"
+PRIMARY = "SELECT * FROM d WHERE id = ?"
+POSTGRES = "SELECT * FROM d WHERE id = $1"
+_names = map("books{}".format, count())
+
+
+class Books:
+    def __init__(self, node, client):
+        self.node, self.client, self.name = node, client, next(_names)
+        client.create_ledger(self.name)
+        self.ledger = client.ledger(self.name)
+
+    def seen(self, body, token, query, accept):
+        """All that a request shows or leaves behind."""
+        log, path = self.node.config.read_log_file, f"/v1/ledgers/{self.name}/query{query}"
+        size_bytes = log.stat().st_size
+        with patch.object(QueryStatistics, "add") as add:
+            response = self.node.send(token, "POST", path, body, Accept=accept, **{"X-Request-Id": "r"})
+        lines = [json.loads(each) | {"time": None} for each in log.read_bytes()[size_bytes:].splitlines()]
+        return response.status, response.body, lines, [each.args for each in add.mock_calls if each.args[1]]
+
+    def same(self, statement, *parameters, is_direct=True, token=None, query="", accept="*/*", **members):
+        """Compare with a worker, first with the plans that earlier calls have left. Returns the status."""
+        members |= {"dialect": "postgres"} if "$1" in statement else {}
+        body = {"statement": statement, "parameters": parameters, **members}
+        request = body, token or self.node.admin, query, accept
+        with patch.multiple(InNode, look_up=lambda *_: None, attempt=lambda *_: None):
+            expected = self.seen(*request)
+        assert self.seen(*request) == expected
+        with patch.object(QueryWorkers, "run", autospec=True, side_effect=QueryWorkers.run) as general:
+            assert self.seen(*request) == expected
+        assert general.called != is_direct, (body, expected)
+        return expected[0]
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("lookup")
+    settings = {"read_log_file": folder / "reads.jsonl", "read_log_tables": ("*/t", "*/d")}
+    made = Guarded(folder, settings | {"access_control": True, "allow_erasure": True})
+    made.begin()
+    made.until_ready()
+    yield made
+    made.stop()
+
+
+@pytest.fixture
+def books(node, monkeypatch):
+    monkeypatch.setattr(in_node, "PLANNING_BURST_S", 1e6)
+    with BlockingClient(node.url, token=node.admin) as client:
+        made = Books(node, client)
+        made.ledger.query("CREATE TABLE t")
+        made.ledger.query("CREATE TABLE d (id INT PRIMARY KEY, n DECIMAL(9, 2), since DATE)")
+        made.ledger.put("t", "a", {"n": "5", "x.y": 1})
+        made.ledger.query("INSERT INTO d ?", {"id": 1, "n": "1.50", "since": "2020-01-02"})
+        yield made
+
+
+def test_forms_and_warnings(books):
+    for accept in ("*/*", "application/x-ndjson"):
+        for asked in ((BY_KEY, "a"), (BY_KEY, "absent"), (PRIMARY, 1), (POSTGRES, "1"), (POSTGRES, "2")):
+            assert books.same(*asked, accept=accept) == 200
+    for asked in (
+        (BY_KEY, ""),
+        (BY_KEY, None),
+        ("SELECT d FROM t BY k WHERE k = 'a'",),
+        ("SELECT n, since FROM D WHERE id = 1",),
+        ("SELECT VALUE n * 2 FROM d WHERE id = ? AND n > 2", 1),
+        ("SELECT t.x.y FROM t BY k WHERE k = 'a'",),
+        ("SELECT n FROM t BY k WHERE k = ? AND n > 1", "a"),
+        ("SELECT n, current_user FROM d WHERE id = $1", "1"),
+    ):
+        assert books.same(*asked) == 200
+    books.same("SELECT ? AS v FROM t BY k WHERE k = 'a'", "2020-01-02", types={"0": "date"})
+
+
+def test_errors_scans_and_large_values_take_the_general_path(books):
+    documents = {"long": {"n": "x" * 9000}, "huge": {"n": "1e3000"}, "clash": {"k": "other"}}
+    for asked in ((BY_KEY, "a"), (PRIMARY, 1), (POSTGRES, "1")):
+        books.same(*asked)
+    for key, document in documents.items():
+        books.ledger.put("t", key, document)
+        books.same(BY_KEY, key, is_direct=False)
+    for asked in ((BY_KEY, 5), (BY_KEY,), (BY_KEY, "x" * 3000), (PRIMARY, "1"), (POSTGRES, "x")):
+        books.same(*asked, is_direct=False)
+    books.same(BY_KEY, "a", query="?reads=true", is_direct=False)
+    missing = "SELECT t.nothing FROM t BY k WHERE k = 'a'"
+    assert books.same(missing) == 200
+    assert books.same(missing, strict=True, is_direct=False) != 200
+
+
+def test_changes_of_the_table_and_its_past(books):
+    past = []
+    for change, is_direct in (
+        ("UPDATE d SET n = 2", True),
+        ("ALTER TABLE d ALTER n TYPE DECIMAL(12, 4), ADD note STRING", True),
+        ("DROP TABLE d", False),
+        ("UNDROP TABLE d", True),
+        ("DROP TABLE d", False),
+        ("CREATE TABLE d (id INT, n STRING PRIMARY KEY)", False),
+        ("INSERT INTO d VALUE {'id': 1, 'n': 'other'}", False),
+    ):
+        past.append((books.ledger.query(change).read_seq, is_direct))
+        books.same(PRIMARY, 1, is_direct=is_direct)
+        books.same(POSTGRES, "1", is_direct=is_direct)
+    for seq, is_direct in past:
+        books.same(PRIMARY, 1, query=f"?as_of_seq={seq}", is_direct=is_direct)
+
+
+def test_deleted_and_erased_documents(books):
+    before = f"?as_of_seq={books.ledger.query(BY_KEY, 'a').read_seq}"
+    books.ledger.delete("t", "a")
+    books.same(BY_KEY, "a")
+    books.same(BY_KEY, "a", query=before)
+    books.ledger.erase("t", "a", "all", reason="asked")
+    books.same(BY_KEY, "a", query=before)
+
+
+def test_other_principals(books):
+    books.same(BY_KEY, "a")
+    token = books.node.token("ann", "reader", ledger=books.name, table="d")
+    assert books.same(PRIMARY, 1, token=token) == 200
+    assert books.same(BY_KEY, "a", token=token, is_direct=False) != 200
+    token = books.node.token("ann", "reader", ledger=books.name, table="t")
+    assert books.same(BY_KEY, "a", token=token) == 200
+
+
+def test_the_remembered_statements_are_bounded(books, monkeypatch):
+    monkeypatch.setattr(in_node, "STATEMENTS_KEPT", 2)
+    monkeypatch.setattr(books.node.node.services.workers, "in_node", kept := InNode())
+    for spaces in range(4):
+        books.same(BY_KEY + " " * spaces, "a")
+    assert len(kept._lookups) == 2
