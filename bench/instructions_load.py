@@ -228,13 +228,16 @@ def main(folder: Path, names: list[str]) -> None:
     both.node.stop_timers()
     both.clients.stop_timers()
     for name in names:  # Open connections, fill caches, and let the interpreter specialize the code.
+        # One caller comes first, so that a new statement needs only one worker.
+        both.finish(both.clients, _round(CASES[name]._replace(callers=1), ledgers, work))
         for _ in range(limits.INSTRUCTIONS_WARM_UP_ROUNDS * CASES[name].rounds):
             both.finish(both.clients, _round(CASES[name], ledgers, work))
     freeze_objects()
     gc.disable()
     _instrument()
     for name in names:
-        case = CASES[name]
+        case, both.case = CASES[name], None
+        both.finish(both.clients, _round(case, ledgers, work))  # Idle connections may have expired.
         both.case = name, case.rounds * case.callers * case.operations_a_call
         both.mark("")
         for _ in range(case.rounds):
