@@ -1,14 +1,17 @@
-"""A source and a gateway of a release, each under the load of an application.
+"""A source, a gateway and a log receiver of a release, each under the load of an application.
 
 They run in the current folder, and the variables of `stele` name the cluster.
 """
 
 import itertools
+import json
 import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from http import HTTPStatus
+from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 
 import psycopg
@@ -16,6 +19,7 @@ import psycopg
 from chaos.lab.access import TOKEN
 from tests.ports import free_port
 from tests.releases import environment_of
+from tests.releases.writing import wait_for_more
 from tests.waiting import HANG_S, eventually
 
 MIRROR, PAYMENTS = "shop", "payments"
@@ -29,14 +33,14 @@ NOTHING_WRITTEN = ("40001", "57P03")
 OUTCOME_UNKNOWN = ("08007", "57P01", None)
 """The SQLSTATEs that a restart may cause. A broken connection has none."""
 PAUSE_S = 0.1
-TRANSFERS_PER_STEP = 10
+TRANSFERS_PER_STEP = RECORDS_PER_STEP = 10
 
 
 class Service:
     """A command of `stele` that runs until it is stopped."""
 
     def __init__(self, *arguments):
-        self._arguments, self.log = arguments, Path(f"{arguments[0]}.log")
+        self._arguments, self.log = arguments, Path(f"{arguments[0]}-{arguments[1]}.log")
 
     @contextmanager
     def running(self, tree):
@@ -55,11 +59,11 @@ class Service:
     def check(self):
         assert self._process.poll() is None, self.log.read_text()
 
-    def upgrade(self):
+    def restart(self, tree):
         self.check()
         self._process.terminate()
         self._process.wait(HANG_S)
-        self._start(None)
+        self._start(tree)
 
 
 class Application:
@@ -110,9 +114,11 @@ class Application:
             self.acknowledged.append(number)
 
     def transfer_more(self):
-        wanted = len(self.acknowledged) + TRANSFERS_PER_STEP
-        eventually(lambda: self._writing.done() or len(self.acknowledged) >= wanted, "it transfers")
-        assert not self._writing.done(), self._writing.result()
+        def count():
+            assert not self._writing.done(), self._writing.result()
+            return len(self.acknowledged)
+
+        wait_for_more(count, TRANSFERS_PER_STEP, "it transfers")
 
     def stop(self):
         self._stops.set()
@@ -126,6 +132,63 @@ class Application:
         # A source's history begins with the count at its copy.
         assert counts == list(range(len(stored), counts[-1] - 1, -1))
         assert len(counts) > TRANSFERS_PER_STEP
+
+
+class Shipper:
+    """Numbers its log records, and sends each until the receiver acknowledges it."""
+
+    def __init__(self, address):
+        self.acknowledged = 0
+        self._address, self._stops = address, threading.Event()
+
+    @contextmanager
+    def running(self):
+        with ThreadPoolExecutor(1) as thread:
+            self._shipping = thread.submit(self._ship)
+            try:
+                yield self
+            finally:
+                self._stops.set()
+        self._shipping.result()
+
+    def _ship(self):
+        headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": "application/json"}
+        while not self._stops.wait(PAUSE_S):
+            with closing(HTTPConnection(self._address, timeout=HANG_S)) as connection:
+                try:
+                    connection.request("POST", "/", json.dumps({"id": self.acknowledged}), headers)
+                    status = connection.getresponse().status
+                except (OSError, HTTPException):
+                    continue  # The receiver is restarting. If it stays away, `ship_more` times out.
+            if status == HTTPStatus.OK:
+                self.acknowledged += 1
+            else:
+                assert status == HTTPStatus.SERVICE_UNAVAILABLE
+
+    def ship_more(self):
+        def count():
+            assert not self._shipping.done(), self._shipping.result()
+            return self.acknowledged
+
+        wait_for_more(count, RECORDS_PER_STEP, "it ships")
+
+    def check_records(self, periods):
+        """Each acknowledged record is stored, and no period has a record twice."""
+        stored = set()
+        for ledger in periods:
+            numbers = list(ledger.query("SELECT VALUE id FROM events"))
+            assert len(numbers) == len(set(numbers)) > 0
+            stored.update(numbers)
+        assert stored - {self.acknowledged} == set(range(self.acknowledged))
+
+
+@contextmanager
+def receiver(tree, series):
+    """Yield a log receiver, and the shipper that writes through it."""
+    address = f"127.0.0.1:{free_port()}"
+    service = Service("gateway", "logs", series, "--series", "--id-field", "id", "--listen", address)
+    with service.running(tree), Shipper(address).running() as shipper:
+        yield service, shipper
 
 
 @contextmanager

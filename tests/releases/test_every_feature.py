@@ -1,4 +1,7 @@
-"""A release's cluster that uses its features is upgraded under writes. programs/features.py is its client."""
+"""A release's cluster that uses its features is upgraded under writes. programs/features.py is its client.
+
+A cluster of 0.4.0 also goes back, and is upgraded again. As a release, None stands for this checkout.
+"""
 
 import json
 import os
@@ -13,6 +16,7 @@ from functools import partial
 from pathlib import Path
 from urllib.request import Request, urlopen
 
+import psycopg
 import pytest
 from pyrage import x25519
 
@@ -44,6 +48,10 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 
 STANDBY = "n4"
 DAY_S = 86_400
+LOGS, ARCHIVE = "logs", "archive"
+"""Two series. This checkout ends the first period of LOGS, and 0.4.0 that of ARCHIVE."""
+SEATS = 3_000
+"""More rows than one transaction can change."""
 NOT_FOUND, CONFLICT, KEPT = 3, 4, 8
 STELED = (
     "import node.upkeep.{0} as expiry, runpy; expiry.EXPIRY_INTERVAL_S = 0.5; "
@@ -96,7 +104,7 @@ class Secured(Members):
             own[f"{protocol}_certificate_file"] = f"{self.root}/tls/{STANDBY}.pem"
             own[f"{protocol}_key_file"] = f"{self.root}/tls/{STANDBY}-key.pem"
         place = "{id} --zone {zone} --raft {raft} --http {http}".format_map(self.join(STANDBY, "n0", **own))
-        old(self.release, "stele.cli", f"cluster add {place} --standby")
+        run(self.release, "stele.cli", f"cluster add {place} --standby")
 
     def journal(self, node_id, ledger):
         """The blocks that this node has itself."""
@@ -112,8 +120,8 @@ def stele(command, code=0):
     return done.out
 
 
-def old(release, module, command):
-    return python(tree_of(release), "-m", module, *shlex.split(command))
+def run(release, module, command):
+    return python(release and tree_of(release), "-m", module, *shlex.split(command))
 
 
 def features(release, *steps):
@@ -139,13 +147,13 @@ def rotate_keys(steled):
 def add_other_keys(release, hsm):
     """Give each node an ML-DSA key, and move the other key of n2 into hardware."""
     uri = hsm.uri(hsm.token(), "n2")
-    old(release, "node.cli.main", f"keys create {uri}")
+    run(release, "node.cli.main", f"keys create {uri}")
     for options in ("n0.toml", "n1.toml", f"n2.toml --uri {uri}"):
-        old(release, "node.cli.main", f"keys rotate-replica --ml-dsa --config {options}")
+        run(release, "node.cli.main", f"keys rotate-replica --ml-dsa --config {options}")
     with Path("n2.toml").open("a") as file:
         file.write(f"cosigner_key_file = {json.dumps(uri)}\n")
-    old(release, "stele.cli", "policy make bank --required 3 -o all.policy")
-    old(release, "stele.cli", "policy make bank --required 3 --ml-dsa -o ml-dsa.policy")
+    run(release, "stele.cli", "policy make bank --required 3 -o all.policy")
+    run(release, "stele.cli", "policy make bank --required 3 --ml-dsa -o ml-dsa.policy")
 
 
 def start_witness(release, stack):
@@ -198,23 +206,26 @@ def members(release, tmp_path, monkeypatch, aws):
             earlier.setenv(name, value)
         nodes = *members.http, STANDBY
         hosts = ",".join(f"{each}=127.0.0.1" for each in nodes)
-        old(
+        run(
             release,
             "node.cli.main",
             f"certificates create --cluster stele --out tls --nodes {','.join(nodes)} --hosts {hosts}",
         )
-    old(release, "node.cli.main", "certificates client loader --cluster stele --out tls")
+    run(release, "node.cli.main", "certificates client loader --cluster stele --out tls")
 
     with ExitStack() as stack:
         stack.enter_context(other.running())
         stack.enter_context(members.running())
         features(release, "past")
+        if release == V0_4:
+            for series in (LOGS, ARCHIVE):
+                run(release, "stele.cli", f"period rotate {series} --by day --keep-days 30")
         members.stop_everything()
         clock.set(0)
         members.start()
-        rotate_keys(lambda command: old(release, "node.cli.main", command))
+        rotate_keys(lambda command: run(release, "node.cli.main", command))
         add_other_keys(release, hsm)
-        old(release, "stele.cli", "policy update policy -o policy")
+        run(release, "stele.cli", "policy update policy -o policy")
 
         witness = start_witness(release, stack)
         Path("witnesses").write_text(f"{witness}quorum w1\n")
@@ -246,18 +257,21 @@ def aws_credentials():
     return {"key_id": key_id, "secret": secret}
 
 
-def upgrade_under_writes(members):
+def move_under_writes(members, release):
+    """Restart each node with a release, and yield after each."""
+    with connect() as client:
+        earlier = stored_writes(client.ledger("books"))
     with writing(tree_of(members.release), Path("policy"), map(members.url, members.voters)) as writer:
         for node_id in members.http:
             members.stop(node_id)
-            del members.trees[node_id]
+            members.trees[node_id] = release and tree_of(release)
             members.start(node_id)
             if node_id != STANDBY:
                 lead(node_id)
             writer.write_more()
             yield
     with connect() as client:
-        assert stored_writes(client.ledger("books")) == writer.acknowledged()
+        assert stored_writes(client.ledger("books")) == earlier + writer.acknowledged()
 
 
 def connect():
@@ -382,7 +396,7 @@ def features_in_use(members, aws, destinations):
 @pytest.mark.parametrize("release", [V0_2])
 def test_every_feature_survives_an_upgrade_under_writes(members, aws, destinations):
     with features_in_use(members, aws, destinations) as check_answers:
-        for _ in upgrade_under_writes(members):
+        for _ in move_under_writes(members, None):
             check_answers()
 
 
@@ -391,7 +405,7 @@ def write_files(release):
     identity = x25519.Identity.generate()
     write_private(Path("old.identity"), str(identity).encode())
     recipient, reader = f"--recipient {identity.to_public()}", "--identity old.identity --policy policy"
-    released = partial(old, release, "stele.cli")
+    released = partial(run, release, "stele.cli")
     released(f"backup create old.vault --token-file backup.token {recipient}")
     checks = [partial(commands.steled, "check-backup", "old.vault", *reader.split())]
     for ledger in (MIRROR, PAYMENTS):
@@ -418,10 +432,15 @@ def use_features_of_0_4(payer):
     stele("period verify audit --policy policy")
 
 
-@pytest.mark.parametrize("release", [V0_3, V0_4])
-def test_a_source_a_gateway_and_a_standby_are_upgraded_under_writes(release, members, aws, destinations):
+@contextmanager
+def services_in_use(members, aws, destinations):
+    """Add the features of 0.3.0 to those of 0.2.0.
+
+    Yields a function that moves the nodes and services to a release, and the gateway's application.
+    """
+    release = members.release
     members.add_standby()
-    old(release, "stele.cli", f"ledger create {PAYMENTS}")
+    run(release, "stele.cli", f"ledger create {PAYMENTS}")
     with (
         features_in_use(members, aws, destinations) as check_answers,
         postgres_server.running() as postgres,
@@ -445,12 +464,16 @@ def test_a_source_a_gateway_and_a_standby_are_upgraded_under_writes(release, mem
         eventually(is_copied, "the source has copied its tables")
         check_services(release)
         file_checks = write_files(release)
-        for _ in upgrade_under_writes(members):
-            check_services(release)
-            check_answers()
-        for service in (source, gateway):
-            service.upgrade()
-            check_services(None)
+
+        def move(target):
+            for _ in move_under_writes(members, target):
+                check_services(release)
+                check_answers()
+            for service in (source, gateway):
+                service.restart(target and tree_of(target))
+                check_services(target)
+
+        yield move, payer
         shop.stop()
         payer.stop()
         stele(f"source compare {MIRROR} {postgres.dsn} --policy policy")
@@ -472,4 +495,93 @@ def test_a_source_a_gateway_and_a_standby_are_upgraded_under_writes(release, mem
         eventually(standby_has_the_journals, "the standby has the same journals")
         assert client.cluster(consistency="strong").member(STANDBY).role == "standby"
         for ledger in (MIRROR, PAYMENTS):
-            old(release, "stele.cli", f"verify {ledger} --policy policy")
+            run(release, "stele.cli", f"verify {ledger} --policy policy")
+
+
+@pytest.mark.parametrize("release", [V0_3])
+def test_a_source_a_gateway_and_a_standby_are_upgraded_under_writes(members, aws, destinations):
+    with services_in_use(members, aws, destinations) as (move, _):
+        move(None)
+
+
+def load_seats(payer):
+    """Use the types, counters, deferred keys and COPY that 0.4.0 added to the gateway."""
+    payer.sql("""CREATE TABLE seats (
+        id serial PRIMARY KEY, fills int NOT NULL, details json, buyer text DEFAULT current_user,
+        sold timestamptz DEFAULT now())""")
+    payer.sql("""CREATE TABLE moves (
+        id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
+        seat int REFERENCES seats DEFERRABLE INITIALLY DEFERRED)""")
+    with (
+        psycopg.connect(payer.dsn, options="-c stele.commit_in_parts=on") as connection,
+        connection.cursor().copy("COPY seats (fills, details) FROM STDIN") as copy,
+    ):
+        for _ in range(SEATS):
+            copy.write_row((0, '{"row": 1}'))
+
+
+def check_seats(payer, fills):
+    """Each fill has changed each row once, and the counter and the deferred key still work."""
+    with psycopg.connect(payer.dsn) as connection, connection.cursor("seats") as cursor:
+        cursor.execute("SELECT id, fills, details FROM seats ORDER BY id")
+        assert cursor.fetchall() == [(n + 1, fills, {"row": 1}) for n in range(SEATS)]
+    earlier = payer.sql("SELECT id FROM moves")
+    with psycopg.connect(payer.dsn) as connection:
+        added = connection.execute("INSERT INTO moves (seat) VALUES (0) RETURNING id").fetchone()
+        connection.execute("UPDATE moves SET seat = 1 WHERE id = %s", added)
+    assert all(each < added for each in earlier)
+    with pytest.raises(psycopg.errors.ForeignKeyViolation):
+        payer.sql("INSERT INTO moves (seat) VALUES (0)")
+    assert payer.sql("SELECT id FROM moves ORDER BY id") == [*sorted(earlier), added]
+
+
+def add_schema_file(number):
+    """Fill a table in batches, and alter the table to which the gateway's application writes."""
+    Path("schema").mkdir(exist_ok=True)
+    Path(f"schema/{number}.sql").write_text(
+        "\\dialect postgres\n"
+        f"ALTER TABLE seats ADD price_{number} int;\n"
+        f"UPDATE seats SET fills = fills + 1, price_{number} = 7;\n"
+        f"ALTER TABLE seats ALTER price_{number} SET NOT NULL;\n"
+        f"ALTER TABLE transfers ADD note_{number} text;\n"
+        f"CREATE INDEX by_note_{number} ON transfers (note_{number});\n"
+    )
+
+
+def check_receipt_of_changes(release):
+    """The offline verifiers of both versions accept a receipt of this release."""
+    changes = "SELECT key, operation FROM changes() WHERE table_name = 'moves'"
+    options = "changes.receipt --policy policy"
+    run(release, "stele.cli", f'receipt query {PAYMENTS} "{changes}" --cosigned -o {options}')
+    for tree in (tree_of(V0_4), None):
+        python(tree, "-c", "from stele.cli.offline.main import console; console()", *options.split())
+
+
+@pytest.mark.timeout(2400)
+@pytest.mark.parametrize("release", [V0_4])
+def test_every_feature_moves_forward_back_and_forward_under_writes(release, members, aws, destinations):
+    with services_in_use(members, aws, destinations) as (move, payer), connect() as client:
+        load_seats(payer)
+        fills = 0
+        check_seats(payer, fills)
+        run(release, "stele.cli", f"period rotate {ARCHIVE} --policy policy")
+        with services.receiver(tree_of(release), LOGS) as (receiver, shipper):
+            shipper.ship_more()
+            for target in (None, release, None):
+                move(target)
+                run(target, "stele.cli", f"period rotate {LOGS} --policy policy")
+                shipper.ship_more()
+                receiver.restart(target and tree_of(target))
+                shipper.ship_more()
+                if target is None:
+                    fills += 1
+                    add_schema_file(fills)
+                stele(f"schema apply {PAYMENTS} schema")  # After the way back, it must repeat nothing.
+                check_seats(payer, fills)
+                check_receipt_of_changes(target)
+        periods = [each.name for each in client.ledgers() if re.match(rf"{LOGS}-\d", each.name)]
+        assert len(periods) > 1
+        shipper.check_records(map(client.ledger, periods))
+        for verifier in (release, None):
+            for series in (LOGS, ARCHIVE):
+                run(verifier, "stele.cli", f"period verify {series} --policy policy")

@@ -12,6 +12,13 @@ from tests.waiting import eventually
 MORE_WRITES = 30
 
 
+def wait_for_more(count, more, what):
+    """Wait until `count()` has risen by `more`. Each step has its own timeout, so only a stall fails."""
+    first = count()
+    for reached in range(first, first + more):
+        eventually(lambda reached=reached: count() > reached, what)
+
+
 class Writer:
     """A client in another process that writes and verifies without a pause."""
 
@@ -30,8 +37,7 @@ class Writer:
             assert self._process.poll() is None, "the writer has ended"
             return self._log.read_text().count("\n")
 
-        wanted = count() + MORE_WRITES
-        eventually(lambda: count() >= wanted, "it writes")
+        wait_for_more(count, MORE_WRITES, "it writes")
 
 
 @contextmanager

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from stele.client import BlockingClient, TrustPolicy
 
-WRITES_MAX = 100_000
+WRITES_MAX = 1_000_000
 
 rng = random.Random(1)
 options = {"trust": TrustPolicy.parse(Path(sys.argv[1]).read_text())}
