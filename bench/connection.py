@@ -9,7 +9,7 @@ import asyncio
 import re
 import ssl
 from array import array
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import cycle
 from math import ceil
@@ -175,17 +175,25 @@ async def keep_busy(
 
 async def ask(address: Address, request: bytes) -> tuple[int, bytes]:
     """Send one request over a new connection; returns status and body (with any chunk framing)."""
+    return (await ask_in_turn(address, [request]))[0]
+
+
+async def ask_in_turn(address: Address, requests: Iterable[bytes]) -> list[tuple[int, bytes]]:
+    """As `ask`, for several requests that share the connection."""
     reader, writer = await asyncio.open_connection(address.host, address.port, ssl=address.tls)
+    responses = []
     try:
-        writer.write(request)
-        data = b""
-        async with asyncio.timeout(limits.ANSWER_TIMEOUT_S):
-            while response_end(data) < 0:
-                part = await reader.read(65536)
-                if not part:
-                    raise BenchmarkError("the peer closed the connection before it answered")
-                data += part
-        return int(data[9:12]), data[data.index(b"\r\n\r\n") + 4 :]
+        for each in requests:
+            writer.write(each)
+            data = b""
+            async with asyncio.timeout(limits.ANSWER_TIMEOUT_S):
+                while response_end(data) < 0:
+                    part = await reader.read(65536)
+                    if not part:
+                        raise BenchmarkError("the peer closed the connection before it answered")
+                    data += part
+            responses.append((int(data[9:12]), data[data.index(b"\r\n\r\n") + 4 :]))
+        return responses
     finally:
         writer.close()
 

@@ -16,7 +16,7 @@ from typing import Any
 
 from bench import limits, processes
 from bench.bulk import Loaded
-from bench.connection import Address, BenchmarkError, ask, measure, request
+from bench.connection import Address, BenchmarkError, ask, ask_in_turn, measure, request
 from bench.documents import DOCUMENT_BYTES, key
 from bench.peer import Load
 
@@ -102,9 +102,10 @@ class Etcd:
 
     async def write_batch(self, numbers: range) -> None:
         leader, size = await self.leader(), limits.ETCD_TRANSACTION_OPERATIONS
-        for offset in range(0, len(numbers), size):
-            transaction = transaction_body(numbers[offset : offset + size])
-            status, body = await ask(leader, request("POST", "/v3/kv/txn", transaction))
+        bodies = (transaction_body(numbers[at : at + size]) for at in range(0, len(numbers), size))
+        for status, body in await ask_in_turn(
+            leader, (request("POST", "/v3/kv/txn", each) for each in bodies)
+        ):
             if status != 200:
                 raise BenchmarkError(f"etcd refused a transaction: {status} {body[:300]!r}")
 

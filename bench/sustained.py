@@ -83,6 +83,7 @@ async def _fill(peer: Peer, documents: int, report: Callable[[str], None]) -> No
     size = limits.SUSTAINED_BATCH_DOCUMENTS
     batches = (range(first, min(first + size, documents)) for first in range(1, documents, size))
     loaded = await load(peer, batches)
+    await peer.check_document(documents - 1)
     report(f"{peer.name}: {documents:,} documents after {loaded.elapsed_s:.0f} s, {loaded.refused} refusals")
 
 

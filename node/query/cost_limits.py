@@ -122,7 +122,7 @@ def cheap_names(statement: str, plan: Plan) -> frozenset[str] | None:
     root = plan.tree
     if len(statement) > STATEMENT_LENGTH_MAX or not isinstance(root, _STATEMENTS) or plan.past_tables:
         return None
-    if len(plan.readings) != (not isinstance(root, tree.Insert)) or not all(map(_is_lookup, plan.readings)):
+    if len(plan.readings) != (not isinstance(root, tree.Insert)) or not all(map(_reads_few, plan.readings)):
         return None
     types: Sequence[str] | None = getattr(plan, "parameter_names", None)  # Only in PostgreSQL's dialect.
     if types is not None and not _is_cheap_postgres(statement, types):
@@ -165,7 +165,7 @@ def _is_resolved_call(node: tree.Node) -> bool:
     return isinstance(node, tree.Call) and (node.routine is not None or node.function == "UTCNOW")
 
 
-def _is_lookup(reading: Reading) -> bool:
+def _reads_few(reading: Reading) -> bool:
     access = reading.access
     is_equality = access.fields > 0 and access.fixed_fields >= access.fields
     return is_equality and not access.arms and reading.missing_index is None

@@ -146,3 +146,35 @@ def test_the_remembered_statements_are_bounded(books, monkeypatch):
     for spaces in range(4):
         books.same(BY_KEY + " " * spaces, "a")
     assert len(kept._lookups) == 2
+
+
+def test_a_transaction_sees_its_own_write_in_a_stream(books):
+    books.same(POSTGRES, "1")
+    node, path = books.node, f"/v1/ledgers/{books.name}/sessions"
+    path += f"/{node.send(node.admin, 'POST', path, {}).json['session']}/query"
+    node.send(node.admin, "POST", path, {"statement": "UPDATE d SET n = 7.25"})
+    body = {"statement": POSTGRES, "parameters": ["1"], "dialect": "postgres"}
+    assert b'"7.25"' in node.send(node.admin, "POST", path, body, Accept="application/x-ndjson").body
+
+
+def test_a_description_runs_nothing(books):
+    statement, node = "SELECT n FROM d WHERE id = 1", books.node
+    body = {"statement": statement, "dialect": "postgres"}
+    request = node.admin, "POST", f"/v1/ledgers/{books.name}/query/describe", body
+    expected = node.send(*request).body
+    books.same(statement, dialect="postgres")
+    assert node.send(*request).body == expected
+
+
+def test_a_writer_gets_the_refusal_of_the_general_path(books):
+    books.same(BY_KEY, "a")
+    books.node.token("bob", "reader", ledger=books.name, table="d")
+    token = books.node.token("bob", "writer", ledger=books.name, table="t")
+    assert books.same(BY_KEY, "a", token=token, is_direct=False) != 200
+
+
+def test_the_sender_is_checked_again_after_the_read(books):
+    books.same(BY_KEY, "a")
+    with patch("node.api.v1.queries.HttpSender.check") as check:
+        books.ledger.query(BY_KEY, "a")
+    check.assert_awaited()
