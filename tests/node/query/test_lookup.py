@@ -1,11 +1,13 @@
 """A SELECT by key has a worker's response, log of reads and statistics, whatever has changed."""
 
+import asyncio
 import json
 from itertools import count
 from unittest.mock import patch
 
 import pytest
 
+from node.api.edge.sender import HttpSender
 from node.query import in_node
 from node.query.in_node import InNode
 from node.query.statistics import QueryStatistics
@@ -178,3 +180,33 @@ def test_the_sender_is_checked_again_after_the_read(books):
     with patch("node.api.v1.queries.HttpSender.check") as check:
         books.ledger.query(BY_KEY, "a")
     check.assert_awaited()
+
+
+def test_a_read_as_of_a_time_takes_the_general_path(books):
+    """Only that path warns that a mirrored table may lack commits of its source."""
+    books.same(BY_KEY, "a")
+    (time,) = books.ledger.query("SELECT VALUE h.metadata.txTime FROM history(t) AS h")
+    assert books.same(BY_KEY, "a", query=f"?as_of={time}", is_direct=False) == 200
+
+
+@pytest.mark.parametrize("accept", ["*/*", "application/x-ndjson"])
+@pytest.mark.parametrize(
+    ("statement", "is_direct"),
+    [("SELECT n FROM d WHERE id = 1", True), ("SELECT SUM(n) FROM d WHERE since = '2020-01-02'", False)],
+)
+def test_a_grant_that_is_revoked_during_the_read_withholds_the_row(books, statement, is_direct, accept):
+    node, check = books.node, HttpSender.check
+    books.ledger.query("CREATE PROVABLE INDEX sums ON d (since) SUM (n)")
+    node.token("eve", "reader", ledger=books.name, table="t")
+    token = node.token("eve", "reader", ledger=books.name, table="d")
+    assert books.same(statement, token=token, is_direct=is_direct) == 200
+
+    async def check_after_revocation(sender):
+        grant = f"/v1/access/grants/eve/reader?ledger={books.name}&table=d"
+        with patch.object(HttpSender, "check", check):
+            await asyncio.to_thread(node.send, node.admin, "DELETE", grant)
+        await check(sender)
+
+    with patch.object(HttpSender, "check", check_after_revocation):
+        status, body, *_ = books.seen({"statement": statement}, token, "", accept)
+    assert status == 403, body
