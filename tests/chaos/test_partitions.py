@@ -50,3 +50,7 @@ def test_in_a_ring_everybody_hears_two_neighbours() -> None:
         {"n2", "n4"},
         {"n0", "n3"},
     ]
+
+
+def test_a_ring_of_three_loses_the_link_between_its_ends() -> None:
+    assert set(ring(NODES[:3])) == {("n0", "n2"), ("n2", "n0")}
