@@ -18,7 +18,7 @@ from node.app import ROUTES, build_document
 from node.config import Config
 from stele.cli.main import build_app
 
-PACKAGES = ("client", "verify", "hardware", "backup", "load", "journal")
+PACKAGES = ("client", "verify", "hardware", "backup", "load", "journal", "sql", "encryption")
 """What they export is public."""
 LISTED = tomllib.loads((Path(__file__).parents[3] / "docs/public_names.toml").read_text())
 """The other public names, by module."""
