@@ -323,3 +323,27 @@ def test_a_default_that_reads_the_clock_does_not_run_in_batches(apply, books):
     added = f"{POSTGRES}ALTER TABLE big ADD at timestamptz; ALTER TABLE big ALTER at SET DEFAULT now();"
     apply(f"{added} UPDATE big SET at = DEFAULT;", code=1)
     apply(f"{added} UPDATE big SET at = '2026-01-01 00:00:00+00';")
+
+
+@pytest.fixture
+def interrupt(single, ledger, folder, monkeypatch):
+    """Runs a definition as the first file, and kills the run before it records the result."""
+
+    async def die(*_):
+        raise Killed
+
+    def run(text):
+        (folder / "1.sql").write_text(text)
+        with monkeypatch.context() as patch:
+            patch.setattr(deployment._FileRun, "_complete", die)
+            with pytest.raises(Killed):
+                asyncio.run(deploy(single, ledger, folder))
+
+    return run
+
+
+def test_a_definition_that_took_effect_before_a_kill_cannot_change(interrupt, apply, books):
+    interrupt("CREATE TABLE u")
+    assert "has changed" in apply("CREATE TABLE v", code=4).err
+    apply("CREATE TABLE u")
+    assert {"u", "v"} & {each.name for each in books.tables()} == {"u"}

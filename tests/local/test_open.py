@@ -88,6 +88,13 @@ def test_a_directory_for_sockets_must_be_private(books):
         stele.open(books)
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to give a directory away")
+def test_a_directory_for_sockets_must_not_belong_to_another_user(books):
+    os.chown(os.environ["STELE_SOCKET_DIR"], 65534, -1)
+    with pytest.raises(FolderUnusable, match="must be yours"):
+        stele.open(books)
+
+
 def test_the_node_stays_for_an_idle_user_and_for_an_erasure(books):
     secret, idle, clock = os.urandom(40).hex(), books.with_name("idle"), books.with_name("clock")
     with stele.open(idle):
