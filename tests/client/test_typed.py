@@ -1,6 +1,7 @@
 """Pydantic's models and UUID keys in the client's calls, and its results in FastAPI."""
 
 import asyncio
+import dataclasses
 import enum
 import json
 import subprocess
@@ -12,6 +13,7 @@ from pathlib import Path
 from typing import Any
 from uuid import UUID
 
+import attrs
 import httpx
 import msgspec
 import pydantic
@@ -36,7 +38,7 @@ from stele.client import (
     VersionIs,
     Write,
 )
-from stele.client.encoding import detached, encode_json
+from stele.client.encoding import detached, encode_json, parameter_members
 from tests.node.served import ServedNode
 
 ADA = SigningKey("ada", Ed25519PrivateKey.generate())
@@ -134,6 +136,30 @@ def test_a_parameter_keeps_the_values_that_it_had_in_the_call():
     parameters = detached((fee,))
     fee.payers.clear()
     assert encode_json(parameters) == encode_json([STORED])
+
+
+class OwnDump:
+    """Programs add this method to their own classes, to use them where they used models."""
+
+    __slots__ = ()
+
+    def model_dump(self):
+        return {"other": 2}
+
+
+@pytest.mark.parametrize(
+    "kind",
+    [
+        msgspec.defstruct("Row", ["n"], bases=(msgspec.Struct, OwnDump)),
+        dataclasses.make_dataclass("Row", ["n"], bases=(OwnDump,)),
+        attrs.make_class("Row", ["n"], bases=(OwnDump,)),
+    ],
+    ids=["struct", "dataclass", "attrs"],
+)
+def test_a_class_with_fields_is_written_by_its_fields_although_it_has_model_dump(kind):
+    assert encode_json(kind(1)) == b'{"n":1}'
+    members = parameter_members(detached((kind(1), [kind(1)])))
+    assert encode_json(members) == b'{"parameters":[{"n":1},[{"n":1}]]}'
 
 
 def test_a_result_is_not_a_collection():

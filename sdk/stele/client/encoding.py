@@ -59,8 +59,16 @@ def detached(parameters: tuple[object, ...]) -> tuple[object, ...]:
 
 
 def is_model(value: object) -> bool:
-    """Whether it is a pydantic model. One that is also a collection is written as that collection."""
-    return hasattr(value, "model_dump") and not isinstance(value, type | Mapping | Sequence)
+    """Whether it is a pydantic model.
+
+    A collection, struct, dataclass or attrs class is written by its members, even if it has `model_dump`.
+    """
+    return (
+        hasattr(value, "model_dump")
+        and not isinstance(value, type | Mapping | Sequence | msgspec.Struct)
+        and not dataclasses.is_dataclass(value)
+        and not hasattr(type(value), "__attrs_attrs__")
+    )
 
 
 def dumped(model: Any, path: str) -> Any:
