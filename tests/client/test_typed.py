@@ -179,6 +179,19 @@ def test_the_client_does_not_import_pydantic():
     subprocess.run([sys.executable, "-c", program], check=True, timeout=60)
 
 
+def test_a_result_can_be_inspected_without_pydantic():
+    program = """
+import inspect, sys
+from unittest.mock import Mock
+sys.modules["pydantic"] = None
+from stele.client import Document
+document = Document(key="a", version=0, seq=1, at=None, data={})
+assert dict(inspect.getmembers(document))["key"] == "a"
+Mock(spec=document)
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=60)
+
+
 @any_signer
 async def test_writes_take_models_and_uuids(books):
     async def work(transaction):

@@ -40,7 +40,10 @@ class Result(msgspec.Struct, frozen=True):
     @property
     def __pydantic_serializer__(self) -> Any:
         """Serves a result under the annotation Any, as in `dict[str, Any]`."""
-        return _serializer()
+        try:
+            return _serializer()
+        except ImportError as error:  # `inspect.getmembers` and mocks read every attribute.
+            raise AttributeError("__pydantic_serializer__ needs pydantic 2") from error
 
 
 @cache
