@@ -113,6 +113,12 @@ def test_the_node_stays_for_an_idle_user_and_for_an_erasure(books):
     assert not any(secret.encode() in each.read_bytes() for each in (books / "store").iterdir())
 
 
+def test_the_node_ends_although_its_first_user_blocks_signals(books):
+    program = "import signal as s, stele; s.pthread_sigmask(s.SIG_BLOCK, [s.SIGTERM]); stele.open('books')"
+    subprocess.run([sys.executable, "-c", program], check=True)
+    wait_for_end(books)
+
+
 def test_a_user_of_an_emptied_folder_does_not_write_into_its_next_ledger(books):
     with stele.open(books) as former:
         saved = write(books)

@@ -8,6 +8,7 @@ lock, so that many users can open a folder at once.
 from __future__ import annotations
 
 import os
+import signal
 import socket
 import sys
 import time
@@ -60,6 +61,8 @@ def main(folder: int, new_ledger: str, convert: bool) -> None:
     if os.fork():
         os._exit(0)
     os.umask(0o077)
+    # The node stops itself with SIGTERM, and a child inherits the signals that its parent blocks.
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
     try:
         os.fchdir(folder)
         if _wins_lock(folder):
