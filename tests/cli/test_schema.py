@@ -347,3 +347,12 @@ def test_a_definition_that_took_effect_before_a_kill_cannot_change(interrupt, ap
     assert "has changed" in apply("CREATE TABLE v", code=4).err
     apply("CREATE TABLE u")
     assert {"u", "v"} & {each.name for each in books.tables()} == {"u"}
+
+
+@pytest.mark.parametrize("column", ["text DEFAULT 'x'", "serial"])
+def test_a_new_type_that_removes_a_default_is_applied_once(interrupt, apply, books, column):
+    apply(f"{POSTGRES}CREATE TABLE u (a {column})", name="0.sql")
+    text = "ALTER TABLE u ALTER a TYPE BOOL, ADD CHECK (a IS NOT NULL)"
+    interrupt(text)
+    apply(text)
+    assert len(books.table("u").declaration.checks) == 1

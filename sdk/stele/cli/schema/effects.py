@@ -11,6 +11,7 @@ from stele.cli.shell.script import Step
 from stele.client import TableInfo
 from stele.query.errors import QueryInvalid
 from stele.query.postgres import schema_steps, zones
+from stele.query.postgres.columns import without_unfit_default
 from stele.query.postgres.definitions import definition
 from stele.query.postgres.schema_steps import Redeclare
 from stele.query.syntax.declarations import altered
@@ -94,8 +95,8 @@ def has_happened(effect: Effect, tables: Tables, seq: int) -> bool:
 
 def _is_like(table: TableInfo, declaration: Declaration | None, write_once: bool | None) -> bool:
     def comparable(given: Declaration) -> object:
-        """The node resolves the targets of references, and notes unique constraints in a later block."""
-        fields = tuple([each.with_note("unique") for each in given.fields])
+        """The node resolves references, removes unfit defaults, and notes unique constraints later."""
+        fields = tuple([without_unfit_default(each).with_note("unique") for each in given.fields])
         references = [(each.name, each.fields, each.table.lower()) for each in given.references]
         return replace(given, fields=fields, references=()), references
 
