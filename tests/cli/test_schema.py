@@ -356,3 +356,15 @@ def test_a_new_type_that_removes_a_default_is_applied_once(interrupt, apply, boo
     interrupt(text)
     apply(text)
     assert len(books.table("u").declaration.checks) == 1
+
+
+def test_a_constraint_whose_index_outlasts_the_statement_warns(apply, books, monkeypatch):
+    """The node ends the statement with `index-building`, before the block that notes the constraint."""
+    load(books, 2)
+    send = deployment._FileRun._send
+
+    async def without_note(run, text, *, is_postgres=False):
+        await send(run, "CREATE UNIQUE INDEX one ON big (id)" if is_postgres else text)
+
+    monkeypatch.setattr(deployment._FileRun, "_send", without_note)
+    assert "not a constraint" in apply(f"{POSTGRES}ALTER TABLE big ADD CONSTRAINT one UNIQUE (id)").err

@@ -45,7 +45,12 @@ def effects_of(step: Step, tables: Tables, seq: int) -> list[Effect]:
         effects = _of_postgres(step.text, tables) if step.is_postgres else _of_partiql(step.text, tables)
     except QueryInvalid:
         return []  # The node will refuse the statement, and say why.
-    return [each for each in effects if not has_happened(each, tables, seq)]
+    # A later Redeclare only notes unique constraints, which `has_happened` does not compare.
+    return [
+        each
+        for place, each in enumerate(effects)
+        if (place and isinstance(each, Redeclare)) or not has_happened(each, tables, seq)
+    ]
 
 
 def _of_postgres(text: str, tables: Tables) -> list[Effect]:
