@@ -105,6 +105,11 @@ def test_a_shown_schema_is_applied_as_an_equal_schema(stele, apply, client, book
     assert stele("schema", "show", copy).out == shown
 
 
+def test_the_script_of_an_empty_ledger_can_be_applied(stele, apply, client, books):
+    empty = client.create_ledger(f"{books.name}-empty").name
+    apply(stele("schema", "show", empty).out, to=empty)
+
+
 def test_show_names_what_it_leaves_out(stele, books):
     books.set_retention("t", keep_days=1)
     shown = stele("schema", "show", books.name)
@@ -270,6 +275,30 @@ def test_a_half_done_fill_is_corrected_only_on_request(apply, books):
     apply("UPDATE big SET n = n + 1 WHERE n < 8", code=4)
     apply("UPDATE big SET n = n + 1 WHERE n < 8", "--continue-fill")
     assert counts(books) == {1: 1_099, 8: 1}
+
+
+@pytest.mark.parametrize("dialect", [PARTIQL, POSTGRES])
+def test_no_other_statement_takes_over_a_half_done_fill(apply, books, dialect):
+    load(books, 1_100)
+    books.update("big", "999", set={"n": 8})
+    fill, later = "UPDATE big SET n = n + 1", "UPDATE big SET n = n + 2 WHERE n = 0"
+    apply(f"{dialect}{fill}; {later}", code=1)
+    half_done = counts(books)
+    repair = "UPDATE big SET n = 0 WHERE id = 999"
+    for edited in (
+        f"{repair}; {fill}; {later}",
+        f"{repair}; {fill} WHERE n < 8; {later}",
+        f"{repair}; {fill}",
+        f"{later}; {fill}",
+        later,
+        "-- given up",
+    ):
+        apply(dialect + edited, "--continue-fill", code=4)
+    assert counts(books) == half_done
+    later = later.replace("2", "3")
+    apply(f"{dialect}{fill}; {later}", code=1)
+    apply(f"{dialect}{fill} WHERE FALSE; {later}", "--continue-fill")
+    assert counts(books) == {1: half_done[1], 3: half_done[0], 8: 1}
 
 
 def test_a_fill_changes_a_row_whose_earlier_version_was_erased_meanwhile(apply, books):

@@ -33,7 +33,7 @@ def show_schema(
     for each in omitted:
         complain(each)
         sys.stdout.write(f"-- {each}\n")
-    sys.stdout.writelines(script_of(tables))
+    sys.stdout.writelines(script_of(tables) if tables else ["-- no tables\n"])  # `apply` refuses empty files.
 
 
 @schema_app.command(name="apply")

@@ -50,6 +50,8 @@ class Begun(msgspec.Struct, frozen=True):
     """As JSON text, because declarations may nest more deeply than documents."""
     table_id: str = ""
     after_key: str | None = None
+    later_hash: str = ""
+    """Of the statements after a fill. If they are unchanged, new text in its place corrects the fill."""
 
 
 class Record(msgspec.Struct, frozen=True):
@@ -173,11 +175,8 @@ class _FileRun:
         following = Record(script.name, done=done + 1, done_hash=next_hash)
         is_filling = begun is not None and begun.after_key is not None
         if begun is not None and is_filling:
-            if begun.hash != next_hash and not (next_hash and self._deployment.continues_fill):
-                raise Conflict(
-                    f"statement {done + 1} has changed, but is applied up to key {begun.after_key!r}: "
-                    "restore it, or give --continue-fill to apply the new text to the remaining rows only"
-                )
+            if begun.hash != next_hash:
+                self._check_correction(begun, is_removed=not next_hash)
         elif begun is not None and await self._recover(begun, next_hash):
             await self._commit(following)
             return
@@ -195,6 +194,25 @@ class _FileRun:
                 await self._commit(following, enclosed)
             elif not await self._commit_if_small(following, step):
                 await self._fill(step, following, None)
+
+    def _check_correction(self, begun: Begun, *, is_removed: bool) -> None:
+        """Raise Conflict unless a changed statement may take over the progress of a half-done fill.
+
+        A fill that has moved would change its first rows again, and another statement would skip them.
+        """
+        number = self._record.done + 1
+        fill = f"statement {number} is applied up to key {begun.after_key!r}"
+        if is_removed or self._script.hash_after(number) != begun.later_hash:
+            raise Conflict(
+                f"{fill}, and was moved, removed, or changed together with later statements: restore it in "
+                "its place, and repeat the command. If it still fails, change only that statement; the "
+                "condition WHERE FALSE leaves the remaining rows as they are"
+            )
+        if not self._deployment.continues_fill:
+            raise Conflict(
+                f"{fill}, and has changed: restore it, or give --continue-fill to apply the new text to the "
+                "remaining rows only"
+            )
 
     async def _tables(self) -> tuple[Tables, int]:
         """The active tables, and their block."""
@@ -216,9 +234,13 @@ class _FileRun:
         """Run a statement in batches, on the documents that existed when it began."""
         tables, seq = await self._tables()
         fill = Fill(step, tables)
-        begun = replace(begun or Begun("", seq, table_id=fill.table.id), hash=following.done_hash)
+        later_hash = self._script.hash_after(following.done)
+        begun = begun or Begun(following.done_hash, seq, table_id=fill.table.id, later_hash=later_hash)
         if begun.table_id != fill.table.id:
             raise Conflict(f"the statement began on table {begun.table_id}, and must end on that table")
+        if begun.later_hash != later_hash:  # The next batch may fail again, and record nothing.
+            await self._commit(replace(self._record, begun=replace(begun, later_hash=later_hash)))
+        begun = replace(begun, hash=following.done_hash, later_hash=later_hash)
         complain(f"{self._deployment.place}: changing {fill.table.name} in batches, each of which commits")
         size = BATCH_DOCUMENTS_MAX
         while batch := await self._next_batch(fill.table.name, begun, size):

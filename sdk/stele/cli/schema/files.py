@@ -38,6 +38,10 @@ class Script(NamedTuple):
     hashes: list[str]
     """Item n is the hash of the first n units."""
 
+    def hash_after(self, count: int) -> str:
+        """The hash of all units but the first `count`."""
+        return _sha256(json.dumps([_texts(unit) for unit in self.units[count:]]))
+
 
 def read_folder(folder: Path) -> list[Script]:
     """The scripts in the order of their numbers. Raises InputError and OSError."""
@@ -74,8 +78,12 @@ def _script(number: int, path: Path) -> Script:
         raise InputError(f"the statements after {undo[0].strip()!r} would run too: remove that part")
     units, hashes = [*_units(text)], [""]
     for unit in units:
-        hashes.append(_sha256(json.dumps([hashes[-1], [(each.text, each.is_postgres) for each in unit]])))
+        hashes.append(_sha256(json.dumps([hashes[-1], _texts(unit)])))
     return Script(str(number), path.name, _sha256(text), units, hashes)
+
+
+def _texts(unit: list[Step]) -> list[tuple[str, bool]]:
+    return [(each.text, each.is_postgres) for each in unit]
 
 
 def _sha256(text: str) -> str:
