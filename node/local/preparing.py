@@ -44,8 +44,7 @@ def prepare(folder: int, new_ledger: str, convert: bool) -> Identity:
     if identity is None:
         identity = read_identity(folder, _UNFINISHED) or _begin(new_ledger)
         KEYS.mkdir(exist_ok=True)
-        with open(".gitignore", "ab") as ignored:  # Git would publish the keys, and replace open files.
-            ignored.write(b"\n*\n")
+        _hide_from_git(KEYS)  # Copies of the keys then have that file, too.
         if not LOG_KEY.exists():
             create_log_key(LOG_KEY)
     elif not (directory.holds_database(HERE) and Path(directory.STORE, "CURRENT").exists()):
@@ -59,7 +58,16 @@ def prepare(folder: int, new_ledger: str, convert: bool) -> Identity:
             "an earlier release wrote it, and could not open it after a conversion. Use that release, or "
             "copy the folder and then call stele.open(folder, convert=True) once"
         )
+    _hide_from_git(HERE)
     return identity
+
+
+def _hide_from_git(folder: Path) -> None:
+    """Git would publish the keys, and replace open files."""
+    with (folder / ".gitignore").open("a+b") as ignored:
+        ignored.seek(0)
+        if b"*" not in ignored.read().splitlines():
+            ignored.write(b"\n*\n")
 
 
 def finish(identity: Identity, policy: str) -> None:

@@ -22,7 +22,8 @@ from node.api.edge.answers import Response
 from node.app import Node, run
 from node.config import Config
 from node.local.preparing import COSIGNER_KEY, HERE, LOG_KEY, finish, prepare
-from stele.local.folder import LOG, POLL_S, START_TIMEOUT_S, USERS, Identity, locked, socket_path
+from node.trust.keys.signing_keys import SigningKeyInvalid
+from stele.local.folder import KEYS, LOG, POLL_S, START_TIMEOUT_S, USERS, Identity, locked, socket_path
 from stele.wire.errors import FolderUnusable
 from storage import directory
 from storage.errors import InvariantBroken, StoreDamaged, StoreRemoved
@@ -161,6 +162,11 @@ def serve(folder: int, new_ledger: str, convert: bool, on_ready: Callable[[], No
             log_level="warning",
         )
         uvloop.run(run(config, partial(LocalNode, folder, identity, on_ready)))
+    except SigningKeyInvalid as error:
+        _log.error("a key is unusable", error=str(error))
+        raise FolderUnusable(
+            f"{KEYS}/ is damaged or belongs to another folder; replace it with this ledger's keys"
+        ) from error
     except (StoreDamaged, InvariantBroken, LogCorrupt) as error:
         raise FolderUnusable(
             f"{error}; keep this folder, and restore a backup into a new one (docs/develop/local.md)"

@@ -201,6 +201,24 @@ def test_a_backup_with_the_keys_restores_and_a_saved_checkpoint_shows_what_it_la
             ledger.checkpoint()
 
 
+def test_a_restored_folder_takes_only_its_own_keys_and_stays_out_of_git(books):
+    write(books)
+    write("other")
+    outside = books.parent / "outside"
+    assert command("backup", "create", outside, "--local", books).code == 0
+    subprocess.run(["git", "init", "-q", "repository"], check=True)
+    restored = Path("repository/restored")
+    assert command("backup", "restore", outside, restored).code == 0
+    shutil.copytree("other/keys", restored / "keys")
+    with pytest.raises(FolderUnusable, match="another folder"):
+        stele.open(restored)
+    shutil.rmtree(restored / "keys")
+    for copy in (restored / "keys", "repository/saved-keys"):
+        shutil.copytree(books / "keys", copy)
+    assert read(restored).data == {"amount": 120}
+    assert not subprocess.check_output(["git", "-C", "repository", "status", "--porcelain"])
+
+
 def test_an_option_overrides_the_variable_of_the_other_place(books):
     write(books)
     nowhere = books.with_name("nowhere")
