@@ -10,7 +10,7 @@ from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from ipaddress import IPv4Address
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 from uuid import UUID
 
 import attrs
@@ -160,6 +160,33 @@ def test_a_class_with_fields_is_written_by_its_fields_although_it_has_model_dump
     assert encode_json(kind(1)) == b'{"n":1}'
     members = parameter_members(detached((kind(1), [kind(1)])))
     assert encode_json(members) == b'{"parameters":[{"n":1},[{"n":1}]]}'
+
+
+@pytest.mark.parametrize(
+    "rule",
+    [
+        pydantic.Field(exclude=True),
+        pydantic.Field(serialization_alias="number"),
+        pydantic.PlainSerializer(lambda _: "****"),
+        pydantic.PlainSerializer(str.encode),
+    ],
+)
+def test_a_dataclass_of_pydantic_keeps_its_fields_and_warns_of_ignored_rules(rule):
+    @pydantic.dataclasses.dataclass
+    class Card:
+        card: Annotated[str, rule]
+
+    with pytest.warns(UserWarning, match="Card"):
+        assert encode_json([Card("4111")]) == b'[{"card":"4111"}]'
+
+
+@pytest.mark.filterwarnings("error")
+def test_a_dataclass_of_pydantic_without_rules_does_not_warn():
+    @pydantic.dataclasses.dataclass
+    class Card:
+        limits: tuple[Decimal, ...]
+
+    assert encode_json(Card((Decimal("1.50"),))) == b'{"limits":["1.50"]}'
 
 
 def test_a_result_is_not_a_collection():

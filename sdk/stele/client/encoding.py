@@ -13,6 +13,7 @@ import dataclasses
 import enum
 import math
 import operator
+import warnings
 from collections import UserString
 from collections.abc import Iterable, Mapping, Sequence
 from copy import copy
@@ -269,7 +270,10 @@ def _container(value: Any, path: str) -> Any:
     if isinstance(value, Mapping):
         return _object(value.items(), path)
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        return _object([(each.name, getattr(value, each.name)) for each in dataclasses.fields(value)], path)
+        made = _object([(each.name, getattr(value, each.name)) for each in dataclasses.fields(value)], path)
+        if hasattr(value, "__pydantic_serializer__"):
+            _compare_with_pydantic(value, made)
+        return made
     if (fields := getattr(type(value), "__attrs_attrs__", None)) is not None:
         names = [each.name for each in fields if not each.name.startswith("_")]  # As msgspec does.
         return _object([(name, getattr(value, name)) for name in names], path)
@@ -282,6 +286,25 @@ def _container(value: Any, path: str) -> Any:
     if type(value).__module__ in _MODULES_OF_TEXTS or hasattr(value, "unicode_string"):  # pydantic's URLs
         return _text(str(value), path)
     return _from_numbers(value, path)
+
+
+def _compare_with_pydantic(value: Any, fields: dict[str, Any]) -> None:
+    """Warn if pydantic would write one of its dataclasses differently.
+
+    Its dump cannot replace the fields, because programs have stored documents with those.
+    """
+    try:
+        dump = value.__pydantic_serializer__.to_python(value, by_alias=True, warnings=False)
+        if _plain(dump, "") == fields:
+            return
+    except (Invalid, TypeError, ValueError):
+        pass  # The dump has no JSON, so it differs.
+    name = type(value).__name__
+    warnings.warn(
+        f"the dataclass {name} is written with all its fields, ignoring pydantic's aliases, exclusions and "
+        f"serializers: use a BaseModel, or pass TypeAdapter({name}).dump_python(value, by_alias=True)",
+        stacklevel=1,
+    )
 
 
 def _text(value: str | UserString, path: str) -> str:
