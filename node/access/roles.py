@@ -181,10 +181,12 @@ def require(
         where = f"table {table!r} of {where}"
     elif ledger is not None and not partly:
         where += " as a whole"
+    # Statements ask for this permission first, and for those on their tables later.
+    more = "; documents need the role 'reader' or 'writer'" if permission == "verify" else ""
     raise Problem(
         "forbidden",
         f"{principal.name!r} lacks the permission {permission!r} on {where}, which the role "
-        f"{role_with(permission)!r} has",
+        f"{role_with(permission)!r} has{more}",
         permission=permission,
     )
 

@@ -89,3 +89,10 @@ def test_the_search_for_the_field_adds_no_proofs_and_no_conflicts(shop, monkeypa
         transaction.put("orders", "new", {"city": "Chur"})
         assert transaction.query(BY_KEY) == []
     assert shop.get("orders", "new").data == {"city": "Chur"}
+
+
+def test_a_receipt_of_a_read_by_key_is_refused_without_advising_an_index(shop):
+    shop.create_table("plain", ["n INT"])
+    with pytest.raises(NotProvable) as refused:
+        shop.query_receipt("SELECT n FROM plain BY id WHERE id = ?", "a")
+    assert "CREATE PROVABLE INDEX" not in str(refused.value)

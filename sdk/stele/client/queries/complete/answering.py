@@ -163,6 +163,7 @@ class Answering:
         )
         trial = tried(Proved(), signed)
         trial.run()
+        self._refuse_keys_in_receipt(trial)  # An index would not help.
         lacking = [name for name, each in statement.indexes.items() if not each]
         if lacking and (self._for_receipt or len(lacking) == len(statement.entries)):
             raise lacking_index(statement.entries[lacking[0]], statement.plan.readings)
@@ -233,12 +234,15 @@ class Answering:
         rows.erased_proved = not self._unproved_erased
         return rows
 
-    async def _fetch(self, trial: Trial, wanted: list[Wanted]) -> Proved:
+    def _refuse_keys_in_receipt(self, trial: Trial) -> None:
         if trial.keys and self._for_receipt:
             raise NotProvable(
                 "the receipt of a statement reads only provable indexes, and this one reads documents by "
-                "key: get receipts of those documents"
+                "key: get receipts of those documents, or a cosigned receipt"
             )
+
+    async def _fetch(self, trial: Trial, wanted: list[Wanted]) -> Proved:
+        self._refuse_keys_in_receipt(trial)
         if len(trial.keys) > KEYS_MAX:
             raise NotProvable(f"{CANNOT}: it reads more than {KEYS_MAX} documents by key", code="too-large")
         statement, self._held_size_bytes = trial.statement, {}
