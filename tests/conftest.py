@@ -6,12 +6,15 @@ import logging
 import os
 import random
 import signal
+from contextlib import ExitStack
 from pathlib import Path
 
+import pytest
 import structlog
 from hypothesis import HealthCheck, settings
 
 from consensus import limits as consensus_limits
+from pytest_stele import _running_cluster
 from stele.journal.spilled_store import BUDGET_VARIABLE, spilled_store
 from stele.verify import chain
 from tests.clock import VirtualLoop
@@ -56,6 +59,17 @@ for _package in ("node", "consensus", "storage"):
 
 SYSTEM_FOLDERS = [Path(__file__).parent / name for name in ("cluster", "deploy", "hardware", "outside")]
 """All tests in these folders have the mark `system`."""
+
+
+@pytest.fixture(scope="module")
+def start_for_module(tmp_path_factory):
+    """As `stele_start`, but the nodes end with the module: idle nodes would slow all later tests."""
+    with ExitStack() as stack:
+
+        def start(nodes=1, **options):
+            return stack.enter_context(_running_cluster(tmp_path_factory.mktemp("cluster"), nodes, options))
+
+        yield start
 
 
 def pytest_itemcollected(item):

@@ -26,8 +26,8 @@ TOOLS = {
 
 
 @pytest.fixture(scope="module")
-def guarded(stele_start):
-    cluster = stele_start(access_control=True)
+def guarded(start_for_module):
+    cluster = start_for_module(access_control=True)
     with (
         BlockingClient(cluster.endpoints, token=cluster.token) as admin,
         running_gateway(cluster.endpoints[0], "--commit-in-parts") as gateway,

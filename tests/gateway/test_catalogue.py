@@ -194,8 +194,8 @@ def test_the_next_query_is_answered_after_a_limit_or_a_cancellation():
 
 
 @pytest.mark.system
-def test_only_active_tables_that_the_principal_may_read_are_listed_with_its_rights(stele_start):
-    cluster = stele_start(access_control=True)
+def test_only_active_tables_that_the_principal_may_read_are_listed_with_its_rights(start_for_module):
+    cluster = start_for_module(access_control=True)
 
     async def run():
         catalogue = Catalogue()

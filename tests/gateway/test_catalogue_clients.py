@@ -22,9 +22,9 @@ TABLES = (
 
 
 @pytest.fixture(scope="module")
-def bank(stele_start, postgres_server):  # noqa: F811
+def bank(start_for_module, postgres_server):  # noqa: F811
     """A gateway, and a token that cannot see the table `secret`. PostgreSQL has the same tables."""
-    cluster = stele_start(access_control=True)
+    cluster = start_for_module(access_control=True)
     with BlockingClient(cluster.endpoints, token=cluster.token) as admin:
         admin.create_ledger("bank")
         token = admin.create_token("ann", datetime.now(UTC) + timedelta(hours=1))

@@ -212,8 +212,8 @@ def test_tls_is_required_beyond_the_loopback(stele_endpoint, stele_ledger_name):
             assert early.exchange(struct.pack("!II", 8, 80877103), Query("BEGIN")) == fatal("08P01")
 
 
-def test_the_password_is_a_token_whose_roles_apply(stele_start):
-    cluster = stele_start(access_control=True)
+def test_the_password_is_a_token_whose_roles_apply(start_for_module):
+    cluster = start_for_module(access_control=True)
     with BlockingClient(cluster.endpoints, token=cluster.token) as admin:
         for each in ("bank", "other"):
             admin.create_ledger(each)

@@ -266,8 +266,8 @@ async def test_drivers_copy_both_ways(dsn):
         await connection.close()
 
 
-def test_roles_apply_also_to_a_table_without_a_declaration(stele_start):
-    cluster = stele_start(access_control=True)
+def test_roles_apply_also_to_a_table_without_a_declaration(start_for_module):
+    cluster = start_for_module(access_control=True)
     with BlockingClient(cluster.endpoints, token=cluster.token) as admin:
         admin.create_ledger("bank")
         token = admin.create_token("ann", datetime.now(UTC) + timedelta(hours=1))

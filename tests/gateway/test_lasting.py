@@ -82,8 +82,8 @@ def test_a_new_key_escapes_neither_holds_nor_erasures(connection, stele_blocking
     connection.execute("UPDATE t SET id = 2 WHERE id = 1")
 
 
-def test_a_ping_or_commit_is_refused_after_the_token_has_ended(stele_start):
-    cluster = stele_start(access_control=True)
+def test_a_ping_or_commit_is_refused_after_the_token_has_ended(start_for_module):
+    cluster = start_for_module(access_control=True)
     with (
         BlockingClient(cluster.endpoints, token=cluster.token) as admin,
         in_thread(cluster.endpoints[0]) as port,
@@ -145,8 +145,8 @@ def test_each_transaction_in_parts_has_its_own_time(connection):
     assert connection.execute("SELECT count(DISTINCT at) FROM t").fetchone() == (2,)
 
 
-def test_only_a_reader_is_told_the_duplicate_key(stele_start):
-    cluster = stele_start(access_control=True)
+def test_only_a_reader_is_told_the_duplicate_key(start_for_module):
+    cluster = start_for_module(access_control=True)
     with (
         BlockingClient(cluster.endpoints, token=cluster.token) as admin,
         in_thread(cluster.endpoints[0]) as port,

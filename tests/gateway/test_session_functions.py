@@ -29,8 +29,8 @@ def test_gateway_catalogue_and_ledger_give_the_same_values(database):
             connection.execute("SELECT now(), current_user FROM pg_am")
 
 
-def test_current_user_is_the_principal_of_each_token(stele_start):
-    cluster, tokens = stele_start(access_control=True), {}
+def test_current_user_is_the_principal_of_each_token(start_for_module):
+    cluster, tokens = start_for_module(access_control=True), {}
     with BlockingClient(cluster.endpoints, token=cluster.token) as admin:
         admin.create_ledger("bank")
         for name in ("ann", "ben"):

@@ -34,8 +34,8 @@ current-context: stele
 
 
 @pytest.fixture(scope="module")
-def cluster(stele_start):
-    return stele_start(access_control=True)
+def cluster(start_for_module):
+    return start_for_module(access_control=True)
 
 
 def counted(events):

@@ -22,8 +22,8 @@ VECTOR_BATCH_SIZE_BYTES = 10_000_000
 
 
 @pytest.fixture(scope="module")
-def cluster(stele_start):
-    return stele_start(access_control=True)
+def cluster(start_for_module):
+    return start_for_module(access_control=True)
 
 
 @pytest.fixture

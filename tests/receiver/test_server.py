@@ -32,8 +32,8 @@ PROTOBUF = {"Content-Type": "application/x-protobuf"}
 
 
 @pytest.fixture(scope="module")
-def cluster(stele_start):
-    return stele_start(access_control=True)
+def cluster(start_for_module):
+    return start_for_module(access_control=True)
 
 
 @pytest.fixture

@@ -409,8 +409,8 @@ def test_the_commands_show_the_expiry_and_warn_of_unknown_names(node, provider, 
     assert "group:cooks" in run("whoami").out
 
 
-def test_followers_serve_people_and_limit_each_one(stele_start, provider):
-    cluster = stele_start(2, requests_per_s=20, log_level="debug", **provider.settings)
+def test_followers_serve_people_and_limit_each_one(start_for_module, provider):
+    cluster = start_for_module(2, requests_per_s=20, log_level="debug", **provider.settings)
     token = provider.token("zoë+1@example.com", groups=["nurses"])
     with BlockingClient(cluster.endpoints, token=cluster.token) as client:
         client.create_ledger("ward")
