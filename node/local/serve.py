@@ -165,7 +165,7 @@ def serve(folder: int, new_ledger: str, convert: bool, on_ready: Callable[[], No
     except SigningKeyInvalid as error:
         _log.error("a key is unusable", error=str(error))
         raise FolderUnusable(
-            f"{KEYS}/ is damaged or belongs to another folder; replace it with this ledger's keys"
+            f"{KEYS}/ is damaged or belongs to another folder; set it aside, and add this ledger's keys"
         ) from error
     except (StoreDamaged, InvariantBroken, LogCorrupt) as error:
         raise FolderUnusable(
