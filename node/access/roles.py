@@ -181,14 +181,20 @@ def require(
         where = f"table {table!r} of {where}"
     elif ledger is not None and not partly:
         where += " as a whole"
-    # Statements ask for this permission first, and for those on their tables later.
-    more = "; documents need the role 'reader' or 'writer'" if permission == "verify" else ""
     raise Problem(
         "forbidden",
         f"{principal.name!r} lacks the permission {permission!r} on {where}, which the role "
-        f"{role_with(permission)!r} has{more}",
+        f"{role_with(permission)!r} has{_advice_for_documents(permission, ledger)}",
         permission=permission,
     )
+
+
+def _advice_for_documents(lacking: Permission, ledger: str | None) -> str:
+    """Name the role for a ledger's documents, if the lacking permission would not suffice."""
+    if ledger == ACCESS_LEDGER:
+        return "; its documents need the role 'admin'" if lacking in ("verify", "read") else ""
+    # Statements ask for this permission first, and for those on their tables later.
+    return "; documents need the role 'reader' or 'writer'" if lacking == "verify" else ""
 
 
 def require_for_condition(principal: Principal, ledger: str, table: str, *, is_range: bool) -> None:

@@ -176,6 +176,8 @@ def test_advice_fits_the_role(node):
     assert "$access" in node("changes", "shop").err
     assert "$access" not in node("changes", "shop", token=node.ada).err
     assert "writer" not in node("changes", "$access", token=node.ada).err
+    for token in (node.ada, node.eve):
+        assert "'admin'" in node("document", "get", "$access", "grants", "ada", token=token).err
     assert "changes()" not in node("changes", "shop", token=node.eve).err
 
 
