@@ -81,6 +81,7 @@ def _forking_process() -> str:
         [sys.executable, "-m", __name__, address[1:]],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
+        cwd=Path(__file__).parents[2],  # The first test may be in a folder that is deleted after it.
         start_new_session=True,  # Ctrl-C is for the tests, which then end this process.
     )
     assert process.stdout is not None
