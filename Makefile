@@ -20,6 +20,8 @@ POSTGRES_PORT ?= 0
 CORES := $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 # Processes that run tests side by side: one more than there are cores, because many tests wait for a node.
 WORKERS ?= $(shell expr $(CORES) + 1)
+# What `make test-slow` passes on to pytest, for example SLOW=tests/cluster or SLOW=--stepwise.
+SLOW ?=
 # Seeds that `make simulate` plays, first..last.
 SEEDS ?= 0..9999
 # What `make chaos` passes on, for example CHAOS="--minutes 60 --seed 7" or CHAOS="--scenario zone-lost".
@@ -84,8 +86,8 @@ test-system: $(STAMP)  ## test clusters, upgrades, the console, packages and the
 test-faults: $(STAMP)  ## test serializability, full and rotting disks, restarts, and a minute of chaos
 	$(BIN)/python -m pytest -q -m faults --durations=10 tests/cluster tests/chaos tests/source tests/drivers
 
-test-slow: $(STAMP)  ## run the slow tests: crashes, fuzzing, real data
-	$(BIN)/python -m pytest -q -m slow --timeout 1200 --durations=10
+test-slow: $(STAMP)  ## run the slow tests, in several hours: crashes, fuzzing, real data
+	$(BIN)/python -m pytest -q -m slow --timeout 1200 --durations=10 $(SLOW)
 
 simulate: $(STAMP)  ## play whole clusters under faults, a seed a history
 	$(BIN)/python -m chaos simulate --seeds $(SEEDS) --jobs $(CORES)
