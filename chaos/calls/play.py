@@ -26,7 +26,6 @@ from stele import sql
 from stele.client import BlockingClient, Client, Put, SteleError, TransactionEnded, TrustPolicy, Unavailable
 from stele.format.note import SigningKey
 
-_SEEDS_AT_ONCE = 8
 _PATIENT_S = 60.0
 _HASTY_S = 1.0
 """The deadline of calls whose fault lasts until then."""
@@ -45,15 +44,15 @@ def _is_step(request: Request) -> bool:
 _TARGETS: dict[str, Matcher] = {"commit": _is_commit, "step": _is_step, "any": lambda _: True}
 
 
-def play_all(seeds: Sequence[int], folder: Path) -> list[Outcome]:
-    """Starts a node in `folder`, and plays the seeds concurrently."""
+def play_all(seeds: Sequence[int], folder: Path, at_once: int) -> list[Outcome]:
+    """Starts a node in `folder`, and plays `at_once` of the seeds concurrently."""
     with closing(Node(folder / "node", "calls")) as node:
         node.start()
         settings = tomllib.loads((node.folder / "steled.toml").read_text(encoding="utf-8"))
         url = f"http://127.0.0.1:{settings['http_port']}"
         with (
             BlockingClient(url, token=TOKEN, timeout_s=_PATIENT_S) as direct,
-            ThreadPoolExecutor(_SEEDS_AT_ONCE) as threads,
+            ThreadPoolExecutor(at_once) as threads,
         ):
             return list(threads.map(partial(_play, direct), seeds))
 

@@ -15,6 +15,7 @@ import sys
 import warnings
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -23,8 +24,11 @@ from chaos.lifecycle.outcome import Outcome
 _SEEDS_PER_NODE_MAX = 250
 
 
-def run(seeds: Sequence[int], jobs: int, commit: str | None = None) -> Iterator[Outcome]:
-    """Yields the outcomes in order. Raises FileNotFoundError for an unknown commit."""
+def run(seeds: Sequence[int], jobs: int, commit: str | None = None, at_once: int = 8) -> Iterator[Outcome]:
+    """Yields the outcomes in order. Raises FileNotFoundError for an unknown commit.
+
+    Each job has a node, on which it plays `at_once` seeds concurrently.
+    """
     from chaos.lab import builds
 
     size = min(_SEEDS_PER_NODE_MAX, math.ceil(len(seeds) / jobs))
@@ -36,7 +40,7 @@ def run(seeds: Sequence[int], jobs: int, commit: str | None = None) -> Iterator[
         places = [*map(str, code), *map(os.path.abspath, sys.path)]
         context = multiprocessing.get_context("spawn")
         with ProcessPoolExecutor(jobs, context, _prepare, (folder, places)) as workers:
-            for outcomes in workers.map(_play, batches):
+            for outcomes in workers.map(partial(_play, at_once=at_once), batches):
                 yield from outcomes
 
 
@@ -51,10 +55,10 @@ def _prepare(folder: str, places: list[str]) -> None:
     warnings.filterwarnings("ignore", "coroutine .* was never awaited")
 
 
-def _play(seeds: Sequence[int]) -> list[Outcome]:
+def _play(seeds: Sequence[int], at_once: int) -> list[Outcome]:
     from chaos.calls.play import play_all
 
     if not gc.get_freeze_count():
         gc.freeze()  # Collections need not visit the modules.
     with TemporaryDirectory(dir=Path.cwd()) as folder:
-        return play_all(seeds, Path(folder))
+        return play_all(seeds, Path(folder), at_once)

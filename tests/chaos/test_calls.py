@@ -37,7 +37,10 @@ def test_a_call_commits_once_and_whole_and_says_what_happened():
 
 def test_it_finds_the_faults_of_version_0_4_0():
     try:
-        outcomes = list(seeds.run(sorted(FAILING_SEEDS), jobs=1, commit="c7659dbe"))
+        # Concurrent statements can be refused as overloaded, and a fault then hits a refusal, not a commit.
+        outcomes = list(seeds.run(sorted(FAILING_SEEDS), jobs=1, commit="c7659dbe", at_once=1))
     except FileNotFoundError as error:
         lacking(f"it needs the git history: {error}")
-    assert {(each.seed, kind) for each in outcomes for kind in each.violations} >= set(FAULTS_OF_0_4_0)
+    by_seed = {each.seed: each for each in outcomes}
+    for seed, kind in FAULTS_OF_0_4_0:
+        assert kind in by_seed[seed].violations, "\n".join([f"seed {seed}", *by_seed[seed].lines])
