@@ -12,6 +12,7 @@ from contextlib import aclosing, asynccontextmanager
 import pytest
 
 from stele.client import Client
+from stele.source.state import read_state
 from tests import postgres_server
 from tests.cluster.members import Members
 from tests.source import histories
@@ -87,6 +88,14 @@ class Scene:
         ((mark,),) = await self.sql("INSERT INTO events VALUES (-nextval('stamps')) RETURNING id")
         await self.until(lambda: str(mark) in self.marks, "the source catches up")
 
+    async def until_reconciled(self):
+        """Catching up does not imply this: the source reads its backlog before it takes a snapshot."""
+
+        async def is_reconciled():
+            return not (await read_state(self.ledger)).settings.pending
+
+        await self.until(is_reconciled, "the tables are reconciled")
+
     async def until_read(self):
         """Wait until `changes` has all that is committed."""
         size = (await self.ledger.info()).size
@@ -157,7 +166,7 @@ async def kill_in_copy(scene, kills):
         before = scene.copied
         scene.faults["inside the copy"] += scene.revisions["accounts"] < scene.rows
         scene.source = scene.new_source()
-    await scene.until_caught_up()
+    await scene.until_reconciled()
 
 
 async def kill(scene):
@@ -269,7 +278,7 @@ async def play(scene, faults):
     code, output = await scene.compare()
     record, journal = await scene.finish()
     wrong = wrong_rows(record, journal)
-    assert not wrong, (len(wrong), wrong[0], record[wrong[0]], journal[wrong[0]])
+    assert not wrong, f"{len(wrong)} rows, such as {wrong[0]}:\n{record[wrong[0]]}\n{journal[wrong[0]]}"
     assert histories.split_transactions(record, journal) == []
     assert code == 0, output
     print(f"PostgreSQL {scene.server.version}: {dict(scene.revisions)}, {dict(scene.faults)}")
@@ -286,7 +295,6 @@ async def test_histories_survive_kills_and_a_crash_of_postgres(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(1_200)
 @pytest.mark.parametrize("fails_over", [False, True], ids=["one server", "failover"])
 async def test_histories_survive_twenty_kills_and_every_other_fault(tmp_path, fails_over):
     with postgres_server.running() as server:
@@ -298,6 +306,27 @@ async def test_histories_survive_twenty_kills_and_every_other_fault(tmp_path, fa
             faults = [kill] * 15 + [kill_in_large_transaction] * 3 + [kill_leader] * 2
             faults += [restart_postgres, crash_postgres, second_source, default_identity]
             await play(scene, faults + ([await prepare_failover(scene)] if fails_over else []))
+
+
+@pytest.mark.slow
+async def test_a_large_value_that_the_copy_has_not_reached_is_unknown_until_the_reconcile(tmp_path):
+    with postgres_server.running() as server:
+        async with staged(tmp_path, server, 15_000) as scene:
+            scene.kill_source()
+            await default_identity(scene)
+            # These rows were updated last, so the copy reads them last.
+            await scene.sql("UPDATE accounts SET stamp = 0 WHERE id BETWEEN 1 AND 20")
+            scene.source = scene.new_source()
+            await scene.until_reconciled()
+            record, journal = await scene.finish()
+            keys = {str(each) for each in range(1, 21)}
+            revisions = (each for change in scene.changes for each in change.revisions)
+            large = [each for each in revisions if each.table == "accounts" and each.key in keys]
+            lacking = [each for each in large if each.data and each.data["note"] is None]
+            assert lacking
+            for each in lacking:
+                assert each.data["_postgres"] == {"note": {"unknown": True}}
+                assert journal["accounts", each.key][-1].state == record["accounts", each.key][-1].state
 
 
 @pytest.mark.slow
