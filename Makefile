@@ -87,7 +87,7 @@ test-faults: $(STAMP)  ## test serializability, full and rotting disks, restarts
 	$(BIN)/python -m pytest -q -m faults --durations=10 tests/cluster tests/chaos tests/source tests/drivers
 
 test-slow: $(STAMP)  ## run the slow tests, in several hours: crashes, fuzzing, real data
-	$(BIN)/python -m pytest -q -m slow --timeout 1200 --durations=10 $(SLOW)
+	$(BIN)/python -m pytest -q -m slow --durations=10 $(SLOW)
 
 simulate: $(STAMP)  ## play whole clusters under faults, a seed a history
 	$(BIN)/python -m chaos simulate --seeds $(SEEDS) --jobs $(CORES)

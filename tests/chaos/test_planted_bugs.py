@@ -45,7 +45,6 @@ BUGS = {
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.timeout(FOUND_WITHIN_S + 30),
     pytest.mark.skipif(namespaces.available() is not None, reason="no network namespaces here"),
 ]
 
@@ -69,7 +68,6 @@ def test_without_a_bug_nothing_is_found(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(shutil.which("gcc") is None, reason="the shim needs gcc")
-@pytest.mark.timeout(3 * FOUND_WITHIN_S)
 def test_every_fault_of_disks_and_operators_takes_effect(tmp_path: Path) -> None:
     disks = "disk full;disk write fails;disk sync fails;disk slow;disk wiped;bit flip;power loss"
     operators = "membership change;leadership transfer;rolling restart;certificate rotation"

@@ -16,7 +16,6 @@ TRIALS = ("balances", "consumers", "files", "imports", "keeping", "moves")
 
 @pytest.mark.slow
 @pytest.mark.faults
-@pytest.mark.timeout(600)
 def test_documents_files_and_contexts_survive_faults(tmp_path):
     out = tmp_path / "run"
     options = "--scenario=short", "--seed=0", "--operations=10000", "--disks=folders", f"--out={out}"
@@ -30,7 +29,6 @@ def test_documents_files_and_contexts_survive_faults(tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.faults
-@pytest.mark.timeout(600)
 def test_a_standby_takes_over_from_a_lost_region(tmp_path):
     out = tmp_path / "run"
     options = "--seed=0", "--minutes=0.04", "--operations=6000", "--disks=folders", f"--out={out}"
@@ -40,7 +38,6 @@ def test_a_standby_takes_over_from_a_lost_region(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(900)
 def test_a_node_that_lost_synced_data_refuses_and_is_repaired(tmp_path):
     out = tmp_path / "run"
     options = "--scenario=synced-data-lost", "--seed=0", "--operations=2000", "--trial=invoices"

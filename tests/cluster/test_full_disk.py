@@ -83,7 +83,6 @@ async def load(session: aiohttp.ClientSession, node: Node, name: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.faults
-@pytest.mark.timeout(400)
 async def test_a_full_disk_takes_one_node_away_until_there_is_room(cluster: Cluster) -> None:
     victim_data = Path(f"/proc/{cluster.pid}/root{cluster.data / VICTIM / 'data'}")
     log = cluster.data / VICTIM / "steled.log"

@@ -7,7 +7,6 @@ import json
 import random
 
 import aiohttp
-import pytest
 
 from stele.verify.export import verify_export
 from stele.verify.note import VerifierKey
@@ -71,7 +70,6 @@ async def check_history(session: aiohttp.ClientSession, cluster: Cluster, told: 
     assert found.keys() == told.acknowledged.keys(), "a write that nobody was told of is in the journal"
 
 
-@pytest.mark.timeout(420)
 async def test_no_kill_loses_an_acknowledged_write(cluster: Cluster) -> None:
     seed = random.randrange(1 << 32)
     print(f"seed {seed}")

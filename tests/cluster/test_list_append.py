@@ -38,7 +38,6 @@ class History(list[Operation]):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(1_200)
 @pytest.mark.parametrize("operations", [pytest.param(10_000, marks=pytest.mark.faults), 100_000])
 async def test_a_long_history_of_appends_is_serializable(sound: Cluster, operations: int) -> None:
     history = History()

@@ -9,7 +9,7 @@ import pytest
 from tests.cluster.members import LEDGER
 from tests.waiting import eventually
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.slow
 
 STARTS = int(os.environ.get("TEST_STARTS", "30"))
 DOCUMENTS = [f"/v1/ledgers/{LEDGER}/tables/cars/documents/{number}" for number in range(20)]

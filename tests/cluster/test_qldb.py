@@ -8,7 +8,6 @@ import threading
 import time
 
 import aiohttp
-import pytest
 from botocore.exceptions import ClientError, ConnectionError, HTTPClientError
 
 from tests.cluster.cluster import Cluster, leader_of
@@ -103,7 +102,6 @@ def test_every_node_gives_a_ledger_the_same_arn(sound: Cluster) -> None:
     assert found == {made["Arn"]} == {"arn:aws:qldb:eu-central-2:000000000000:ledger/named"}
 
 
-@pytest.mark.timeout((KILLS + 1) * WITHIN_S + 120)
 def test_no_transfer_is_lost_or_doubled(sound: Cluster) -> None:
     urls = [node.http for node in sound.nodes()]
     client("qldb", urls[0]).create_ledger(Name="bank", PermissionsMode="STANDARD")

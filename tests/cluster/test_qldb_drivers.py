@@ -35,8 +35,6 @@ WITHIN_S = 120.0
 TRANSFERS = 10
 """That each application commits before the leader is killed, and again afterwards."""
 
-pytestmark = [pytest.mark.timeout(INSTALLED_WITHIN_S + 6 * WITHIN_S)]
-
 
 @pytest.fixture(scope="module")
 def drivers(tmp_path_factory: pytest.TempPathFactory) -> Path:

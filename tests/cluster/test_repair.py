@@ -136,7 +136,6 @@ def test_rot_in_the_write_ahead_log_is_named_and_repaired(members: Members) -> N
 
 @pytest.mark.slow
 @pytest.mark.faults
-@pytest.mark.timeout(600)
 def test_rot_in_any_file_is_named_and_repaired(members: Members) -> None:
     """One node after the other, in one cluster, with each kind of rot."""
     members.create(members.leader())

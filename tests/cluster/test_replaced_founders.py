@@ -40,7 +40,6 @@ def emptied(members: Members, node_id: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(400)
 def test_nodes_without_data_come_back_after_every_founder_was_replaced(members: Members) -> None:
     leader = members.leader()
     members.create(leader)

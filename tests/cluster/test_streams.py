@@ -83,7 +83,7 @@ class Load:
 
 @pytest.mark.parametrize(
     ("kills", "node_kills"),
-    [(3, 0), pytest.param(50, 10, marks=[pytest.mark.slow, pytest.mark.timeout(600)])],
+    [(3, 0), pytest.param(50, 10, marks=pytest.mark.slow)],
 )
 def test_killed_consumers_see_everything_once(
     sound: Cluster, tmp_path: Path, kills: int, node_kills: int

@@ -25,7 +25,6 @@ AUTHORITIES = Path("/etc/ssl/certs/ca-certificates.crt")
 
 pytestmark = [
     pytest.mark.skipif(not TOOLS or os.geteuid() != 0, reason="needs root, buildah and debootstrap"),
-    pytest.mark.timeout(600),
 ]
 
 

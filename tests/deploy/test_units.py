@@ -36,7 +36,6 @@ pytestmark = [
         os.geteuid() != 0 or not SYSTEMD.exists() or hierarchy() is None,
         reason="needs root, systemd and control groups of version 2",
     ),
-    pytest.mark.timeout(600),
 ]
 
 

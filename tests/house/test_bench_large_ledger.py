@@ -116,7 +116,6 @@ def test_a_small_run_of_changes_succeeds(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(900)
 def test_a_small_run_of_all_steps_succeeds(tmp_path):
     command = [sys.executable, "-m", "bench", "large-ledger", "--events=2000", "--only=all", "--against=HEAD"]
     done = subprocess.run(

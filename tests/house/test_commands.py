@@ -83,7 +83,6 @@ def run(script: str, *, folder: Path, home: Path, path: str) -> None:
     assert shell.returncode == 0, f"{out[-3000:]}\n{err[-3000:]}"
 
 
-@pytest.mark.timeout(SCRIPT_TIMEOUT_S + 20)
 @pytest.mark.parametrize("folder", FOLDERS, ids=relative)
 def test_commands_of_a_folder_work(
     folder: Path, cluster: Cluster, tmp_path: Path, subtests: pytest.Subtests

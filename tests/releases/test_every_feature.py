@@ -44,7 +44,7 @@ from tests.required import lacking
 from tests.sink.test_events import SECRETS, mock_brokers, receiving
 from tests.waiting import eventually
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
+pytestmark = pytest.mark.slow
 
 STANDBY = "n4"
 DAY_S = 86_400

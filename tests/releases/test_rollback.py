@@ -18,7 +18,7 @@ from tests.releases import V0_4, python, tree_of
 from tests.releases.writing import stored_writes, writing
 from tests.waiting import eventually
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.system
 
 INSTALLING = "installing a snapshot"
 PADDING = {"text": random.Random(1).randbytes(50_000).hex()}

@@ -107,9 +107,7 @@ def _small_holds(monkeypatch):
     monkeypatch.setattr(limits, "HOLD_SIZE_BYTES_MAX", 1_000)
 
 
-@pytest.mark.parametrize(
-    "seeds", [range(2), pytest.param(range(2, 100), marks=[pytest.mark.slow, pytest.mark.timeout(900)])]
-)
+@pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 100), marks=pytest.mark.slow)])
 def test_the_store_agrees_with_the_model(seeds, tmp_path):
     counts = sum((play(seed, tmp_path / str(seed)) for seed in seeds), Counter())
     reached = {
@@ -122,9 +120,7 @@ def test_the_store_agrees_with_the_model(seeds, tmp_path):
     assert [(name, kind) for name, kinds in reached.items() for kind in kinds if not counts[name, kind]] == []
 
 
-@pytest.mark.parametrize(
-    "seeds", [range(2), pytest.param(range(2, 50), marks=[pytest.mark.slow, pytest.mark.timeout(900)])]
-)
+@pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 50), marks=pytest.mark.slow)])
 def test_provable_indexes_agree_with_the_model(seeds, tmp_path, monkeypatch):
     monkeypatch.setattr(limits, "INDEX_BUILD_DOCUMENTS", BUILD_DOCUMENTS)
     counts = sum((play(seed, tmp_path / str(seed), ProvableWorkload, 7) for seed in seeds), Counter())

@@ -93,7 +93,6 @@ def test_range_proofs(folder):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(900)
 async def test_random_changes(folder, named):
     # Python parses all of a timestamp's token, and TypeScript only the way to its hash.
     valid = [

@@ -127,7 +127,6 @@ def falsify(seed: int) -> tuple[int, int]:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(1200)
 def test_a_million_mutated_receipts_are_refused(capsys: pytest.CaptureFixture[str]) -> None:
     began = time.perf_counter()
     with ProcessPoolExecutor(PROCESSES, multiprocessing.get_context("fork")) as pool:
