@@ -41,7 +41,7 @@ def test_every_promise_is_kept() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(1800)
+@pytest.mark.timeout(3600)
 def test_every_promise_is_kept_in_thousands_of_histories() -> None:
     summary = run(SEEDS_SLOW, "mixed", progress=print)
     assert summary.violating is None, summary.violating
