@@ -4,6 +4,8 @@
 
 import pytest
 
+from stele.source.errors import NotReady
+from stele.source.recorder import Recorder
 from tests.postgres_server import postgres, postgres_server
 from tests.source.mirrors import mirror, node
 
@@ -39,6 +41,22 @@ def test_later_secrets_are_excluded_or_wait(mirror):
     assert not mirror.has("hidden")
     mirror.follow("--table", "u")
     assert mirror.rows("u").keys() == {"hidden"}
+
+
+def test_a_source_that_ends_after_saving_a_secret_column_has_warned(mirror, monkeypatch):
+    mirror.follow("--table", "t")
+    mirror.sql("ALTER TABLE t ADD salt text")
+    save = Recorder.save
+
+    async def save_and_end(*arguments):
+        await save(*arguments)
+        raise NotReady(["the source ends here"])
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Recorder, "save", save_and_end)
+        ended = mirror.run("postgres", "--once")
+    assert ended.code != 0
+    assert '"salt"' in ended.err + mirror.follow().err
 
 
 def test_sparse_columns_write_no_nulls_until_turned_off(mirror):

@@ -191,10 +191,12 @@ class Watcher:
         is_changed = is_first or position is not None or _without_files(after) != _without_files(before)
         if not is_changed and after != before and monotonic() >= self._files_due_s:
             is_changed, self._files_due_s = True, monotonic() + _FILES_INTERVAL_S
+        # Once they are saved, the columns are not new to a later run. A crash must not lose the warnings.
+        self._warn_of_new_columns(settings, surveyed)
         if is_changed:
             await self._recorder.save(after, position, context or None)
         self.surveyed = surveyed
-        self._report(settings, resumed)
+        self._report(resumed)
 
     async def _prepare(self, before: Settings, surveyed: CatalogueState) -> dict[str, str]:
         """Create the ledger's tables. Returns why it refuses some."""
@@ -219,7 +221,22 @@ class Watcher:
                 self._observer.warn(warning)
         return refusals
 
-    def _report(self, before: Settings, resumed: list[str]) -> None:
+    def _warn_of_new_columns(self, before: Settings, surveyed: CatalogueState) -> None:
+        warn = self._observer.warn
+        for name, table in surveyed.tables.items():
+            if (then := before.tables.get(name)) and then.is_recorded:
+                is_same = then.is_published and then.key == table.key
+                fields = then.shape.columns if then.shape and is_same else ()
+                for each in sensitive.warnings(
+                    table, has_key_secret=bool(before.key_secret_check), known=fields
+                ):
+                    warn(each)
+            known = before.tables[name].excluded if name in before.tables else ()
+            present = {each.name for each in self.catalogue.tables[table.oid].attributes}
+            for column in sorted(present & table.excluded - {*known}):
+                warn(f"column {column} of {table.sql_name} is excluded, because it may hold excluded values")
+
+    def _report(self, resumed: list[str]) -> None:
         warn, entries, troubles = self._observer.warn, self.settings.tables, self.surveyed.troubles
         published = {each.sql_name for each in entries.values() if each.is_published}
         for sql_name, advice in troubles.items():
@@ -235,18 +252,6 @@ class Watcher:
                 f"the stream lacks the changes of {', '.join(resumed)} since the table was replaced or "
                 "unpublished: only their result is recorded"
             )
-        for name, table in self.surveyed.tables.items():
-            if (then := before.tables.get(name)) and then.is_recorded:
-                is_same = then.is_published and then.key == table.key
-                fields = then.shape.columns if then.shape and is_same else ()
-                for each in sensitive.warnings(
-                    table, has_key_secret=bool(before.key_secret_check), known=fields
-                ):
-                    warn(each)
-            known = before.tables[name].excluded if name in before.tables else ()
-            present = {each.name for each in self.catalogue.tables[table.oid].attributes}
-            for column in sorted(present & table.excluded - {*known}):
-                warn(f"column {column} of {table.sql_name} is excluded, because it may hold excluded values")
         self._metrics.tables_not_followed = len(troubles.keys() - published)
         self._metrics.tables_pending = len(self.settings.pending)
 
