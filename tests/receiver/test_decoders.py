@@ -116,6 +116,7 @@ def test_json_records_can_be_recovered(rounds):
         (b" \n", []),
         (b"[]", []),
         (b'{"a":"}{"} {"a":2}{"a', [{"a": "}{"}, {"a": 2}, {"_raw": '{"a'}]),
+        (b'{}{}\n{"a":]{}', [{}, {}, {"_raw": '{"a":]{}'}]),
         (b'{"kind":"EventList","items":[{"a":1},{"a":2}]}', [{"a": 1}, {"a": 2}]),
         (b'{"host":1,"data":{"logs":[{}]}}', [{}, {"host": 1, "data": {"logs": []}}]),
         (b"\x92\n\n\r\n1", [{"_raw_base64": "kgoKDQox"}]),

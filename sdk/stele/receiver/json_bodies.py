@@ -77,7 +77,7 @@ def _objects(line: bytes) -> Iterator[bytes]:
     """The concatenated objects of a line. The last one includes all that follows it."""
     scanner, start = Scanner(line), 0
     with suppress(Malformed):
-        while scanner.peek() == b"{" and (text := scanner.value()) and scanner.peek() == b"{":
+        while scanner.peek() == b"{" and (text := scanner.value()).endswith(b"}") and scanner.peek() == b"{":
             yield text
             start = scanner.position
     yield line[start:]
