@@ -39,6 +39,7 @@ class Tracer:
     def __init__(self, chance):
         self._chance, self._numbers = chance, itertools.count(6)
         self._rows = {n: (n, (n + 1) % 6) for n in range(6)}
+        self._reserved = []
         self._columns = [f"password_hash text DEFAULT '{SECRET}'", "api_token text DEFAULT 'plain'"]
         chance.shuffle(self._columns)
 
@@ -58,18 +59,24 @@ class Tracer:
         if self._columns:
             yield [f"ALTER TABLE traced ADD {self._columns.pop()}"]
         if migration == "lose":
+            # The stream may lack a delete and an insert. With the same key, they would look like an update.
+            self._reserved = [*self._rows.values()]
             yield ["ALTER TABLE traced REPLICA IDENTITY FULL", drop]
             yield from self._writes(has_puts=False, has_deletes=False)
             yield [add]
         elif migration == "change":
             yield [drop, add]
         yield from self._writes(has_puts=migration != "lose", has_deletes=migration == "none")
+        self._reserved = []
 
     def _writes(self, *, has_puts=True, has_deletes=True):
         choice, rows, mark = self._chance.choice, self._rows, next(self._numbers)
         del rows[deleted := choice([*rows])]
         yield [f"SET audit.is_due = {has_deletes}", f"DELETE FROM traced WHERE mark = {deleted}"]
-        rows[mark] = [choice(sorted({*range(8)} - {*used})) for used in zip(*rows.values(), strict=True)]
+        taken = zip(*rows.values(), *self._reserved, strict=True)
+        rows[mark] = [choice(sorted({*range(8)} - {*used})) for used in taken]
+        if self._reserved:
+            self._reserved.append(rows[mark])
         due = f"SET audit.is_due = {has_puts}"
         yield [due, f"INSERT INTO traced VALUES ({rows[mark][0]}, {rows[mark][1]}, {mark}, 0)"]
         yield [due, f"UPDATE traced SET v = v + 1 WHERE mark % 2 = {choice([0, 1])}"]
