@@ -23,17 +23,10 @@ from stele.client import BlockingClient, WriteOnceViolation
 from tests.node.served import STARTED_WITHIN_S
 from tests.node.test_config import steled
 from tests.ports import free_demo_port
+from tests.procfs import alive
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
-
-
-def alive(pid: int) -> bool:
-    """Whether a process runs; one that has ended and was not waited for does not."""
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except FileNotFoundError:
-        return False
 
 
 class Demo:

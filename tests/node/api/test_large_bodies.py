@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import signal
-from pathlib import Path
 
 import pytest
 
@@ -14,6 +13,7 @@ from node.api.edge.canonicalizer import CANONICAL_MEDIUM_SIZE_BYTES_MAX
 from node.limits import CANONICAL_AT_ONCE_SIZE_BYTES_MAX
 from stele.format.canonical import canonicalize
 from tests.node.served import Answer, ServedNode
+from tests.procfs import children_running
 
 pytestmark = pytest.mark.system
 
@@ -91,21 +91,11 @@ def test_large_and_small_bodies_are_refused_alike(node: ServedNode, unwritten: s
         assert refusal(answer) == (422, "invalid-field", field)
 
 
-def readers_of_json() -> list[int]:
-    """The processes that this one has started to read large bodies."""
-    children = [int(pid) for task in Path("/proc/self/task").iterdir() for pid in children_of(task)]
-    return [pid for pid in children if b"canonical_process" in Path(f"/proc/{pid}/cmdline").read_bytes()]
-
-
-def children_of(task: Path) -> list[str]:
-    return (task / "children").read_text().split()
-
-
 def test_an_ended_process_is_replaced(node: ServedNode, ledger: str) -> None:
     path = f"/v1/ledgers/{ledger}/tables/cars/documents/a"
     text = text_of("1", CANONICAL_MEDIUM_SIZE_BYTES_MAX - 100).encode()
     assert node.ask("PUT", path, text).status == 201
-    readers = readers_of_json()
+    readers = children_running("canonical_process")
     assert readers
     for reader in readers:
         os.kill(reader, signal.SIGKILL)

@@ -23,6 +23,7 @@ from node.service import query_workers
 from stele.client import BlockingClient, Invalid, Unavailable
 from tests.node.guarded import Guarded
 from tests.node.served import Answer, ServedNode
+from tests.procfs import children_running
 from tests.waiting import eventually
 
 
@@ -197,9 +198,7 @@ def test_queries_that_compute_for_long_make_way_for_others(
 
 def query_processes() -> list[Path]:
     """The folders in /proc of the processes that run queries."""
-    children = [task / "children" for task in Path("/proc/self/task").iterdir()]
-    found = [Path("/proc", pid) for each in children for pid in each.read_text().split()]
-    return [each for each in found if b"node.query.worker" in (each / "cmdline").read_bytes()]
+    return [Path(f"/proc/{pid}") for pid in children_running("node.query.worker")]
 
 
 def test_the_kernel_ends_queries_before_the_node_when_memory_runs_out(node: ServedNode) -> None:
