@@ -12,7 +12,7 @@ from tests.required import lacking
     "seeds",
     [
         pytest.param(range(1_500), marks=pytest.mark.system, id="quick"),
-        pytest.param(range(1_500, 41_500), marks=[pytest.mark.slow, pytest.mark.timeout(3600)], id="long"),
+        pytest.param(range(1_500, 41_500), marks=[pytest.mark.slow, pytest.mark.timeout(1800)], id="long"),
     ],
 )
 async def test_postgres_gives_the_same_answers(seeds):

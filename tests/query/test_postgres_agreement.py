@@ -55,7 +55,7 @@ def test_the_traps_have_postgres_answers(judged):
     "seeds",
     [
         pytest.param(range(5), marks=pytest.mark.system, id="quick"),
-        pytest.param(range(5, 105), marks=[pytest.mark.slow, pytest.mark.timeout(3600)], id="long"),
+        pytest.param(range(5, 105), marks=[pytest.mark.slow, pytest.mark.timeout(1800)], id="long"),
     ],
 )
 def test_generated_statements_have_postgres_answers(judged, seeds):
