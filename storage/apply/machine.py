@@ -25,7 +25,7 @@ from storage.apply.current_rows import CurrentRows
 from storage.apply.erasure import erase
 from storage.apply.imported import import_blocks
 from storage.apply.moving import move_ledger, move_refusal
-from storage.apply.recovery import load_ledgers
+from storage.apply.recovery import load_ledgers, save_trees
 from storage.apply.replayed import replay
 from storage.apply.request_expiry import forget_requests
 from storage.apply.retention_checks import (
@@ -210,9 +210,7 @@ class LedgerMachine:
         """
         self.write_back()
         if not self._ahead_of_disk:
-            for state in self.ledgers.values():
-                if state.sealed is not None:
-                    saved_tree.save(self.disk, state.number, state.sealed, state.map.tree)
+            save_trees(self.disk, self.ledgers.values())
 
     def work_ahead(self, ledgers: Iterable[str], keys_min: int = limits.SEAL_SLICE_KEYS) -> None:
         """Prepares the next seals of these ledgers, so that applying them is quick.

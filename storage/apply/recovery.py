@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
+from typing import TypeVar
+
 import msgspec
 
 from stele.format.block import parse_header
@@ -30,17 +33,35 @@ from storage.statemap import saved_tree
 from storage.statemap.buckets import WriteBack
 from storage.statemap.state_map import StateMap
 
+T = TypeVar("T")
+
 
 def load_ledgers(disk: Disk, write_back: WriteBack) -> dict[str, LedgerState]:
     """Every ledger of the store. Their state maps share `write_back`.
 
     Raises InvariantBroken.
     """
+    return _for_each_ledger(disk, lambda name, row: _load(disk, name, row, write_back))
+
+
+def load_journals(disk: Disk) -> dict[str, tuple[int, JournalTree]]:
+    """The number and the journal of every ledger, without the work of its state map. Raises as above."""
+    return _for_each_ledger(disk, lambda name, row: (row.number, _load_journal(disk, name, row.number)[0]))
+
+
+def save_trees(disk: Disk, ledgers: Iterable[LedgerState]) -> None:
+    """Save the trees of the state maps for the next start. All their buckets must be on the disk."""
+    for state in ledgers:
+        if state.sealed is not None:
+            saved_tree.save(disk, state.number, state.sealed, state.map.tree)
+
+
+def _for_each_ledger(disk: Disk, load: Callable[[str, rows.LedgerRow], T]) -> dict[str, T]:
     ledgers = {}
     for key, value in disk.scan(keys.LEDGERS, keys.end_of(keys.LEDGERS)):
         name = key[len(keys.LEDGERS) :].decode()
         try:
-            ledgers[name] = _load(disk, name, rows.decode_ledger(value), write_back)
+            ledgers[name] = load(name, rows.decode_ledger(value))
         except msgspec.MsgspecError as error:
             raise InvariantBroken(
                 f"ledger {name!r}: a row cannot be read: {error}; steled fsck names it"
@@ -48,18 +69,23 @@ def load_ledgers(disk: Disk, write_back: WriteBack) -> dict[str, LedgerState]:
     return ledgers
 
 
-def _load(disk: Disk, name: str, row: rows.LedgerRow, write_back: WriteBack) -> LedgerState:
-    number = row.number
+def _load_journal(disk: Disk, name: str, number: int) -> tuple[JournalTree, rows.JournalEnd]:
     stored_end = disk.get(keys.journal_end(number))
     if stored_end is None:
         raise InvariantBroken(f"ledger {name!r}: the row of its journal's end is missing")
     end = rows.decode_journal_end(stored_end)
     tree = new_tree(disk, number)
     tree.load(end.size, lambda seq: leaf_hash(stored_block(disk, number, seq).header))
-    last_header = stored_block(disk, number, end.size - 1).header
-    if leaf_hash(last_header) != end.head:
+    if leaf_hash(stored_block(disk, number, end.size - 1).header) != end.head:
         raise InvariantBroken(f"ledger {name!r}: block {end.size - 1} is not the one the journal ended with")
     _check_sealed_root(name, tree, end.sealed)
+    return tree, end
+
+
+def _load(disk: Disk, name: str, row: rows.LedgerRow, write_back: WriteBack) -> LedgerState:
+    number = row.number
+    tree, end = _load_journal(disk, name, number)
+    last_header = stored_block(disk, number, end.size - 1).header
     saved = None if end.sealed is None else saved_tree.read(disk, number, end.sealed)
     state_map = StateMap(disk, number, write_back, saved)
     state = LedgerState(name, row, tree, state_map, end.head, parse_header(last_header).at_us)

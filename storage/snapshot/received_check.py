@@ -10,12 +10,13 @@ from pathlib import Path
 import msgspec
 
 from storage import keys, rows
-from storage.apply.recovery import load_ledgers
+from storage.apply.recovery import load_journals, load_ledgers, save_trees
 from storage.check.findings import Progress, no_progress
 from storage.command_versions import LATEST_VERSION
 from storage.engine import Engine
 from storage.errors import FormatUnknown, InvariantBroken, RulesViolated
 from storage.format_upgrade import STORE_FORMAT, upgrade_closed
+from storage.journal.tree import JournalTree
 from storage.ledger_state import LedgerState
 from storage.snapshot.received_rows import copy_rows, row_batches
 from storage.snapshot.received_rules import check_rules_kept
@@ -31,7 +32,7 @@ def check_received(path: Path, applied_index: int) -> None:
 
     It must be a store as of `applied_index`; each ledger's journal must end as its tree does, which loading
     it checks, and its newest signed checkpoint must be one of that tree. A store of the previous format is
-    converted first.
+    converted first. `carry_own_rows` loads and checks the rest, before the store replaces this node's.
 
     `steled fsck` recomputes everything; this is what can be done while a cluster waits. Raises FormatUnknown,
     StorageFailed and InvariantBroken.
@@ -53,8 +54,8 @@ def check_received(path: Path, applied_index: int) -> None:
         stored = engine.get(keys.APPLIED_INDEX)
         if stored is None or rows.U64.unpack(stored)[0] != applied_index:
             raise InvariantBroken(f"the snapshot is not of entry {applied_index}")
-        for state in load_ledgers(engine, WriteBack()).values():
-            _check_newest_note(engine, state, state)
+        for name, (number, journal) in load_journals(engine).items():
+            _check_newest_note(engine, name, number, journal)
     finally:
         engine.close()
 
@@ -67,7 +68,8 @@ def carry_own_rows(store: Store, received: Engine, progress: Progress = no_progr
     node has signed another history. Raises InvariantBroken and StorageFailed, and as `check_rules_kept`.
     """
     _copy_own_values(store.engine, received)
-    ledgers = load_ledgers(received, WriteBack())
+    write_back = WriteBack()
+    ledgers = load_ledgers(received, write_back)
     _carry_deleted_ids(store, received, ledgers)
     if store.machine.ledgers:  # A new node trusts the sender.
         _delete_unverified(received)
@@ -78,12 +80,18 @@ def carry_own_rows(store: Store, received: Engine, progress: Progress = no_progr
             continue  # Dropped, or created anew, in what this node has not seen.
         if state.number != own.number:  # Its signed checkpoints would be lost.
             raise RulesViolated("identity", f"the leader's snapshot lacks the number of ledger {name!r}")
-        _check_newest_note(store.engine, own, state)
+        _check_newest_note(store.engine, name, own.number, state.tree)
         for kind in _OWN_KINDS:
             copy_rows(store.engine, received, keys.of_ledger(kind, own.number))
     for state in ledgers.values():
         _carry_erasures(store.engine, received, state)
-    load_ledgers(received, WriteBack())  # As the next start will, when this node's database is gone.
+    if store.machine.ledgers:
+        # The checks have replaced the state maps. At the next start, this node's database is gone.
+        write_back = WriteBack()
+        ledgers = load_ledgers(received, write_back)
+    # As at a clean stop, so that the next start need not rebuild the state maps.
+    write_back.write_all(received)
+    save_trees(received, ledgers.values())
 
 
 def _delete_unverified(received: Engine) -> None:
@@ -98,8 +106,8 @@ def _delete_unverified(received: Engine) -> None:
     received.write(batch)
 
 
-def _check_newest_note(source: Engine, signed: LedgerState, journal: LedgerState) -> None:
-    prefix = keys.of_ledger(b"K", signed.number)
+def _check_newest_note(source: Engine, name: str, number: int, journal: JournalTree) -> None:
+    prefix = keys.of_ledger(b"K", number)
     row = source.last(prefix, keys.end_of(prefix))
     if row is None:
         return
@@ -110,9 +118,9 @@ def _check_newest_note(source: Engine, signed: LedgerState, journal: LedgerState
         right = int(lines[1]) == size
     except (IndexError, ValueError, binascii.Error):
         right, root = False, b""
-    if not right or not 0 < size <= journal.size or journal.tree.root(size) != root:
+    if not right or not 0 < size <= journal.size or journal.root(size) != root:
         raise InvariantBroken(
-            f"ledger {signed.name!r}: the signed checkpoint of size {size} is not one of the received "
+            f"ledger {name!r}: the signed checkpoint of size {size} is not one of the received "
             f"journal, which has {journal.size} blocks"
         )
 

@@ -128,11 +128,13 @@ class SequenceReader:
         """
         hashed = sha256()
         for offset in range(0, self.table.size_bytes, limits.SNAPSHOT_READ_SIZE_BYTES):
-            began_s = time.perf_counter()
+            began_s, used_s = time.perf_counter(), time.thread_time()
             if cancelled():
                 break
             hashed.update(self.read(offset, limits.SNAPSHOT_READ_SIZE_BYTES))
-            time.sleep(time.perf_counter() - began_s)
+            # Waiting for a processor or the disk is a pause already.
+            due_s = began_s + 2 * (time.thread_time() - used_s)
+            time.sleep(max(0.0, due_s - time.perf_counter()))
         return hashed.digest()
 
     def close(self) -> None:

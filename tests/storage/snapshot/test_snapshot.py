@@ -9,12 +9,15 @@ import subprocess
 import sys
 import threading
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import patch
 
 import msgspec
 import pytest
 
 from stele.format.note import checkpoint_text
-from storage import directory, limits
+from storage import directory, keys, limits
+from storage.apply import recovery
 from storage.check import fsck
 from storage.engine import RaftRows
 from storage.errors import (
@@ -26,9 +29,11 @@ from storage.errors import (
     StoreInUse,
 )
 from storage.journal.checkpoints import Cosignature
+from storage.snapshot import sequence
 from storage.snapshot.outgoing import SnapshotCancelled, StoreSnapshot, StoreSnapshots
 from storage.snapshot.received import ReceivedSnapshot
 from storage.snapshot.sequence import FileTable
+from storage.statemap.tree import StateTree
 from storage.store import Store
 from tests.storage.driver import LEDGER, Driver
 
@@ -177,6 +182,55 @@ def test_a_sound_sequence_of_an_unsound_store_is_found(leader: Driver, tmp_path:
     received = send(snapshots, snapshot, tmp_path)
     with pytest.raises(InvariantBroken, match="signed checkpoint of size 300"):
         received.check(snapshot.applied_index, NEVER)
+
+
+def test_a_new_node_rebuilds_a_state_map_once(leader, tmp_path):
+    leader.one(leader.seal())
+    snapshots, snapshot = made(leader)
+    follower = Driver(tmp_path / "follower")
+    received = send(snapshots, snapshot, follower.path)
+    with (
+        patch.object(StateTree, "load", autospec=True, side_effect=StateTree.load) as load,
+        patch.object(recovery, "seal_again", wraps=recovery.seal_again) as seal_again,
+    ):
+        received.check(snapshot.applied_index, NEVER)
+        received.complete(follower.store, own)
+        follower.reopen()
+    assert (load.call_count, seal_again.call_count) == (1, 1)
+    assert follower.store.machine.ledgers[LEDGER].map.root == leader.store.machine.ledgers[LEDGER].map.root
+    follower.store.close()
+    assert fsck.check(follower.path).findings == []
+
+
+def test_a_snapshot_with_a_damaged_state_map_is_not_installed(leader, tmp_path):
+    leader.one(leader.seal())
+    leader.store.machine.write_back()
+    engine, prefix = leader.store.engine, keys.of_ledger(b"S", number_of(leader))
+    batch = engine.batch()
+    batch.delete(engine.last(prefix, keys.end_of(prefix))[0])
+    engine.write(batch)
+    snapshots, snapshot = made(leader)
+    follower = Driver(tmp_path / "follower")
+    received = send(snapshots, snapshot, follower.path)
+    received.check(snapshot.applied_index, NEVER)
+    with pytest.raises(InvariantBroken, match="state map's root"):
+        received.complete(follower.store, own)
+    follower.reopen()
+    assert not follower.store.machine.ledgers
+
+
+@pytest.mark.parametrize(("elapsed_s", "pause_s"), [(1, 1), (1.5, 0.5), (10, 0)])
+def test_hashing_pauses_only_down_to_half_of_a_processor(tmp_path, monkeypatch, elapsed_s, pause_s):
+    (tmp_path / "CURRENT").write_bytes(b"x")
+    pauses = []
+    clock = SimpleNamespace(
+        perf_counter=iter([0, elapsed_s]).__next__, thread_time=iter([0, 1]).__next__, sleep=pauses.append
+    )
+    monkeypatch.setattr(sequence, "time", clock)
+    reader = sequence.SequenceReader(tmp_path)
+    reader.digest()
+    reader.close()
+    assert pauses == [pause_s]
 
 
 def test_a_snapshot_of_another_entry_than_was_said_is_found(leader: Driver, tmp_path: Path) -> None:
