@@ -16,6 +16,7 @@ import threading
 import time
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from itertools import accumulate
 from pathlib import Path
@@ -347,11 +348,16 @@ class Engine:
         options = CompactOptions()
         options.set_bottommost_level_compaction(mode)
         options.set_exclusive_manual_compaction(False)
+
+        def compact(bounds: tuple[bytes, bytes]) -> None:
+            if not self._is_closing.is_set():
+                self._database.compact_range(*bounds, options)
+
         try:
-            for start, end in ranges:
-                if self._is_closing.is_set():
-                    break
-                self._database.compact_range(start, end, options)
+            # A call first flushes what was written to its range meanwhile, and then rewrites the whole base
+            # level. Calls that begin together share that work. RocksDB still runs one compaction at a time.
+            with ThreadPoolExecutor(limits.RANGES_AT_ONCE_MAX, thread_name_prefix="rewrite") as threads:
+                list(threads.map(compact, ranges))
             self._raft.compact_range(None, None, options)
         except Exception as error:
             raise failure("cannot compact", error) from error

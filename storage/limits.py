@@ -153,6 +153,8 @@ FILES_WANTED_MAX = 2_048
 COMPACTION_FILES_MAX = 4
 """Input of one compaction below level 0, in files of full size. RocksDB cuts a file short if it would overlap
 more of the next level, so this bounds what one erased row costs in each level."""
+RANGES_AT_ONCE_MAX = 8
+"""Ranges whose compaction an erasure requests together. RocksDB's own compactions may wait behind them."""
 RAFT_WRITE_BUFFER_SIZE_BYTES = 16 << 20
 WAL_SIZE_BYTES_MAX = 256 << 20
 OPEN_FILES_MIN = 256

@@ -9,13 +9,15 @@ import shutil
 import signal
 import subprocess
 import sys
-from concurrent.futures import ThreadPoolExecutor
+import threading
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing, suppress
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
-from chaos.checkers.traces import files_with
+from chaos.checkers.traces import files_with, search_files
 from storage import directory, keys, limits
 from storage.check import fsck
 from storage.engine import Batch, Engine
@@ -240,6 +242,72 @@ def test_ranges_near_to_each_other_are_rewritten_together(
     engine.rewrite(ranges)
     assert 3 <= len(before - set(tmp_path.glob("*.sst"))) <= 6, "the files between the ranges stay"
     engine.close()
+
+
+@pytest.fixture
+def layered(tmp_path, monkeypatch):
+    """An engine with rows under the prefixes 000 to 399, in many files and several levels."""
+    monkeypatch.setattr(limits, "FILE_SIZE_BYTES", 6 << 10)
+    monkeypatch.setattr(limits, "BASE_LEVEL_SIZE_BYTES", 80_000)
+    rng = random.Random("other bytes than any test's")
+    with closing(Engine(tmp_path)) as engine:
+        write_rows(engine, {b"%03d" % n: rng.randbytes(4_000) for n in range(400)})
+        engine.rewrite([keys.EVERYTHING])
+        yield engine
+
+
+def write_rows(engine, rows):
+    batch = Batch()
+    for key, value in rows.items():
+        if value is None:
+            batch.delete(key)
+        else:
+            batch.put(key, value)
+    engine.write(batch)
+
+
+def test_the_compactions_of_distant_ranges_begin_together(layered, monkeypatch):
+    """One after the other, each would flush the latest writes, and rewrite the base level again."""
+    ranges = [(b"%03d" % n, b"%03d!" % n) for n in (10, 150, 390)]
+    database, together = layered._database, threading.Barrier(len(ranges), timeout=60)
+    met = set()
+
+    def compact_range(start, end, options):
+        if len(met) < len(ranges):
+            together.wait()
+            met.add((start, end))
+        database.compact_range(start, end, options)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(layered, "_database", Mock(wraps=database, compact_range=compact_range))
+        layered.rewrite(ranges)
+    assert met == set(ranges)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_many_ranges_lose_their_deleted_rows_while_others_are_written(layered, tmp_path, seed):
+    rng = random.Random(seed)
+    prefixes = [b"%03d" % n for n in range(rng.randrange(20), 400, 20)]
+    secrets = {}
+    for depth in range(3):
+        rows = {prefix + b"/" + rng.randbytes(24): rng.randbytes(24) for prefix in prefixes}
+        write_rows(layered, rows)
+        secrets |= rows
+        if depth < 2:
+            layered.rewrite([(b"0", b"001") if depth else keys.EVERYTHING])
+    wanted = [*(key[4:] for key in secrets), *secrets.values()]
+    assert len(search_files(tmp_path, wanted)) == len(wanted)
+    write_rows(layered, dict.fromkeys(secrets))
+    kept = dict(layered.scan(*keys.EVERYTHING))
+    with ThreadPoolExecutor(1) as thread:
+        rewriting = thread.submit(layered.rewrite, [(each, keys.end_of(each)) for each in prefixes])
+        while wait([rewriting], timeout=0.002).not_done:
+            rows = {rng.choice(prefixes) + b"+": rng.randbytes(2_000)}
+            write_rows(layered, rows)
+            kept |= rows
+        rewriting.result()
+    assert dict(layered.scan(*keys.EVERYTHING)) == kept
+    assert search_files(tmp_path, wanted) == {}
 
 
 def test_a_range_without_rows_is_rewritten_like_any_other(tmp_path: Path) -> None:
