@@ -115,19 +115,28 @@ class _Rotation:
         self._client, self._list, self._archive = client, listed, archive
         self._observer, self._on_step = observer, on_step
         self._name = listed.series.name
+        # How the ledgers and exports differ from the list. That counts only if the list is still current.
+        self._differences: list[str] = []
 
     def until_settled(self, stage: Callable[[], None]) -> None:
         """Repeat a stage until no other run has changed the list meanwhile."""
         for _ in range(_PASSES_MAX):
+            self._differences.clear()
             with suppress(Overtaken):
                 try:
                     stage()
                 except _FAILURES:
-                    self._list.confirm()
+                    self._confirm_pass()
                     raise
-                self._list.confirm()
+                self._confirm_pass()
                 return
         raise Unavailable(f"other runs keep changing series {self._name!r}: repeat the command")
+
+    def _confirm_pass(self) -> None:
+        """Raise Overtaken, or warn of the differences that the pass has found."""
+        self._list.confirm()
+        for warning in self._differences:
+            self._observer.warn(warning)
 
     def _attempt(self, stage: Callable[[], None]) -> list[Exception]:
         """Run a stage, and return its failure, if any."""
@@ -339,7 +348,7 @@ class _Rotation:
             if self._ledger_of(period, ledgers) is not None:
                 del ledgers[period.name]
             elif period.deletion is None:
-                self._observer.warn(f"warning: period {period.name} is missing: run stele period verify")
+                self._differences.append(f"warning: period {period.name} is missing: run stele period verify")
             else:
                 deleted.append(period)
         for info in ledgers.values():
@@ -347,18 +356,22 @@ class _Rotation:
                 self._remove_if_abandoned(info)
         if self._archive is not None:
             self._archive.tidy(deleted)
-            ExportFolder(self._archive.folder).warn_of_unrecorded(series, self._observer)
+            ExportFolder(self._archive.folder).warn_of_unrecorded(series, Observer(self._differences.append))
 
     def _remove_if_abandoned(self, info: LedgerInfo) -> None:
         """A failed run can leave a closed ledger without documents, or an open ledger without tables."""
         settings, newest = self._list.settings, max(self._list.series.periods, default="")
         present = max(newest, period_name(self._name, settings.unit, self._list.cluster_time()))
-        is_past = is_period_name(self._name, settings.unit, info.name) and info.name < present
+        has_unit = is_period_name(self._name, settings.unit, info.name)
+        is_past = has_unit and info.name < present
+        is_prepared = has_unit and info.name > newest and not is_open(info)
         is_used = info.importing or (is_open(info) and self._client.ledger(info.name).tables())
-        if not is_past or is_used or self._has_documents(info):
-            self._observer.warn(
+        if not (is_past or is_prepared) or is_used or self._has_documents(info):
+            self._differences.append(
                 f"warning: ledger {info.name} is named like a period, but was not begun as one"
             )
+            return
+        if not is_past:  # Another run is beginning this period, or a later run will.
             return
         if info.name > newest:
             self._list.append(settings)  # Any record keeps a slow run from still beginning this period.

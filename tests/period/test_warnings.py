@@ -1,0 +1,77 @@
+"""A rotation warns of ledgers and exports that differ from the list, but not of another run's work."""
+
+from datetime import timedelta
+
+import pytest
+
+from stele.common.errors import InputError
+from stele.common.observer import Observer
+from stele.period.deletion import Archive
+from stele.period.names import CLOSED_QUOTA_SIZE_BYTES, period_name
+from stele.period.rotation import _Rotation
+
+
+def warnings_of_a_run(log, **options):
+    """The warnings that name a period or its export."""
+    warnings = []
+    log.rotate(observer=Observer(warnings.append), **options)
+    return [each for each in warnings if f"{log.name}-2" in each]
+
+
+def tomorrow(log):
+    return period_name(log.name, "day", log.calendar.now() + timedelta(days=1))
+
+
+@pytest.mark.parametrize("days", [pytest.param(1, id="begun"), pytest.param(3, id="exported and deleted")])
+def test_what_other_runs_have_recorded_meanwhile_is_not_reported(log, tmp_path, monkeypatch, days):
+    archive, tidy = Archive(tmp_path), _Rotation.tidy
+    first = log.rotate(keep_days=1, archive=archive)
+    other_runs = iter(range(days))  # Only the first pass is overtaken.
+
+    def overtaken(run):
+        monkeypatch.setattr(_Rotation, "tidy", tidy)
+        for _ in other_runs:
+            log.rotate(1, archive=archive)
+        tidy(run)
+
+    monkeypatch.setattr(_Rotation, "tidy", overtaken)
+    assert warnings_of_a_run(log, archive=archive) == []
+    assert len(log.listed().series.periods) == 1 + days
+    assert (first in log.ledgers()) == (days == 1)
+
+
+def test_a_period_that_another_run_prepares_is_kept_and_not_reported(log):
+    log.rotate()
+    prepared = log.client.create_ledger(tomorrow(log), quota_size_bytes=CLOSED_QUOTA_SIZE_BYTES)
+    assert warnings_of_a_run(log) == []
+    assert log.client.ledger(log.rotate(1)).info().id == prepared.id
+
+
+@pytest.mark.parametrize("kind", ["open", "with documents", "of another unit"])
+def test_a_foreign_ledger_is_kept_and_reported_once(log, kind):
+    log.rotate()
+    name = f"{log.name}-2999" if kind == "of another unit" else tomorrow(log)
+    log.client.create_ledger(name)
+    if kind == "with documents":
+        log.client.ledger(name).create_table("events")
+        log.client.ledger(name).put("events", "k", {})
+    if kind != "open":
+        log.client.create_ledger(name, quota_size_bytes=CLOSED_QUOTA_SIZE_BYTES)
+    (warning,) = warnings_of_a_run(log)
+    assert name in warning
+    assert name in log.ledgers()
+
+
+def test_a_missing_period_is_reported_also_if_the_stage_fails(log, tmp_path, monkeypatch, caplog):
+    archive = Archive(tmp_path)
+    first = log.rotate(keep_days=1, archive=archive)
+    log.rotate(1, archive=archive)
+    log.client.delete_ledger(first)
+
+    def fail(*_):
+        raise InputError("the folder cannot be read")
+
+    monkeypatch.setattr(Archive, "tidy", fail)
+    with pytest.raises(InputError):
+        log.rotate(archive=archive)
+    assert first in caplog.text
