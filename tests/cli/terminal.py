@@ -7,12 +7,12 @@ import fcntl
 import os
 import pty
 import re
-import select
 import struct
 import subprocess
 import sys
 import termios
 import time
+from multiprocessing.connection import wait as wait_readable
 from types import TracebackType
 
 import pyte
@@ -107,7 +107,7 @@ class Terminal:
         return self.process.wait(TIMEOUT_S)
 
     def _read(self) -> bool:
-        ready, _, _ = select.select([self._master], [], [], 1.0)
+        ready = wait_readable([self._master], 1.0)
         if ready:
             piece = os.read(self._master, 65536)
             self.raw += piece

@@ -17,6 +17,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import cache
 from importlib import import_module
+from multiprocessing.connection import wait as wait_readable
 from pathlib import Path
 from typing import IO, Any
 
@@ -55,7 +56,8 @@ class Forked:
         self.send_signal(signal.SIGKILL)
 
     def _ended_within(self, timeout_s: float | None) -> int | None:
-        if self.returncode is None and select.select([self._connection], [], [], timeout_s)[0]:
+        # select() refuses descriptors from 1,024 on, which a long test run can reach.
+        if self.returncode is None and wait_readable([self._connection], timeout_s):
             self.returncode = int(self._answers.readline())
             self._answers.close()
             self._connection.close()

@@ -9,6 +9,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -97,7 +98,7 @@ def test_killed_consumers_see_everything_once(
 
     def revisions() -> list[tuple[int, str, int]]:
         try:
-            with sqlite3.connect(tmp_path / "books.sqlite") as database:
+            with closing(sqlite3.connect(tmp_path / "books.sqlite")) as database:
                 return database.execute("SELECT seq, key, version FROM revisions ORDER BY id").fetchall()
         except sqlite3.OperationalError:
             return []  # It has not got so far as to make the table.

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import select
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from multiprocessing.connection import wait as wait_readable
 
 import pytest
 
@@ -44,7 +44,7 @@ def begin(node: Guarded) -> Iterator[Begin]:
 
 
 def answered(clients: list[socket.socket]) -> list[socket.socket]:
-    return select.select(clients, [], [], 0)[0]
+    return [client for client in clients if wait_readable([client], 0)]
 
 
 def test_waiting_requests_leave_connections_for_others(
