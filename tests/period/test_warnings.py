@@ -62,8 +62,8 @@ def test_a_foreign_ledger_is_kept_and_reported_once(log, kind):
     assert name in log.ledgers()
 
 
-def test_a_missing_period_is_reported_also_if_the_stage_fails(log, tmp_path, monkeypatch, caplog):
-    archive = Archive(tmp_path)
+def test_a_missing_period_is_reported_also_if_the_stage_fails(log, tmp_path, monkeypatch):
+    archive, warnings = Archive(tmp_path), []
     first = log.rotate(keep_days=1, archive=archive)
     log.rotate(1, archive=archive)
     log.client.delete_ledger(first)
@@ -73,5 +73,13 @@ def test_a_missing_period_is_reported_also_if_the_stage_fails(log, tmp_path, mon
 
     monkeypatch.setattr(Archive, "tidy", fail)
     with pytest.raises(InputError):
-        log.rotate(archive=archive)
-    assert first in caplog.text
+        log.rotate(archive=archive, observer=Observer(warnings.append))
+    assert sum(first in each for each in warnings) == 1
+
+
+def test_an_unrecorded_export_is_kept_and_reported_once(log, tmp_path):
+    export = tmp_path / f"{log.name}-2020-01-01.{'0' * 8}.2.{'0' * 32}.ndjson.gz"
+    export.touch()
+    (warning,) = warnings_of_a_run(log, keep_days=1, archive=Archive(tmp_path))
+    assert export.name in warning
+    assert export.exists()
