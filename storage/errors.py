@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Literal, Never, NoReturn
 
 
 class StorageError(Exception):
@@ -189,3 +189,11 @@ class BlockUnknown(StorageError):
         super().__init__(f"there is no block {seq}: the journal has blocks 0 to {size - 1}")
         self.seq = seq
         self.size = size
+
+
+def no_branch_for(value: Never) -> NoReturn:
+    """End an exhaustive dispatch, as `assert_never` does. Raises InvariantBroken.
+
+    The message names only the type, because a command can contain documents.
+    """
+    raise InvariantBroken(f"the state machine has no branch for this {type(value).__name__}")

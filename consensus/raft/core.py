@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Iterator
+from typing import assert_never
 
 from consensus import limits, membership
 from consensus.config import CatchUp, MemberStatus, ReadLease, ReplicaStatus, Timing
@@ -223,6 +224,8 @@ class RaftCore:
                         self._begin_leadership()
                 case TimeoutNow():
                     self._election.on_timeout_now(sender_id, message)
+                case _:
+                    assert_never(message)
         except BaseException:
             self.stop()
             raise

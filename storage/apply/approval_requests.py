@@ -49,6 +49,7 @@ from storage.commands import (
     SignedOperation,
     Transact,
 )
+from storage.errors import no_branch_for
 from storage.ledger_state import LedgerState, TableState
 from storage.legacy import is_twin
 from storage.outcomes import LedgerChanged, Outcome, Refused
@@ -78,7 +79,9 @@ def change_request(
         return Refused("approval-unknown", f"no request {command.request.hex()} waits for approvals")
     if isinstance(command, EndApproval):
         return _end(state, transition, command, request)
-    return _sign(state, transition, command, request)
+    if isinstance(command, SignApproval):
+        return _sign(state, transition, command, request)
+    no_branch_for(command)
 
 
 def _nonce(state: LedgerState, transition: Transition, command: RequestApproval, index: int) -> str:

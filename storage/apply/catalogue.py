@@ -51,7 +51,7 @@ from storage.commands import (
     UndropTable,
     UndropWithIndexes,
 )
-from storage.errors import TableDropped
+from storage.errors import TableDropped, no_branch_for
 from storage.holds import opened_holds
 from storage.index.change_log import NO_LOG
 from storage.index.definition import BEGUN, RESTORING, Index, Progress
@@ -195,6 +195,8 @@ def _next_entry(
                 return _UNCHANGED
             found = rules_replaced(table, command) or changed_rules(state, transition, table, command)
             return found if isinstance(found, Refused) else replace(entry, approvals=found)
+        case _:
+            no_branch_for(command)
 
 
 def _wrong_table(table: TableState, command: _OfTable) -> Refused | None:

@@ -47,6 +47,7 @@ from storage.commands import (
     Command,
     CorrectTime,
     CreateLedger,
+    DropLedger,
     Erase,
     ForgetRequests,
     Import,
@@ -63,7 +64,7 @@ from storage.commands import (
     decode_group,
 )
 from storage.disk import Disk
-from storage.errors import FormatUnknown, InvariantBroken, LedgerImporting, LedgerReplaced
+from storage.errors import FormatUnknown, InvariantBroken, LedgerImporting, LedgerReplaced, no_branch_for
 from storage.ledger_state import LedgerState, new_tree
 from storage.legacy import legacy_at
 from storage.lifecycle import PERMITTED
@@ -280,7 +281,9 @@ class LedgerMachine:
             return correct_time(state, transition, command)
         if isinstance(command, ForgetRequests):
             return forget_requests(state, transition, command)
-        return self._drop_ledger(state, transition, index)
+        if isinstance(command, DropLedger):
+            return self._drop_ledger(state, transition, index)
+        no_branch_for(command)
 
     def _require_version(self, transition: Transition, command: RequireVersion) -> Outcome:
         """Raises FormatUnknown if this code may not know all fields of later commands."""

@@ -32,7 +32,7 @@ from storage.apply.transition import Transition
 from storage.apply.updates import evaluated
 from storage.capacity import counted, quota_refusal
 from storage.commands import Condition, Load, Operation, SignedOperation, Transact, Updating
-from storage.errors import BlockBackdated, InvariantBroken, TableDropped
+from storage.errors import BlockBackdated, InvariantBroken, TableDropped, no_branch_for
 from storage.keys import revision_suffix
 from storage.ledger_state import LedgerState, TableState, first_outcome
 from storage.outcomes import KEY_OF_UNKNOWN_REQUEST, Committed, Missing, Refused, Updated
@@ -359,7 +359,8 @@ def _check_condition(
     )
     if is_taken and condition.kind == "absent" and _puts(command, table.name, condition.key):
         return Refused("version-mismatch", erased_key_taken(table.name, condition.key), index)
-    if condition.kind == "unchanged":
+    kind = condition.kind
+    if kind == "unchanged":
         if current is None:
             return None
         if current.seq <= read_at and (erased_by is None or erased_by <= read_at):
@@ -369,7 +370,7 @@ def _check_condition(
             detail = _erased(condition.key, erased_by, is_taken=is_taken)
         return Refused("condition-failed", detail, index, current.version)
     version = current.version if current is not None and current.op == _PUT else None
-    if _holds(condition, version, table.tag):
+    if _holds(kind, condition, version, table.tag):
         return None
     if erased_by is not None:
         return Refused("version-mismatch", _erased(condition.key, erased_by, is_taken=is_taken), index)
@@ -388,13 +389,25 @@ def _erased(key: str, erased_by: int, *, is_taken: bool) -> str:
     )
 
 
-def _holds(condition: Condition, version: int | None, tag: str) -> bool:
+def _holds(
+    kind: Literal["version", "absent", "present", "tagged"],
+    condition: Condition,
+    version: int | None,
+    tag: str,
+) -> bool:
     """Whether a document meets a condition; `version` is None if it does not exist."""
-    if condition.kind == "absent" or version is None:
-        return condition.kind == "absent" and version is None
-    if condition.kind == "tagged":
-        return str(version) in condition.tags or f"{version}-{tag}" in condition.tags
-    return condition.kind == "present" or version == condition.version
+    match kind:
+        case "absent":
+            return version is None
+        case "present":
+            return version is not None
+        case "version":
+            return version is not None and version == condition.version
+        case "tagged":
+            tags = condition.tags
+            return version is not None and (str(version) in tags or f"{version}-{tag}" in tags)
+        case _:
+            no_branch_for(kind)
 
 
 def _mismatch(condition: Condition, version: int | None, table: TableState) -> str:

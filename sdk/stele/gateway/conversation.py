@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
+from typing import assert_never
 
 from pygwire import messages as pg
 
@@ -153,6 +154,8 @@ class Conversation:
                 await self._end_implicit()
             case pg.Flush():
                 await self._channel.flush()
+            case other:
+                assert_never(other)
 
     async def _end_implicit(self) -> None:
         if not self._session.transactions.in_block:

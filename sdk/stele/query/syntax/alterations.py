@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import count
+from typing import assert_never
 
 from msgspec.structs import replace
 
@@ -108,6 +109,8 @@ def applied(declaration: Declaration | None, actions: Iterable[Action], place: P
                     f"field {path_text(action.path)} is not declared: ADD declares a field, and UPDATE … "
                     "REMOVE removes one from documents"
                 )
+            case ChangeField():
+                pass  # IF EXISTS
             case AddCheck() | AddPrimaryKey() | AddReference():
                 added.append(action)
             case DropPrimaryKey():
@@ -118,6 +121,8 @@ def applied(declaration: Declaration | None, actions: Iterable[Action], place: P
                 named = _without(named, action)
             case SetClosed():
                 closed = action.closed
+            case _:
+                assert_never(action)
     _check_kept([each for each in named if isinstance(each, Check)], root, place)
     kept = tuple([each for each in named if isinstance(each, Reference)])
     root = replace(root, fields=pruned(Declaration(root.fields, primary_key=key, references=kept)).fields)
