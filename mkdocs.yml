@@ -131,6 +131,7 @@ nav:
       - reference/postgres-types.md
       - reference/formats.md
   - Releases:
+      - releases/0.6.0.md
       - releases/0.5.0.md
       - releases/0.4.0.md
       - releases/0.3.0.md
