@@ -34,11 +34,11 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 CHECKS := check-lint check-types check-types-macos check-types-windows check-imports check-typescript-if-possible
-.PHONY: help setup run test-quick test test-system test-faults test-slow simulate chaos
+.PHONY: help setup run test-quick test test-system test-faults test-extended test-slow simulate chaos
 .PHONY: check $(CHECKS) check-typescript docs format bench lock clean
 
 help:  ## show this list
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 15
 
 setup: $(STAMP)  ## make .venv with everything in it
 
@@ -64,8 +64,9 @@ $(STAMP): $(DEMO_STAMP)
 run: $(DEMO_STAMP)  ## start three nodes in three zones with a sample ledger
 	@exec $(BIN)/steled demo --nodes 3 --data $(DATA) --port $(PORT) --postgres-port $(POSTGRES_PORT)
 
+PYTEST := $(BIN)/python -m pytest -q --durations=10
 # A module runs on one worker, in its order: its tests may share a node.
-PYTEST := $(BIN)/python -m pytest -q --maxprocesses 8 --dist loadfile --durations=10
+PARALLEL := -n $(WORKERS) --maxprocesses 8 --dist loadfile --no-loadscope-reorder
 
 # These tests keep their files in memory if 4 GiB are free there: syncs to a disk would double their time.
 IN_MEMORY = $(shell df -Pm /dev/shm 2>/dev/null | awk 'NR == 2 && $$4 >= 4096 { print $$6 }')
@@ -73,21 +74,25 @@ IN_MEMORY = $(shell df -Pm /dev/shm 2>/dev/null | awk 'NR == 2 && $$4 >= 4096 { 
 IN_MEMORY_FOR_PROGRAMS = $(if $(shell grep -sE '^\S+ /dev/shm .*(noexec|nodev)' /proc/mounts),,$(IN_MEMORY))
 
 test-quick: $(STAMP)  ## run a few tests of every package, in about a minute
-	@PYTEST_DEBUG_TEMPROOT=$(IN_MEMORY) $(PYTEST) -n $(WORKERS) $$(grep -o '^tests/[^ ]*' tests/quick.txt)
+	@PYTEST_DEBUG_TEMPROOT=$(IN_MEMORY) $(PYTEST) $(PARALLEL) -m "not (system or extended or slow)" \
+		$$(grep -o '^tests/[^ ]*' tests/quick.txt)
 
-test: $(STAMP)  ## run the tests that need nothing but Python, in several minutes
-	PYTEST_DEBUG_TEMPROOT=$(IN_MEMORY) $(PYTEST) -n $(WORKERS) -m "not system and not slow"
+test: $(STAMP)  ## run the fast tests of every package, in a few minutes; they need nothing but Python
+	PYTEST_DEBUG_TEMPROOT=$(IN_MEMORY) $(PYTEST) $(PARALLEL) --suite fast
 
-# In the order of their names, the longest do not come last.
-test-system: $(STAMP)  ## test clusters, upgrades, the console, packages and the docs' commands
-	PYTEST_DEBUG_TEMPROOT=$(IN_MEMORY_FOR_PROGRAMS) $(PYTEST) -n $(WORKERS) --no-loadscope-reorder -m "system and not slow"
+test-system: $(STAMP)  ## test clusters, upgrades, integrations, the console and the docs' commands
+	PYTEST_DEBUG_TEMPROOT=$(IN_MEMORY_FOR_PROGRAMS) $(PYTEST) $(PARALLEL) --suite system
 
-# One at a time: each keeps two cores busy, and one measures how long writes pause.
-test-faults: $(STAMP)  ## test serializability, full and rotting disks, restarts, and a minute of chaos
-	$(BIN)/python -m pytest -q -m faults --durations=10 tests/cluster tests/chaos tests/source tests/drivers
+# One at a time: each keeps two cores busy, and some measure how long writes pause.
+test-faults: $(STAMP)  ## test serializability, bad disks, restarts, and a minute of chaos
+	$(PYTEST) --suite faults
+
+test-extended: $(STAMP)  ## test the image, all proxies and drivers, old releases, and further faults
+	PYTEST_DEBUG_TEMPROOT=$(IN_MEMORY_FOR_PROGRAMS) $(PYTEST) $(PARALLEL) --suite extended
+	$(PYTEST) --suite extended-faults
 
 test-slow: $(STAMP)  ## run the slow tests, in several hours: crashes, fuzzing, real data
-	$(BIN)/python -m pytest -q -m slow --durations=10 $(SLOW)
+	$(PYTEST) --suite slow $(SLOW)
 
 simulate: $(STAMP)  ## play whole clusters under faults, a seed a history
 	$(BIN)/python -m chaos simulate --seeds $(SEEDS) --jobs $(CORES)

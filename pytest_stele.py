@@ -169,8 +169,6 @@ def _running_cluster(folder: Path, nodes: int, settings: Mapping[str, object]) -
 
 @contextmanager
 def _running_node(folder: Path, settings: Mapping[str, object]) -> Iterator[subprocess.Popen[bytes]]:
-    from stele.common.tied_process import tied_command
-
     folder.mkdir()
     config_file, log_file = folder / "steled.toml", folder / _LOG_FILE
     # JSON's strings, numbers, booleans and arrays are also TOML's.
@@ -180,11 +178,24 @@ def _running_node(folder: Path, settings: Mapping[str, object]) -> Iterator[subp
         if value is not None
     ]
     config_file.write_text("".join(lines), encoding="utf-8")
+    process = _start_node(config_file, log_file)
+    try:
+        yield process
+    finally:
+        # The data is thrown away, so nothing needs an orderly stop. The group includes the node's workers.
+        if sys.platform != "win32" and process.poll() is None:
+            os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+
+
+def _start_node(config_file: Path, log_file: Path) -> subprocess.Popen[bytes]:
+    from stele.common.tied_process import tied_command
+
     command, tie = tied_command("node.cli.main", "serve", "--config", str(config_file))
     with log_file.open("wb") as log:
-        process = subprocess.Popen(  # noqa: S603
+        return subprocess.Popen(  # noqa: S603
             command,
-            cwd=folder,
+            cwd=config_file.parent,
             env=_environment(),
             stdin=subprocess.DEVNULL,
             stdout=log,
@@ -193,13 +204,6 @@ def _running_node(folder: Path, settings: Mapping[str, object]) -> Iterator[subp
             start_new_session=True,
             preexec_fn=tie,
         )
-    try:
-        yield process
-    finally:
-        # The data is thrown away, so nothing needs an orderly stop. The group includes the node's workers.
-        if sys.platform != "win32" and process.poll() is None:
-            os.killpg(process.pid, signal.SIGKILL)
-        process.wait()
 
 
 def _environment() -> dict[str, str]:

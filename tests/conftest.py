@@ -7,10 +7,11 @@ import os
 import random
 import signal
 from contextlib import ExitStack
-from pathlib import Path
+from importlib import import_module
 
 import pytest
 import structlog
+from cyclopts.argument import _argument as cyclopts_argument
 from hypothesis import HealthCheck, settings
 
 from consensus import limits as consensus_limits
@@ -18,6 +19,7 @@ from pytest_stele import _running_cluster
 from stele.journal.spilled_store import BUDGET_VARIABLE, spilled_store
 from stele.verify import chain
 from tests.clock import VirtualLoop
+from tests.suites import SUITES
 
 # Every run has the same examples. No time counts, because the machine is shared.
 settings.register_profile(
@@ -28,7 +30,7 @@ settings.register_profile(
     max_examples=50,
     derandomize=True,
 )
-# Many random examples, for a night: HYPOTHESIS_PROFILE=thorough make test
+# Many random examples: HYPOTHESIS_PROFILE=thorough .venv/bin/pytest --timeout=0 FILE
 settings.register_profile("thorough", settings.get_profile("default"), max_examples=5000, derandomize=False)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "default"))
 
@@ -50,6 +52,9 @@ if os.environ.get(BUDGET_VARIABLE) == "0":
 # No test speaks to the internet: spare each process that imports aiohttp from reading all public authorities.
 os.environ["SSL_CERT_FILE"] = os.environ["SSL_CERT_DIR"] = os.devnull
 
+# If pydantic 2 is imported, cyclopts validates each argument with it. Tests import it, and `stele` does not.
+# So commands in this process would take longer, and would not be checked as the commands of users are.
+cyclopts_argument.parse_version = lambda _: (1,)
 
 # Nodes in this process log to pytest's log capture: stdout and stderr belong to the commands under test.
 structlog.configure(logger_factory=structlog.stdlib.LoggerFactory())
@@ -57,8 +62,15 @@ logging.getLogger().addHandler(logging.NullHandler())
 for _package in ("node", "consensus", "storage"):
     logging.getLogger(_package).setLevel(logging.INFO)
 
-SYSTEM_FOLDERS = [Path(__file__).parent / name for name in ("cluster", "deploy", "hardware", "outside")]
-"""All tests in these folders have the mark `system`."""
+
+def pytest_addoption(parser):
+    parser.addoption("--suite", choices=SUITES, help="run one suite, and report its processor time")
+
+
+def pytest_configure(config):
+    """Unlike the hooks of this file, those of plugins also apply to the tests of the examples."""
+    for name in ("tests.suites", "tests.processor_times", "tests.forks.plugin"):
+        config.pluginmanager.register(import_module(name))
 
 
 @pytest.fixture(scope="module")
@@ -70,11 +82,6 @@ def start_for_module(tmp_path_factory):
             return stack.enter_context(_running_cluster(tmp_path_factory.mktemp("cluster"), nodes, options))
 
         yield start
-
-
-def pytest_itemcollected(item):
-    if item.path.parent in SYSTEM_FOLDERS:
-        item.add_marker("system")
 
 
 def pytest_collection_finish():

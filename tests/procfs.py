@@ -1,6 +1,9 @@
 """Look at processes and threads, which may end at any moment."""
 
+import os
 from pathlib import Path
+
+from bench.processes import children, processor_s
 
 
 def alive(pid):
@@ -11,9 +14,15 @@ def alive(pid):
 
 def children_running(module):
     """The ids of this process's children whose command line contains `module`."""
-    tasks = Path("/proc/self/task").iterdir()
-    children = [int(pid) for task in tasks for pid in _read(task / "children").split()]
-    return [pid for pid in children if module.encode() in _read(Path(f"/proc/{pid}/cmdline"))]
+    return [pid for pid in children(os.getpid()) if module.encode() in _read(Path(f"/proc/{pid}/cmdline"))]
+
+
+def processor_time_s(pid):
+    """The processor time of a process and its descendants, also of those that have been waited for."""
+    try:
+        return processor_s(pid, with_ended_children=True) + sum(map(processor_time_s, children(pid)))
+    except (FileNotFoundError, ProcessLookupError):  # It has just ended, so its parent will count it.
+        return 0.0
 
 
 def _read(path):

@@ -182,8 +182,8 @@ def _serve(folder: Path, prepare: Callable[[Path], None] | None) -> None:
     gc.freeze()  # A collection would copy all inherited pages.
     threading.Thread(target=_end_with_parent, daemon=True).start()
     # Each node starts a query worker, which would otherwise compile its modules again.
-    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
-    os.environ["PYTHONPYCACHEPREFIX"] = str(Path.cwd() / "bytecode")
+    if os.environ.pop("PYTHONDONTWRITEBYTECODE", None):
+        os.environ["PYTHONPYCACHEPREFIX"] = str(Path.cwd() / "bytecode")
     if find_spec(_EXPIRY_MODULE):  # A release may be under test.
         vars(import_module(_EXPIRY_MODULE))["EXPIRY_INTERVAL_S"] = _EXPIRY_INTERVAL_S
     if prepare is not None:

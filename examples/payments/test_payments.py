@@ -21,7 +21,7 @@ from stele.client import (
     WriteOnceViolation,
 )
 
-pytestmark = pytest.mark.asyncio
+pytestmark = [pytest.mark.system, pytest.mark.asyncio]
 
 SCHEMA = Path(__file__).with_name("schema")
 

@@ -21,7 +21,7 @@ from stele.audit.journal_copy import CopyHead, JournalCopy
 from stele.client import Client, Ledger, Rollback, TrustPolicy, Unavailable, VerificationFailed
 from stele.format.note import SigningKey
 from stele.journal.spilled_store import SpilledStore
-from stele.verify.errors import Mismatch
+from stele.verify.errors import Incomplete, Mismatch
 from tests.client.log import Log
 from tests.client.served import Handler, serving
 
@@ -204,6 +204,20 @@ async def test_an_interrupted_first_run_resumes(tmp_path, monkeypatch, is_lost):
     assert len(read) == 1
 
 
+async def test_a_copy_that_lacks_only_its_last_seal_keeps_its_state(tmp_path, monkeypatch):
+    log, append, read = filled(5), Auditor._append, []
+    await audited(served(log), tmp_path)
+    (copy,) = tmp_path.glob("*.ndjson")
+    whole = copy.read_bytes()
+    copy.write_bytes(b"".join(whole.splitlines(keepends=True)[:-1]))
+    monkeypatch.setattr(Auditor, "_append", lambda auditor, line: (read.append(line), append(auditor, line)))
+    with pytest.raises(Incomplete):
+        await audited(served(log), tmp_path)
+    copy.write_bytes(whole)
+    assert (await audited(served(log), tmp_path)).root == log.journal.root()
+    assert len(read) == 1
+
+
 KILLED_AUDIT = """
 import asyncio, pathlib, signal, sys
 from tests.audit.test_auditor import audited, auditor_module, filled, served
@@ -222,6 +236,7 @@ asyncio.run(audited(served(filled(5)), pathlib.Path(sys.argv[1])))
 """
 
 
+@pytest.mark.system
 async def test_an_audit_that_is_killed_while_saving_resumes(tmp_path):
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-c", KILLED_AUDIT, tmp_path, cwd=Path(__file__).parents[2]

@@ -30,11 +30,14 @@ FAULTS_OF_0_4_0 = [
 FAILING_SEEDS = {seed for seed, _ in FAULTS_OF_0_4_0}
 
 
+@pytest.mark.timeout(300)
 def test_a_call_commits_once_and_whole_and_says_what_happened():
     for each in list(seeds.run(sorted({*range(40), *FAILING_SEEDS}), jobs=1)):
         assert not each.violations, "\n".join([f"seed {each.seed}", *each.lines])
 
 
+@pytest.mark.timeout(300)
+@pytest.mark.extended
 def test_it_finds_the_faults_of_version_0_4_0():
     try:
         # Concurrent statements can be refused as overloaded, and a fault then hits a refusal, not a commit.

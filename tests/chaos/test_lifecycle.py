@@ -17,6 +17,7 @@ def played(numbers, commit=None):
         lacking(f"it needs gcc and the git history: {error}")
 
 
+@pytest.mark.timeout(600)
 def test_the_features_hold_together():
     outcomes = played([4, 5, 7])
     for each in outcomes:
@@ -25,6 +26,8 @@ def test_the_features_hold_together():
     assert taken >= {each.__name__ for each in (*ROUND_STEPS, *OPERATIONS)}, "choose other seeds"
 
 
+@pytest.mark.timeout(300)
+@pytest.mark.extended
 def test_it_finds_the_faults_of_version_0_2_0():
     outcomes = played([0, 6], commit="4deb6e8f")
     assert {kind for each in outcomes for kind in each.violations} >= {
@@ -38,6 +41,8 @@ def test_it_finds_the_faults_of_version_0_2_0():
     }
 
 
+@pytest.mark.timeout(300)
+@pytest.mark.extended
 def test_it_finds_the_faults_of_version_0_3_0():
     (outcome,) = played([0], commit="23afcceb")
     assert outcome.violations.keys() == {

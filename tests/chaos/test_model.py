@@ -14,6 +14,8 @@ from chaos.model.script import read_script, write_script
 from chaos.model.search import demo_cluster, search
 from tests.ports import free_demo_port
 
+pytestmark = pytest.mark.system
+
 STEPS = 1_800
 """A few seconds' worth."""
 

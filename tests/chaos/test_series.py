@@ -15,11 +15,14 @@ def played(numbers, commit=None):
         lacking(f"it needs gcc and the git history: {error}")
 
 
+@pytest.mark.timeout(300)
 def test_a_series_keeps_its_promises():
     for each in played([1, 2]):
         assert not each.violations, "\n".join([f"seed {each.seed}", *each.lines])
 
 
+@pytest.mark.timeout(300)
+@pytest.mark.extended
 def test_it_finds_the_faults_of_version_0_4_0():
     (outcome,) = played([1], commit="c7659dbe")
     assert outcome.violations.keys() == {

@@ -14,6 +14,7 @@ TRIALS = ("balances", "consumers", "files", "imports", "keeping", "moves")
 """None of them judges how fast a node responds."""
 
 
+@pytest.mark.timeout(600)
 @pytest.mark.slow
 @pytest.mark.faults
 def test_documents_files_and_contexts_survive_faults(tmp_path):
@@ -27,6 +28,8 @@ def test_documents_files_and_contexts_survive_faults(tmp_path):
     assert verdict["judged"][Keeping.name] > 0
 
 
+@pytest.mark.extended
+@pytest.mark.timeout(300)
 @pytest.mark.slow
 @pytest.mark.faults
 def test_a_standby_takes_over_from_a_lost_region(tmp_path):

@@ -12,6 +12,8 @@ from node.cli.main import app as steled
 from tests.cli.conftest import Stele
 from tests.node.guarded import Guarded
 
+pytestmark = pytest.mark.system
+
 SECRET = "what only readers may see"
 
 

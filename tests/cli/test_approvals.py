@@ -13,6 +13,8 @@ from stele.client import Approval, ApprovalRules, BlockingLedger
 from tests.cli.conftest import Stele
 from tests.format.test_signed_write import Passkey
 
+pytestmark = pytest.mark.system
+
 
 def test_who_has_asked_is_told_why_it_was_refused(stele: Stele, ledger: str, tmp_path: Path) -> None:
     ada = ("--sign-as", "ada", "--key-file", tmp_path / "ada.pem")

@@ -10,6 +10,8 @@ from storage.check import fsck
 from tests.node.served import ServedNode
 from tests.releases import ROLLING, python, tree_of
 
+pytestmark = pytest.mark.system
+
 CONTENT = random.Random(1).randbytes(600_000)
 
 

@@ -1,6 +1,10 @@
 """`stele bulk` follows its table."""
 
+import pytest
+
 from tests.load.files import saved
+
+pytestmark = pytest.mark.system
 
 
 def stored(stele, ledger, table):

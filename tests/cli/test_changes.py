@@ -13,6 +13,8 @@ from stele.wire.acts import FILES_UNMATCHED
 from tests.commands import stele
 from tests.node.guarded import Guarded
 
+pytestmark = pytest.mark.system
+
 HOSTILE = "=1+1\n\x1b[2Jblock 9\u202e"
 
 

@@ -1,8 +1,12 @@
 """A file is hidden from its owner's erasure on, before the node has erased its parts."""
 
+import pytest
+
 from storage.attachments import StoredFiles
 from tests.commands import stele
 from tests.node.guarded import Guarded
+
+pytestmark = pytest.mark.system
 
 
 def test_a_file_of_an_erased_version_has_no_name(tmp_path, monkeypatch):

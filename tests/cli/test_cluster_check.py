@@ -20,8 +20,8 @@ from stele.cli.main import run
 from stele.cli.metric_samples import Sample
 from stele.wire.cluster import Readiness
 from tests.cli.conftest import Stele
-from tests.cluster.forks import start_steled
 from tests.cluster.members import Members
+from tests.forks import start_steled
 from tests.ports import free_port
 from tests.waiting import HANG_S, eventually
 

@@ -18,6 +18,8 @@ from tests.cli.conftest import Stele
 from tests.cluster.cluster import Cluster
 from tests.commands import Finished
 
+pytestmark = pytest.mark.system
+
 
 def refused(finished: Finished, code: int, message: str) -> None:
     """It ended with the code and said why in lines of its own, without a traceback."""

@@ -10,6 +10,8 @@ from stele.verify.erasure_list import verify_erasure_list
 from tests.client.conftest import url_of
 from tests.releases import ROLLING, V0_2, python, tree_of
 
+pytestmark = pytest.mark.system
+
 TERMS = ("held-key", "held-prefix", "fraud inquiry", '"anonymous"')
 
 
@@ -58,7 +60,8 @@ def test_a_hold_keeps_the_context_until_its_release(books):
     books.erase("_stele_contexts", held.tx, versions="all", reason="asked")
 
 
-@pytest.mark.system
+@pytest.mark.extended
+@pytest.mark.timeout(300)
 def test_a_released_client_places_a_plain_hold_and_verifies_it_when_concealed(
     stele, books, policy, tmp_path, caplog
 ):
@@ -98,7 +101,6 @@ def test_a_released_client_places_a_plain_hold_and_verifies_it_when_concealed(
         older(release, "verify", "--file", export)
 
 
-@pytest.mark.system
 def test_a_list_shows_only_the_hold_that_kept_its_document(books, policy, tmp_path):
     for key, reason in (("other", "own case"), ("held-key", "fraud inquiry")):
         placing = "hold", "create", books.name, "t", "--key", key, "--reason", reason

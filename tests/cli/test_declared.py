@@ -4,6 +4,8 @@ import json
 
 import pytest
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture
 def books(stele, ledger):

@@ -22,7 +22,8 @@ from stele.client.admin.database_copy import DatabaseCopy
 from stele.journal import exporting
 from tests.cli.conftest import start
 from tests.cli.test_imports import other
-from tests.releases import V0_2, environment_of, tree_of
+from tests.forks import environment_of, stele_command
+from tests.releases import V0_2, tree_of
 from tests.required import lacking
 
 __all__ = ["other"]
@@ -215,7 +216,7 @@ def test_a_release_without_encryption_reads_plain_backups_and_spares_encrypted_o
     stele, place, keys, tmp_path
 ):
     def previous(*arguments):
-        command = [sys.executable, "-P", "-m", "stele.cli", "backup", *map(str, arguments)]
+        command = [*stele_command(tree_of(V0_2)), "backup", *map(str, arguments)]
         environment = environment_of(tree_of(V0_2))
         return subprocess.run(command, env=environment, capture_output=True, check=False).returncode
 

@@ -13,6 +13,8 @@ from tests.cli.conftest import start
 from tests.client.conftest import url_of
 from tests.client.postings import load, postings
 
+pytestmark = pytest.mark.system
+
 COUNT = "SELECT COUNT(*) AS n FROM p"
 
 

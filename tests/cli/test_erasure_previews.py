@@ -9,6 +9,8 @@ from tests.cli.test_subjects import ERIKA, NOW, answer, outcomes
 from tests.client.conftest import url_of
 from tests.node.guarded import Guarded
 
+pytestmark = pytest.mark.system
+
 NAMES = ("first.pdf", "second.pdf")
 OLDEST = ("t", "k", "--versions", "0", "--reason", "r", "-o", "json")
 

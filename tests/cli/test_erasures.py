@@ -17,6 +17,7 @@ from stele.verify.proof import Proven
 from tests.cli.conftest import Stele
 
 
+@pytest.mark.system
 def test_an_erasure_is_made_watched_and_shown(stele: Stele, ledger: str) -> None:
     for n in range(4):
         assert stele("document", "put", ledger, "t", "who", f'{{"n":{n}}}').code == 0
@@ -61,6 +62,7 @@ def test_an_erasure_is_made_watched_and_shown(stele: Stele, ledger: str) -> None
     assert rest.json["versions"] == [[1, 1]]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("lie", ["other key", "fewer versions", "earlier erasure", "already erased"])
 @pytest.mark.parametrize("chosen", ["--all", "--versions=0-1"])
 def test_only_the_requested_erasure_is_proved(
@@ -122,6 +124,7 @@ def test_versions_may_be_ranges() -> None:
     assert parse_versions("0, 3-5,4") == [0, 3, 4, 5]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("chosen", ["--all", "--versions=0-1"])
 @pytest.mark.parametrize("is_proof_old", [False, True])
 def test_a_replayed_erasure_does_not_stand_for_later_versions(

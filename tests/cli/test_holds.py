@@ -19,6 +19,8 @@ from tests.cli.conftest import Stele
 from tests.client.malice import lie_about
 from tests.node.served import ServedNode
 
+pytestmark = pytest.mark.system
+
 
 def test_a_hold_is_released_by_those_whom_it_names(stele: Stele, ledger: str, tmp_path: Path) -> None:
     key_file, note = tmp_path / "counsel.pem", tmp_path / "counsel.note"

@@ -9,6 +9,8 @@ from stele.client import BlockingClient, Conflict, Forbidden, Invalid
 from tests.client.conftest import url_of
 from tests.node.guarded import Guarded
 
+pytestmark = pytest.mark.system
+
 ONE = ["a STRING PRIMARY KEY"]
 TWO = ["a STRING", "b STRING", "PRIMARY KEY (a, b)"]
 TYPED = ["a INT", "b DECIMAL(6, 2)", "c BOOL", "d DATE", "PRIMARY KEY (a, b, c, d)"]

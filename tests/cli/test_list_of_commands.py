@@ -36,6 +36,7 @@ def test_help_lists_the_commands_by_group(capsys: pytest.CaptureFixture[str]) ->
     assert "╭─ Commands" in capsys.readouterr().out
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("program", ["stele.cli.main", "node.cli.main"])
 @pytest.mark.parametrize("option", ["--help", "--version"])
 def test_what_answers_at_once_imports_no_http_client(program: str, option: str) -> None:

@@ -109,6 +109,7 @@ def test_a_token_function_that_fails(node, function, error):
         client.ledgers()
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(("key", "code"), [("q", 0), ("\x03", -signal.SIGINT)])
 def test_top_quits_and_restores_the_terminal(node, tmp_path, key, code):
     settings = {"STELE_TOKEN": node.admin, "STELE_STATE_DIR": str(tmp_path)}

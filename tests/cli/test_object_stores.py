@@ -111,6 +111,7 @@ def test_a_download_continues_where_it_broke_off(bucket: Bucket) -> None:
     assert len(bucket.requests) == 3
 
 
+@pytest.mark.system
 def test_errors_of_a_store_are_one_line_with_the_way_out(
     bucket: Bucket, alone: Stele, monkeypatch: pytest.MonkeyPatch
 ) -> None:

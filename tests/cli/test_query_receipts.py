@@ -36,6 +36,7 @@ def verify(single, monkeypatch):
     return lambda members: verify_query_receipt(json.dumps(members).encode(), parse_key(single.verifier_key))
 
 
+@pytest.mark.system
 def test_commands(stele, single, books, tmp_path):
     answer = stele("query", "closing", BALANCE, "ada", "--complete", "-o", "json")
     assert answer.out == stele("query", "closing", BALANCE, "ada", "-o", "json").out
@@ -55,6 +56,7 @@ def test_commands(stele, single, books, tmp_path):
     assert stele("receipt", "timestamp", "closing", file).code == 3  # The node has no authority.
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("statement", "parameter"),
     [

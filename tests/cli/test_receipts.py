@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,6 +13,7 @@ import pytest
 from stele.audit.journal_copy import Incoming
 from stele.verify.note import VerifierKey
 from tests.cli.conftest import Stele
+from tests.forks import stele_command
 from tests.ports import free_port
 
 
@@ -26,6 +26,7 @@ def filled(stele: Stele, ledger: str) -> str:
     return ledger
 
 
+@pytest.mark.system
 def test_receipts_are_checked_offline(
     stele: Stele, filled: str, policy: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -82,6 +83,7 @@ SAVED = {
 }
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("how", SAVED)
 def test_files_that_were_saved_again_verify_as_before(
     stele: Stele, filled: str, policy: Path, tmp_path: Path, how: str
@@ -100,6 +102,7 @@ def test_files_that_were_saved_again_verify_as_before(
         assert checked.code == 0, checked.err
 
 
+@pytest.mark.system
 def test_only_what_was_verified_fails_verification(
     stele: Stele, filled: str, policy: Path, tmp_path: Path
 ) -> None:
@@ -151,6 +154,7 @@ def test_an_audit_writes_private_files(stele: Stele, filled: str, policy: Path, 
     assert {each.stat().st_mode & 0o777 for each in copy.iterdir() if each.stat().st_size} == {0o600}
 
 
+@pytest.mark.system
 def test_an_audit_follows_and_resumes(stele: Stele, filled: str, policy: Path, tmp_path: Path) -> None:
     copy = tmp_path / "copy"
     first = stele("audit", filled, "--copy", copy, "--policy", policy, "-o", "json")
@@ -192,7 +196,7 @@ def test_an_audit_follows_and_resumes(stele: Stele, filled: str, policy: Path, t
 def witness(policy: Path, tmp_path: Path) -> Iterator[tuple[str, str]]:
     """A witness of the policy's log, in a process of its own: its verifier key and URL."""
     port = free_port()
-    command = [sys.executable, "-m", "stele.cli", "witness", "--name", "witness.example/w1"]
+    command = [*stele_command(), "witness", "--name", "witness.example/w1"]
     command += ["--logs", str(policy), "--data", str(tmp_path / "witness"), "--port", str(port)]
     process = subprocess.Popen(command, stderr=subprocess.PIPE, text=True)
     assert process.stderr is not None
@@ -209,6 +213,7 @@ def test_a_policy_of_ml_dsa_keys_needs_them(stele: Stele, filled: str) -> None:
     assert (refused.code, "rotate-replica --ml-dsa" in refused.err) == (2, True)
 
 
+@pytest.mark.system
 def test_outside_witnesses_cosign(
     stele: Stele, filled: str, policy: Path, witness: tuple[str, str], tmp_path: Path
 ) -> None:

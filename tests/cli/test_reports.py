@@ -34,6 +34,7 @@ from tests.verify.key_ledger import Keys, cosigner_key
 ALWAYS = Period("2000-01-01T00:00:00.000000Z", "2999-01-01T00:00:00.000000Z")
 
 
+@pytest.mark.system
 def test_a_report_of_a_sound_ledger(stele: Stele, ledger: str, tmp_path: Path) -> None:
     assert stele("document", "put", ledger, "t", "k", '{"n":1}').code == 0
     assert stele("document", "put", ledger, "t", "old", '{"n":2}').code == 0

@@ -10,6 +10,8 @@ import trustme
 
 from tests.node.served import ServedNode
 
+pytestmark = pytest.mark.system
+
 UNUSED = (
     "rich",
     "jinja2",

@@ -16,6 +16,8 @@ from tests.typescript.vectors.signatures import ADA, EVE
 from tests.vectors.receipts import FOLDER, index
 from tests.verify.test_timestamp_tokens import ROOT, Token
 
+pytestmark = pytest.mark.system
+
 LINES_MAX = 12_000
 POLICY = "--policy", str(FOLDER / "policies/majority.policy")
 PLAIN, SIGNED, ANSWER, BLOCK, SUM = (

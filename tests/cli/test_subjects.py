@@ -20,6 +20,8 @@ from tests.cluster.files import unique_text
 from tests.node.guarded import DAY_US, Guarded
 from tests.node.served import ServedNode
 
+pytestmark = pytest.mark.system
+
 ERIKA = ("--where", "patient = ?", "--parameter", "Erika", "--reason", "asked for", "-o", "json")
 NOW = ("--yes", "--no-wait")
 

@@ -22,6 +22,8 @@ from tests.cli.conftest import Stele
 from tests.client.conftest import url_of
 from tests.cluster.cluster import Cluster
 
+pytestmark = pytest.mark.system
+
 TRUTH, LIE = b"Ada", b"Eve"
 
 

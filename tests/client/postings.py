@@ -4,7 +4,7 @@ import json
 import random
 
 from stele.client import NotProvable
-from tests.waiting import eventually
+from tests.background_work import until_built
 
 FIELDS = (
     "account STRING, day DATE, booked TIMESTAMP, n INT, rate FLOAT, flag BOOL, price DECIMAL(12, 3), "
@@ -34,7 +34,7 @@ def load(ledger, table, documents, *indexes):
     for number, each in enumerate(indexes):
         ledger.query(f"CREATE PROVABLE INDEX i{number} ON {table} {each}")
     if indexes:
-        eventually(lambda: all(each.state == "ready" for each in ledger.indexes(table)), "indexes are built")
+        until_built(ledger, table)
     ledger.bulk((json.dumps({"key": key, "data": data}).encode() for key, data in documents), table=table)
 
 

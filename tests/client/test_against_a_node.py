@@ -55,6 +55,7 @@ async def client(single: Cluster) -> AsyncIterator[Client]:
         yield opened
 
 
+@pytest.mark.system
 async def test_a_receipt_of_a_history_that_came_in_large_loads(
     single: Cluster, client: Client, ledger: str
 ) -> None:
@@ -258,6 +259,7 @@ async def test_bulk_refuses_line_by_line_and_resumes(client: Client, ledger: str
         await client.ledger("nothing").bulk(BulkLine(key="a", data={}) for _ in range(100_000))
 
 
+@pytest.mark.system
 async def test_a_burst_of_transactions_stays_below_the_limit_of_the_node(client: Client, ledger: str) -> None:
     here, running, most = client.ledger(ledger), set[int](), 0
 
@@ -309,6 +311,7 @@ async def test_the_journal_is_read_proved_and_exported(single: Cluster, client: 
     assert part[1:] == exported[4:6]
 
 
+@pytest.mark.system
 def test_the_blocking_client_does_the_same_from_many_threads(single: Cluster, ledger: str) -> None:
     with BlockingClient(url_of(single), trust=TrustPolicy(single.verifier_key)) as client:
         here = client.ledger(ledger)
@@ -385,6 +388,7 @@ async def test_a_ledger_that_took_the_name_of_another_is_not_taken_for_it(
         assert (await client.ledger(ledger).get("cars", "a")).data == {"n": "new"}
 
 
+@pytest.mark.system
 async def test_the_past_is_proved_right_after_a_write(client: Client, ledger: str) -> None:
     """The newest seal covers the past that is asked for, and not yet the last write: no rollback."""
     here = client.ledger(ledger)

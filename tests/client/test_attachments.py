@@ -39,6 +39,8 @@ from stele.rules.system import ATTACHMENTS_TABLE
 from tests.node.guarded import DAY_US, Guarded, now_us
 from tests.waiting import eventually, eventually_async
 
+pytestmark = pytest.mark.system
+
 _numbers = itertools.count()
 
 

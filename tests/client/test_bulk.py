@@ -249,6 +249,7 @@ async def test_a_failing_source_fails_the_load() -> None:
             await client.ledger("cars").bulk([BulkLine(key="a", data={"x": float("inf")})])
 
 
+@pytest.mark.system
 async def test_memory_stays_bounded_when_the_server_is_slow() -> None:
     """A server that acknowledges nothing for a while gets no more than the window."""
     held = asyncio.Event()
@@ -340,6 +341,7 @@ json_values = st.recursive(
 )
 
 
+@pytest.mark.system
 @given(st.lists(st.dictionaries(st.text(max_size=5), json_values, max_size=3), max_size=5))
 def test_chunks_hold_each_line_once(documents: list[dict[str, object]]) -> None:
     chunks = list(chunks_of(BulkLine(key="k", data=document) for document in documents))

@@ -129,6 +129,7 @@ def outcome(ledger, statement, parameters, **options):
     return rows if "ORDER BY" in statement else sorted(rows)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seeds", [range(50), pytest.param(range(50, 3000), marks=pytest.mark.slow)])
 def test_generated_statements(books, seeds):
     for seed in seeds:

@@ -51,6 +51,7 @@ async def count(books, name):
     return (await books.get("t", name)).data["n"]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("add", [by_key, by_index])
 async def test_after_a_conflict_nothing_runs_twice(books, add):
     await contend(books, add, "a")

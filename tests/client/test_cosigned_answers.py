@@ -53,6 +53,8 @@ from tests.node.served import ServedNode
 from tests.ports import free_port
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 MINE = "SELECT no, total, day, weight FROM invoices WHERE customer = ?"
 _numbers = count()
 

@@ -12,7 +12,7 @@ from stele.client.queries.postgres import Statement
 from tests.client.test_postgres_statements import client, cluster, failure, run, sql  # noqa: F401
 from tests.query.generated_tables import generated_table
 
-pytestmark = pytest.mark.filterwarnings("error::stele.client.QueryWarning")
+pytestmark = [pytest.mark.system, pytest.mark.filterwarnings("error::stele.client.QueryWarning")]
 _numbers = count()
 
 

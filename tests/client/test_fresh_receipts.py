@@ -15,6 +15,8 @@ from tests.client.served import problem, proxying
 from tests.client.test_cosigned_answers import cluster  # noqa: F401
 from tests.commands import stele
 
+pytestmark = pytest.mark.system
+
 TOTAL = "SELECT SUM(n) AS total FROM fresh WHERE n > 0"
 KINDS = {
     "current": lambda ledger, _: ledger.receipt("fresh", "k"),

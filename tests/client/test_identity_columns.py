@@ -20,6 +20,8 @@ from tests.client.test_cosigned_answers import hand_over
 from tests.client.test_postgres_statements import client, cluster, failure, run, sql, sqlstate  # noqa: F401
 from tests.postgres_server import running
 
+pytestmark = pytest.mark.system
+
 _numbers = count()
 
 
@@ -42,7 +44,6 @@ async def writer_of(cluster, client, table):
     return Client(cluster.nodes[0].url, token=token)
 
 
-@pytest.mark.system
 @pytest.mark.parametrize("statements", [50, pytest.param(2_000, marks=pytest.mark.slow)])
 async def test_random_statements_agree_with_postgres(sql, statements):
     with running() as server, psycopg.connect(server.dsn, autocommit=True) as connection:

@@ -24,6 +24,8 @@ from tests.storage.apply.signing import rule, signers
 from tests.verify.range_cases import postings
 from tests.waiting import eventually_async
 
+pytestmark = pytest.mark.system
+
 FIELDS = "account STRING", "day DATE", "amount DECIMAL(38, 2)"
 ALL = (KeyRange(),)
 ROWS = RangeRequest(ALL, rows=True)
@@ -325,7 +327,6 @@ async def test_streams_are_limited_and_totals_are_not(node, large, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.system
 async def test_a_proof_survives_the_death_of_the_leader(tmp_path):
     with Cluster(tmp_path).running() as three:
         trust = TrustPolicy(three.verifier_key)

@@ -72,6 +72,7 @@ async def lossy(cluster: Cluster) -> AsyncIterator[tuple[Lossy, Client, Client]]
             yield between, client, other
 
 
+@pytest.mark.system
 async def test_a_repeated_drop_leaves_the_next_table_of_that_name(single: Cluster, ledger: str) -> None:
     async with lossy(single) as (between, client, other):
         before = await client.ledger(ledger).table("cars")

@@ -93,6 +93,7 @@ def _count_up(path: Path, rounds: int) -> None:
                 break
 
 
+@pytest.mark.system
 def test_processes_do_not_overwrite_each_other(tmp_path: Path) -> None:
     path = tmp_path / "c.json"
     context = multiprocessing.get_context("spawn")

@@ -10,7 +10,7 @@ from stele.client import BlockingClient, NotProvable, Put, TrustPolicy, verify_q
 from stele.verify.errors import InvalidProof
 from tests.client.conftest import url_of
 
-pytestmark = pytest.mark.filterwarnings("ignore::stele.client.QueryWarning")
+pytestmark = [pytest.mark.system, pytest.mark.filterwarnings("ignore::stele.client.QueryWarning")]
 
 QUERY = """SELECT VALUE no FROM people
     WHERE no = 1 AND EXISTS (SELECT buyer FROM orders WHERE buyer = no AND city = 'Bern')"""

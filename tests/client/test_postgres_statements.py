@@ -25,6 +25,8 @@ from stele.wire.problem_rules import is_unparsable
 from tests.client.served import drop, proxying
 from tests.client.test_cosigned_answers import answers, cluster  # noqa: F401
 
+pytestmark = pytest.mark.system
+
 _numbers = count()
 MANY = "SELECT a.no FROM invoices a, invoices b"
 MANY_ROWS = 101**2

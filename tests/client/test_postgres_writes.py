@@ -16,6 +16,8 @@ from stele.query.postgres.types import OIDS
 from tests.client.test_postgres_statements import client, cluster, failure, run, sql  # noqa: F401
 from tests.postgres_server import running
 
+pytestmark = pytest.mark.system
+
 
 async def ours(sql, text):
     try:
@@ -37,7 +39,6 @@ def theirs(connection, text):
     return result.command_status.decode(), columns, sorted(texts, key=repr)
 
 
-@pytest.mark.system
 async def test_writes_agree_with_postgres(sql):
     differences = []
     with running("timezone=UTC") as server, psycopg.connect(server.dsn, autocommit=True) as connection:

@@ -52,6 +52,7 @@ def here(single, ledger, trust):
         yield client.ledger(ledger)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("lie", ["other key", "fewer versions", "earlier erasure", "already erased"])
 @pytest.mark.parametrize("versions", ["all", [0, 1]])
 @pytest.mark.parametrize("is_async", [False, True])

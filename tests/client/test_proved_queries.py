@@ -54,6 +54,7 @@ async def cars(single: Cluster, ledger: str) -> str:
     return ledger
 
 
+@pytest.mark.system
 async def test_rows_of_any_query(single: Cluster, cars: str) -> None:
     async with asking(single, cars) as ledger:
         for statement, rows in {

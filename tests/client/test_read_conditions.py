@@ -19,7 +19,7 @@ from storage.limits import CONDITIONS_PER_TRANSACTION_MAX
 from tests.client.accounts import credit, debit
 from tests.client.conftest import url_of
 
-pytestmark = pytest.mark.filterwarnings("error::stele.client.UncheckedReadWarning")
+pytestmark = [pytest.mark.system, pytest.mark.filterwarnings("error::stele.client.UncheckedReadWarning")]
 
 WRITES = [Put("cars", "total", {})]
 

@@ -5,7 +5,7 @@ import pytest
 from stele.client import BlockingClient, SteleError, TrustPolicy
 from tests.client.conftest import url_of
 
-pytestmark = pytest.mark.filterwarnings("ignore::stele.client.QueryWarning")
+pytestmark = [pytest.mark.system, pytest.mark.filterwarnings("ignore::stele.client.QueryWarning")]
 
 DOWN = (
     "WITH RECURSIVE t (id) AS (SELECT ? UNION SELECT l.id FROM lot l JOIN t ON l.parent = t.id) "

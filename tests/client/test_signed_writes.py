@@ -53,6 +53,8 @@ from stele.wire.retention import TableRules
 from tests.client.conftest import url_of
 from tests.cluster.cluster import Cluster
 
+pytestmark = pytest.mark.system
+
 ADA, BEN, EVE = (SigningKey(name, Ed25519PrivateKey.generate()) for name in ("ada", "ben", "eve"))
 
 

@@ -35,7 +35,7 @@ from tests.client.accounts import DEBIT, balances, credit, debit, elsewhere
 from tests.client.conftest import url_of
 from tests.client.test_signed_writes import ADA
 
-pytestmark = pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+pytestmark = [pytest.mark.system, pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")]
 
 
 @pytest.fixture

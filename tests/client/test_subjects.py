@@ -31,6 +31,8 @@ from stele.verify.errors import VerificationError
 from stele.verify.note import VerifierKey
 from tests.client.conftest import url_of
 
+pytestmark = pytest.mark.system
+
 ERIKA = {"where": "patient = ?", "parameters": ["Erika"], "reason": "asked for"}
 
 

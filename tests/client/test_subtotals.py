@@ -13,9 +13,11 @@ import pytest
 from stele.client import BlockingClient, Invalid, TrustPolicy, verify_query_receipt
 from stele.client.proofs.index_ranges import IndexProofs
 from stele.verify.errors import VerificationError
+from tests.background_work import until_built
 from tests.client.conftest import url_of
 from tests.client.postings import load, postings
-from tests.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 INDEX = "(account, day) SUM (amount)"
 BY_ACCOUNT = "SELECT account, COUNT(*) AS n, SUM(amount) AS total FROM {} GROUP BY account"
@@ -118,7 +120,7 @@ def test_groups_equal_a_scan_whatever_is_sealed(books, unverified):
     unverified.query(f"CREATE PROVABLE INDEX i0 ON indexed {INDEX}")
     check(may_scan=True)
     check(as_of_seq=seq, may_scan=True)
-    eventually(lambda: unverified.indexes("indexed")[0].state == "ready", "the index is built")
+    until_built(unverified, "indexed")
     change(3)
     seal(books)
     check()

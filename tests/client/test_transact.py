@@ -39,6 +39,7 @@ async def increment(transaction: Transaction) -> int:
     return n + 1
 
 
+@pytest.mark.system
 async def test_work_that_conflicts_runs_again_and_is_committed_once(single: Cluster, ledger: str) -> None:
     async with Client(url_of(single), timeout_s=120) as client:
         here = client.ledger(ledger)

@@ -185,6 +185,7 @@ def test_signed_transactions_are_replayed(node, books):
         assert [signing.transact(work, idempotency_key=key) for key in "aba"] == [1, 2, 1]
 
 
+@pytest.mark.system
 async def test_racing_calls_commit_once_for_each_key(single, ledger):
     async with Client(url_of(single)) as client:
         here = client.ledger(ledger)

@@ -41,6 +41,8 @@ from stele.client import (
 from stele.client.encoding import detached, encode_json, parameter_members
 from tests.node.served import ServedNode
 
+pytestmark = pytest.mark.system
+
 ADA = SigningKey("ada", Ed25519PrivateKey.generate())
 AMOUNT = "12345678901234567890.10"
 KEY, OTHER = UUID(int=10), UUID(int=11)

@@ -47,6 +47,7 @@ def some_write(ledger, chance):
     return keys, call()
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     "fault", ["none", "no batches", "no series", "no route", "refusals", "lost responses"]
 )

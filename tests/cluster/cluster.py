@@ -13,8 +13,8 @@ from pathlib import Path
 
 import aiohttp
 
-from tests.cluster.forks import Forked, start_steled
 from tests.cluster.settled import settled
+from tests.forks import Forked, start_steled
 from tests.ports import free_demo_port
 from tests.waiting import eventually, eventually_async
 
@@ -164,7 +164,9 @@ async def converged(
         found = await sizes(session, cluster, ledger)
         return len(set(found)) == 1 and found[0] > 0 and found[0]
 
-    return await eventually_async(size, "the nodes converge", within_s=timeout_s)
+    return await eventually_async(
+        size, "the nodes converge", within_s=timeout_s, progress=lambda: sizes(session, cluster, ledger)
+    )
 
 
 async def export_of(session: aiohttp.ClientSession, node: Node, ledger: str) -> list[bytes]:

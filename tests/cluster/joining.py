@@ -7,8 +7,8 @@ import signal
 from pathlib import Path
 
 from tests.cluster.cluster import STOP_TIMEOUT_S, Cluster, Node
-from tests.cluster.forks import Forked
 from tests.commands import steled
+from tests.forks import Forked, start_steled
 
 RAFT_PORT_OFFSET = 100
 """As the demo has it: node i replicates on its base port + 100 + i."""
@@ -60,7 +60,7 @@ class JoiningNode:
 
     def start(self) -> None:
         arguments = ["serve", "--config", str(self.directory / "steled.toml")]
-        self._process = Forked(arguments, self.directory / "steled.log")
+        self._process = start_steled(arguments, self.directory / "steled.log")
 
     def stop(self) -> None:
         """In good order; nothing when it does not run."""

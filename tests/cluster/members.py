@@ -16,17 +16,24 @@ from typing import Any
 
 from node.trust.keys.signing_keys import create_log_key
 from tests.cluster.cluster import START_TIMEOUT_S
-from tests.cluster.forks import Forked, start_steled
 from tests.cluster.settled import settled
 from tests.commands import Finished, stele
+from tests.forks import Forked, environment_of, start_steled, template_of
 from tests.ports import free_port
-from tests.releases import environment_of
 from tests.waiting import eventually
 
 LEDGER = "books"
 STOP_TIMEOUT_S = 60.0
 NODE_MODULE = "node.cli.main"
 BULK_PATH = f"/v1/ledgers/{LEDGER}/bulk?table=cars"
+
+
+def _start_first_release(tree: Path, arguments: list[str], log: Path) -> subprocess.Popen[bytes]:
+    command = [sys.executable, "-m", "node.main", *arguments]
+    with log.open("ab") as file:
+        return subprocess.Popen(
+            command, stdin=subprocess.DEVNULL, stdout=file, stderr=file, cwd=tree, env=environment_of(tree)
+        )
 
 
 class Members:
@@ -72,19 +79,19 @@ class Members:
         for node_id in node_ids or self.http:
             serve = ["serve", "--config", str(self.root / f"{node_id}.toml")]
             log, tree = self.root / f"{node_id}.log", self.trees.get(node_id)
-            if module == NODE_MODULE and tree is None:
-                self._processes[node_id] = start_steled(serve, log, self.prefixes.get(node_id, ()))
-                continue
             is_first_release = tree is not None and (tree / "node/main.py").exists()
-            with log.open("ab") as file:
-                self._processes[node_id] = subprocess.Popen(
-                    [sys.executable, "-m", "node.main" if is_first_release else module, *serve],
-                    stdin=subprocess.DEVNULL,
-                    stdout=file,
-                    stderr=file,
-                    cwd=tree,
-                    env=environment_of(tree),
-                )
+            if is_first_release:
+                process = _start_first_release(tree, serve, log)
+            elif module == NODE_MODULE:
+                process = self._start_steled(node_id, serve, log)
+            else:
+                process = template_of(NODE_MODULE, tree).start(module, serve, log)
+            self._processes[node_id] = process
+
+    def _start_steled(
+        self, node_id: str, arguments: list[str], log: Path
+    ) -> subprocess.Popen[bytes] | Forked:
+        return start_steled(arguments, log, self.prefixes.get(node_id, ()), self.trees.get(node_id))
 
     def join(self, node_id: str, known: str, **own: object) -> dict[str, str]:
         """Starts a node beside the others that knows one of the founders; returns what to add it with."""
@@ -225,6 +232,20 @@ class Members:
         (member,) = [each for each in cluster["members"] if each["id"] == node_id]
         known = status == 200 and member.get("match_index") == cluster["commit_index"]
         return known and self.size(node_id) == self.size(leader) > 0
+
+    def until_caught_up(self, node_id: str, leader: str) -> None:
+        eventually(
+            lambda: self.caught_up(node_id, leader),
+            f"{node_id} has caught up with {leader}",
+            progress=lambda: (self.size(node_id), self.received_size_bytes(node_id)),
+        )
+
+    def received_size_bytes(self, node_id: str) -> int:
+        """How much a node has of the snapshot that it is receiving."""
+        try:
+            return sum(each.stat().st_size for each in (self.root / node_id / "received/files").iterdir())
+        except FileNotFoundError:
+            return 0
 
     def export(self, node_id: str) -> list[bytes]:
         """The journal as this node has it, a line a block; without the line that heads it, whose checkpoint

@@ -15,6 +15,7 @@ import pytest
 
 from node.cli.main import app as steled
 from stele.client import BlockingClient, Conflict, Forbidden, Unauthenticated
+from tests.background_work import until_erased
 from tests.cluster.members import Members
 from tests.waiting import eventually
 
@@ -173,7 +174,7 @@ def test_access_control_of_a_cluster(members: Members, tmp_path: Path) -> None:
 
         # Nodes answer each other: how far an erasure is, and whether the next node may be restarted.
         erasure = cars.erase("t", "a", "all", reason="a test")
-        eventually(lambda: cars.erasure(erasure.seq).complete, "every replica has erased")
+        until_erased(cars, erasure.seq)
         eventually(lambda: answer_all(members, "/readyz?for=restart"), "one may be restarted")
 
         # A node that has just come, and gets the journal slowly, takes them as well.

@@ -50,7 +50,7 @@ def test_a_node_that_was_down_for_longer_than_the_log_is_kept(members: Members) 
     members.create(leader)
     members.load(leader, "before", 0.1)
     down, witness = others(leader)
-    eventually(lambda: members.caught_up(down, leader), "everybody has the beginning")
+    members.until_caught_up(down, leader)
     members.kill(down)
     outgrow(members, down, leader)
     members.start(down)
@@ -68,7 +68,7 @@ def test_a_node_that_was_down_for_longer_than_the_log_is_kept(members: Members) 
     kept.close()
     assert "installing a snapshot" in members.log(down)
     members.load(leader, "after", 0.1)
-    eventually(lambda: members.caught_up(down, leader), "the node follows the log")
+    members.until_caught_up(down, leader)
     assert members.export(down) == members.export(leader)
     # It counts again: with it and one other there is a majority.
     members.kill(witness)
@@ -96,7 +96,7 @@ def test_rules_that_changed_while_a_node_was_down(members: Members) -> None:
     hold = ask("POST", f"{table}/holds", {"reason": "case 17", "key": "a"})["id"]
     ask("POST", f"{table}/holds", {"reason": "case 18", "key": "b"})
     down, _ = others(leader)
-    eventually(lambda: members.caught_up(down, leader), "everybody has the beginning")
+    members.until_caught_up(down, leader)
     members.kill(down)
     ask("POST", f"{table}/holds/{hold}/release")
     ask(
@@ -107,17 +107,9 @@ def test_rules_that_changed_while_a_node_was_down(members: Members) -> None:
     ask("PUT", f"{table}/retention", {"keep_days": 30})
     outgrow(members, down, leader)
     members.start(down)
-    eventually(lambda: members.caught_up(down, leader), "the node has caught up")
+    members.until_caught_up(down, leader)
     assert "installing a snapshot" in members.log(down)
     assert members.export(down) == members.export(leader)
-
-
-def received_size_bytes(members: Members, node_id: str) -> int:
-    files = members.root / node_id / "received" / "files"
-    try:
-        return sum(each.stat().st_size for each in files.iterdir())
-    except FileNotFoundError:
-        return 0
 
 
 @pytest.fixture
@@ -132,12 +124,12 @@ def begin_to_receive(members: Members) -> tuple[str, str, str]:
     leader = members.leader()
     members.create(leader)
     down, witness = others(leader)
-    eventually(lambda: members.caught_up(down, leader), "everybody has the beginning")
+    members.until_caught_up(down, leader)
     members.kill(down)
     outgrow(members, down, leader)
     members.load(leader, "more", 8)
     members.start(down)
-    eventually(lambda: received_size_bytes(members, down) > 1 << 20, "a part of the snapshot has come")
+    eventually(lambda: members.received_size_bytes(down) > 1 << 20, "a part of the snapshot has come")
     return leader, down, witness
 
 
@@ -145,10 +137,10 @@ def test_kill_9_while_a_snapshot_comes(slow_members: Members) -> None:
     members = slow_members
     leader, down, _ = begin_to_receive(members)
     members.kill(down)
-    came = received_size_bytes(members, down)
+    came = members.received_size_bytes(down)
     members.start(down)
-    eventually(lambda: received_size_bytes(members, down) > came, "more of the snapshot comes")
-    eventually(lambda: members.caught_up(down, leader), "the node has caught up")
+    eventually(lambda: members.received_size_bytes(down) > came, "more of the snapshot comes")
+    members.until_caught_up(down, leader)
     assert members.export(down) == members.export(leader)
     # One snapshot was taken, and the second life of the node went on where the first had ended.
     assert members.log(leader).count("snapshot of entry") == 1
@@ -164,7 +156,7 @@ def test_kill_9_of_the_leader_while_it_sends_a_snapshot(slow_members: Members) -
     eventually(lambda: members.size(down) == members.size(witness) > 0, "the node has caught up")
     members.load(witness, "after", 0.1)
     members.start(leader)
-    eventually(lambda: members.caught_up(leader, witness), "the former leader follows")
+    members.until_caught_up(leader, witness)
     assert members.export(down) == members.export(leader) == members.export(witness)
 
 
@@ -177,7 +169,7 @@ def test_a_node_whose_data_directory_was_wiped(members: Members) -> None:
     outgrow(members, wiped, leader)
     shutil.rmtree(members.root / wiped)
     members.start(wiped)
-    eventually(lambda: members.caught_up(wiped, leader), "the node has caught up")
+    members.until_caught_up(wiped, leader)
     assert members.export(wiped) == members.export(leader)
     # It votes again, by itself: with it and one other there is a majority.
     members.kill(witness)
@@ -193,9 +185,10 @@ def install_and_die(members: Members, leader: str, step: str) -> None:
     eventually(lambda: members.ended(down) is not None, f"the node dies before: {step}")
     assert members.ended(down) == -signal.SIGKILL, members.log(down)[-2000:]
     members.start(down)
-    eventually(lambda: members.caught_up(down, leader), f"it is back after: {step}")
+    members.until_caught_up(down, leader)
 
 
+@pytest.mark.timeout(300)
 def test_kill_9_at_every_step_of_an_installation(members: Members, monkeypatch: pytest.MonkeyPatch) -> None:
     leader = members.leader()
     members.create(leader)

@@ -17,6 +17,7 @@ import pytest
 from chaos.lab.access import TOKEN
 from node.fatal import RETRY_EXIT_CODE
 from stele.client import BlockingClient, Invalid, NotFound, Unavailable
+from tests.background_work import until_erased
 from tests.cluster.timed import Timed
 from tests.waiting import eventually
 
@@ -139,10 +140,10 @@ def test_a_node_that_was_down_while_all_clocks_were_wrong_accepts_their_erasures
     assert "set accept_erasures_until to the latest time that they showed" in timed.log("n2")
     erased_by = datetime.now(UTC) + timedelta(days=3, seconds=1)  # The format drops fractions.
     timed.start("n2", "--accept-erasures-until", f"{erased_by:%FT%TZ}")
-    eventually(lambda: ledger.erasure(erasure.seq).complete, "n2 has erased it, too")
+    until_erased(ledger, erasure.seq)
     timed.stop("n2")
     timed.start("n2")  # It needs the setting only once.
-    eventually(lambda: ledger.erasure(erasure.seq).complete, "n2 is back")
+    until_erased(ledger, erasure.seq)
 
 
 def is_corrected(client: BlockingClient) -> bool:

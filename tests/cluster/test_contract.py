@@ -69,6 +69,7 @@ def part_to_test(schema: dict[str, Any]) -> dict[str, Any]:
     return schema
 
 
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("phase", ["coverage", pytest.param("fuzzing", marks=pytest.mark.slow)])
 def test_the_api_is_what_its_schema_says(cluster: Cluster, tmp_path: Path, phase: str) -> None:
     url = cluster.nodes()[0].http

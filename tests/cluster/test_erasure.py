@@ -22,7 +22,6 @@ from tests.waiting import eventually, eventually_async
 LEDGER = "erasing"
 BASE = f"/v1/ledgers/{LEDGER}"
 DOCUMENTS = f"{BASE}/tables/people/documents"
-COMPLETE_WITHIN_S = 60.0
 
 
 async def ask(session: aiohttp.ClientSession, method: str, url: str, body: Any = None, **headers: str) -> Any:
@@ -57,7 +56,9 @@ async def until_complete(session: aiohttp.ClientSession, url: str) -> Any:
         state = await ask(session, "GET", url)
         return state["complete"] and state
 
-    return await eventually_async(complete, "the erasure is complete", within_s=COMPLETE_WITHIN_S)
+    return await eventually_async(
+        complete, "the erasure is complete", progress=lambda: ask(session, "GET", url)
+    )
 
 
 async def test_no_file_of_any_node_holds_what_was_erased(sound: Cluster) -> None:
@@ -125,6 +126,7 @@ async def test_a_node_that_was_down_completes_later(cluster: Cluster) -> None:
     cluster.stop()
 
 
+@pytest.mark.timeout(300)
 @pytest.mark.slow
 def test_a_node_that_comes_back_by_snapshot_after_an_erasure(tmp_path: Path) -> None:
     """It had the content, was down for the erasure, and gets a database in the place of its own."""
@@ -135,7 +137,7 @@ def test_a_node_that_comes_back_by_snapshot_after_an_erasure(tmp_path: Path) -> 
         document = f"/v1/ledgers/{BOOKS}/tables/cars/documents/erika"
         assert members.ask(leader, "PUT", document, json.dumps({"address": secret}).encode())[0] == 201
         down = next(each for each in ("n0", "n1", "n2") if each != leader)
-        eventually(lambda: members.caught_up(down, leader), "everybody has it")
+        members.until_caught_up(down, leader)
         members.kill(down)
         assert files_with(tmp_path / down, secret.encode())
         body = {"table": "cars", "key": "erika", "versions": "all", "reason": "asked for"}

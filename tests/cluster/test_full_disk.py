@@ -81,6 +81,7 @@ async def load(session: aiohttp.ClientSession, node: Node, name: str) -> None:
             said = repr(error)
 
 
+@pytest.mark.timeout(300)
 @pytest.mark.slow
 @pytest.mark.faults
 async def test_a_full_disk_takes_one_node_away_until_there_is_room(cluster: Cluster) -> None:

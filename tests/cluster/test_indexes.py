@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
-
 import aiohttp
 
 from stele.client import BulkLine, Client
 from tests.cluster.cluster import Cluster, converged, leader_of
+from tests.waiting import eventually_async
 
 LEDGER, TABLE = "indexing", "cars"
 DOCUMENTS = 12_000
-READY_WITHIN_S = 60.0
 
 
 async def test_a_new_leader_goes_on_building(sound: Cluster) -> None:
@@ -27,11 +25,11 @@ async def test_a_new_leader_goes_on_building(sound: Cluster) -> None:
         assert made.state == "building"
         sound.kill(leader)
         await ledger.put(TABLE, "later", {"n": -1})
-        async with asyncio.timeout(READY_WITHIN_S):
-            while True:
-                made = await ledger.index(TABLE, "by_n")
-                if made.state == "ready":
-                    break
-                await asyncio.sleep(0.05)
+
+        async def ready():
+            index = await ledger.index(TABLE, "by_n")
+            return index.state == "ready" and index
+
+        made = await eventually_async(ready, "the index is built", progress=lambda: ledger.indexes(TABLE))
         assert made.documents_done == DOCUMENTS + 1
         await converged(session, sound, LEDGER)

@@ -37,6 +37,7 @@ class History(list[Operation]):
         await self._reached.wait()
 
 
+@pytest.mark.timeout(300)
 @pytest.mark.slow
 @pytest.mark.parametrize("operations", [pytest.param(10_000, marks=pytest.mark.faults), 100_000])
 async def test_a_long_history_of_appends_is_serializable(sound: Cluster, operations: int) -> None:

@@ -80,6 +80,7 @@ def ids(status: Finished) -> list[str]:
     return [member["id"] for member in status.json["members"]]
 
 
+@pytest.mark.timeout(300)
 async def test_nodes_are_added_removed_and_replaced(
     cluster: Cluster,
     joining: list[JoiningNode],

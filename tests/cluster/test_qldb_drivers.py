@@ -20,6 +20,7 @@ import pytest
 from bench import postgres
 from bench.bank_stele import PYQLDB_PACKAGES
 from stele.client import BlockingClient
+from tests.background_work import until_built
 from tests.cluster.cluster import Cluster, Node, leader_of
 from tests.required import lacking
 from tests.waiting import eventually
@@ -128,6 +129,8 @@ async def kill_as_leader(cluster: Cluster, node_id: str) -> None:
     cluster.kill(leader)
 
 
+@pytest.mark.extended
+@pytest.mark.timeout(300)
 async def test_no_transfer_is_lost_or_doubled(drivers: Path, sound: Cluster) -> None:
     # A driver repeats a transaction if its own node dies during the commit, so neither uses the third one.
     first, second, third = sound.nodes()
@@ -213,7 +216,7 @@ async def test_decimals_agree_with_postgres(drivers: Path, tmp_path: Path) -> No
             ledger.query(f"CREATE TABLE {table} {fields}")
             if table.endswith("_indexed"):
                 ledger.query(f"CREATE INDEX ON {table} (a)")
-                eventually(lambda: ledger.indexes(table)[0].state == "ready", "the index")  # noqa: B023
+                until_built(ledger, table)
         documents = ", ".join(["{'a': ?}"] * len(amounts))
         asked = [(f"INSERT INTO {table} <<{documents}>>", amounts) for table in tables]
         asked += [

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import random
 import subprocess
-import sys
 from collections.abc import Callable
 from pathlib import Path
 
@@ -14,6 +13,7 @@ from node import fatal
 from storage import directory
 from storage.check import fsck
 from tests.cluster.members import Members
+from tests.forks import steled_command
 from tests.waiting import eventually
 
 NODES = ("n0", "n1", "n2")
@@ -30,7 +30,7 @@ def flip(path: Path, at: int) -> None:
 
 
 def repair(members: Members, node_id: str, *options: str) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "node.cli.main", "repair", str(members.root / node_id), *options]
+    command = [*steled_command(), "repair", str(members.root / node_id), *options]
     return subprocess.run(command, capture_output=True, text=True, timeout=200, check=False)
 
 
@@ -109,7 +109,7 @@ def rot_and_repair(members: Members, victim: str, rot: Callable[[Path], str], na
     leader = members.leader()
     members.load(leader, name, 0.1)
     eventually(lambda: is_voter(members, victim), "it is a voter again")
-    eventually(lambda: members.caught_up(victim, leader), "it has everything again")
+    members.until_caught_up(victim, leader)
     assert (members.root / victim / "cosigner-key.pem").read_bytes() == cosigner_key
 
 
@@ -134,6 +134,8 @@ def test_rot_in_the_write_ahead_log_is_named_and_repaired(members: Members) -> N
     assert database(members, leader).exists()
 
 
+@pytest.mark.extended
+@pytest.mark.timeout(300)
 @pytest.mark.slow
 @pytest.mark.faults
 def test_rot_in_any_file_is_named_and_repaired(members: Members) -> None:
@@ -143,19 +145,15 @@ def test_rot_in_any_file_is_named_and_repaired(members: Members) -> None:
     for number, rot in enumerate(ROT):
         leader, victim = members.leader(), chosen.choice(NODES)
         members.load(leader, f"table-{number}", 0.2)
-        until_caught_up(members, victim, leader)
+        members.until_caught_up(victim, leader)
         members.stop(victim)  # In good order: tables are written.
         members.start(victim)
         leader = members.leader()
         members.load(leader, f"log-{number}", 0.1)
-        until_caught_up(members, victim, leader)
+        members.until_caught_up(victim, leader)
         rot_and_repair(members, victim, rot, f"after-{number}")
     check_everything(members)
     assert sum(len(list((members.root / each).glob("damaged-*"))) for each in NODES) == len(ROT)
-
-
-def until_caught_up(members: Members, node_id: str, leader: str) -> None:
-    eventually(lambda: members.caught_up(node_id, leader), f"{node_id} has everything")
 
 
 def is_voter(members: Members, node_id: str) -> bool:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import shutil
 import subprocess
-import sys
 
 import pytest
 
 from tests.cluster.members import Members
 from tests.commands import steled
+from tests.forks import steled_command
 from tests.waiting import eventually
 
 
@@ -24,7 +24,7 @@ def replace(members: Members, old: str, new: str) -> None:
 
 def repaired(members: Members, node_id: str) -> None:
     members.stop(node_id)
-    command = [sys.executable, "-m", "node.cli.main", "repair", str(members.root / node_id), "--force"]
+    command = [*steled_command(), "repair", str(members.root / node_id), "--force"]
     subprocess.run(command, check=True, capture_output=True, timeout=200)
     members.start(node_id)
     members.until_whole()
@@ -56,7 +56,7 @@ def test_nodes_without_data_come_back_after_every_founder_was_replaced(members: 
     leader = members.leader()
     members.load(leader, "after", 0.2)
     for node_id in members.http:
-        eventually(lambda: members.caught_up(node_id, leader), f"{node_id} has everything")  # noqa: B023
+        members.until_caught_up(node_id, leader)
     exports = [members.export(each) for each in ("n3", "n4", "n5")]
     assert exports[0] == exports[1] == exports[2]
     assert len(exports[0]) > 2

@@ -66,7 +66,7 @@ async def test_clients_write_soon_after_the_leaders_disk_hangs(members: Members,
     if where == "thread":
         eventually(lambda: members.ask(hung, "GET", "/readyz")[0] == 503, "it is not ready")
     delay(members, hung, 0)
-    eventually(lambda: members.caught_up(hung, members.leader()), "it follows")
+    members.until_caught_up(hung, members.leader())
     async with client_of(members, hung) as client:
         found = [
             await client.ledger(LEDGER).get("cars", key) for key in ("before", "pending", "new", "other")
@@ -85,6 +85,8 @@ async def test_a_leader_with_a_slow_disk_hands_over(members: Members, delay_s: f
     print(delay_s, round(time.monotonic() - began_s, 2))
 
 
+@pytest.mark.extended
+@pytest.mark.timeout(300)
 @pytest.mark.parametrize("delay_s", [0.4, 1.5])
 async def test_the_leader_stays_if_all_disks_are_slow(members: Members, delay_s: float) -> None:
     before = term(members)

@@ -82,6 +82,7 @@ class Load:
         self._thread.join()
 
 
+@pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     ("kills", "node_kills"),
     [(3, 0), pytest.param(50, 10, marks=pytest.mark.slow)],

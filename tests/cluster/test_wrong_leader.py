@@ -73,6 +73,6 @@ def test_a_wrong_leader_stops_itself_and_the_majority_goes_on(members: Members) 
     assert repair(members, WRONG, "--force").returncode == 0
     members.start(WRONG)
     eventually(lambda: is_voter(members, WRONG), "it is a voter again")
-    eventually(lambda: members.caught_up(WRONG, leader), "it has everything again")
+    members.until_caught_up(WRONG, leader)
     exports = [members.export(each) for each in members.http]
     assert exports[0] == exports[1] == exports[2]

@@ -18,6 +18,8 @@ from tests.consensus.cluster import DEADLINE_S, Cluster
 from tests.consensus.rocks import RocksStore
 from tests.waiting import eventually_async
 
+pytestmark = pytest.mark.system
+
 TIMING = Timing(
     heartbeat_s=0.05, election_s_min=0.4, election_s_max=0.8, leader_fallback_s=0.8, start_wait_s=0.2
 )

@@ -45,6 +45,7 @@ async def all_know(cluster: Cluster) -> None:
     await eventually_async(recorded, "all have the new addresses")
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("secured", [False, True], ids=["plain", "tls"])
 async def test_a_member_hears_a_leader_that_moved_and_is_not_in_its_settings(
     tmp_path: Path, secured: bool

@@ -24,6 +24,8 @@ from tests.deploy.commands import parsed
 from tests.house.tree import ROOT
 from tests.kubernetes import ADMIN_TOKEN, control_plane
 
+pytestmark = pytest.mark.timeout(400)
+
 CHART = ROOT / "deploy" / "helm" / "stele"
 PROMTOOL = shutil.which("promtool")
 SINK = ("sinks.lake.args={delta,2026,s3://bucket/books}", "sinks.lake.tokenSecret=reader")

@@ -24,7 +24,9 @@ TOOLS = all(shutil.which(each, path="/usr/sbin:/usr/bin:/sbin:/bin") for each in
 AUTHORITIES = Path("/etc/ssl/certs/ca-certificates.crt")
 
 pytestmark = [
+    pytest.mark.extended,
     pytest.mark.skipif(not TOOLS or os.geteuid() != 0, reason="needs root, buildah and debootstrap"),
+    pytest.mark.timeout(1200),
 ]
 
 

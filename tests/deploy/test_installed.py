@@ -8,11 +8,15 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from stele.common.extras import install_advice
 from tests.house.tree import ROOT, relative, repository_files
 from tests.local.processes import end_node
 from tests.ports import free_demo_port
 from tests.waiting import eventually
+
+pytestmark = pytest.mark.extended
 
 
 def install(folder):
@@ -62,6 +66,7 @@ def follow_readme(commands, port):
     assert b"100.50" in subprocess.check_output(["bash", "-euc", script], env=environment)
 
 
+@pytest.mark.timeout(600)
 def test_demo_query_verify_and_backup(tmp_path, monkeypatch, capfd):
     monkeypatch.delenv("PYTHONPATH", raising=False)
     commands = install(tmp_path)

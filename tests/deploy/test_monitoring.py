@@ -70,6 +70,7 @@ def test_a_comparison_has_every_metric_that_is_asked_for_before_it_ends(tmp_path
     assert asked == set(re.findall(r"^(\w+){", (tmp_path / "shop.prom").read_text(), re.MULTILINE))
 
 
+@pytest.mark.timeout(300)
 @pytest.mark.skipif(PROMTOOL is None, reason="promtool is not installed")
 @pytest.mark.parametrize(
     "command",

@@ -32,6 +32,7 @@ def hierarchy() -> Path | None:
 
 
 pytestmark = [
+    pytest.mark.extended,
     pytest.mark.skipif(
         os.geteuid() != 0 or not SYSTEMD.exists() or hierarchy() is None,
         reason="needs root, systemd and control groups of version 2",
@@ -105,6 +106,7 @@ def removed(group: Path) -> bool:
     return not group.exists()
 
 
+@pytest.mark.timeout(300)
 def test_a_node_its_backups_a_sink_a_source_and_a_gateway_run_as_units(host: Host) -> None:
     host.run("systemd-analyze verify steled@n0.service stele-backup.service stele-backup.timer")
     host.run("useradd --system stele")

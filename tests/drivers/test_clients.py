@@ -71,7 +71,16 @@ def pgx(folder):
     return (folder / "transfer",)
 
 
-@pytest.mark.parametrize("client", [psql, psycopg3, asyncpg, node_postgres, jdbc, odbc, pgx])
+@pytest.mark.parametrize(
+    "client",
+    [
+        psql,
+        psycopg3,
+        asyncpg,
+        jdbc,
+        *(pytest.param(each, marks=pytest.mark.extended) for each in (node_postgres, odbc, pgx)),
+    ],
+)
 @pytest.mark.parametrize("server", ["database", pytest.param("postgres", marks=pytest.mark.slow)])
 def test_a_client_transfers_and_reads_exact_values(client, server, request, tmp_path):
     command, dsn = client(tmp_path), request.getfixturevalue(server).dsn

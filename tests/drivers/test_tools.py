@@ -36,7 +36,9 @@ def guarded(start_for_module):
         assert "Traceback" not in gateway.log()
 
 
-@pytest.mark.parametrize("tool", TOOLS)
+@pytest.mark.parametrize(
+    "tool", [each if each == "psql" else pytest.param(each, marks=pytest.mark.extended) for each in TOOLS]
+)
 def test_a_tool_prints_what_it_prints_with_postgres(tool, guarded, postgres, tmp_path):  # noqa: F811
     admin, gateway = guarded
     admin.create_ledger(tool)

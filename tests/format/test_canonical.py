@@ -53,6 +53,7 @@ def test_equals_the_rfc8785_package(document: dict[str, Any], ensure_ascii: bool
     assert canonicalize(value) == expected
 
 
+@pytest.mark.system
 @given(DOCUMENTS)
 def test_canonical_bytes_are_their_own_canonical_form(document: dict[str, Any]) -> None:
     first = canonicalize(document)

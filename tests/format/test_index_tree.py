@@ -34,6 +34,7 @@ def some_key(chance):
     return stem + bytes(chance.choices(b"\x01\x10\x11\x1f\xf1\xff", k=chance.randint(0, 4))) + b"\0"
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", range(8))
 def test_any_history_gives_the_tree_of_its_entries(seed, monkeypatch):
     chance, stored, model = random.Random(seed), {}, {}

@@ -12,7 +12,6 @@ For example:
 import os
 import re
 import subprocess
-import sys
 import tempfile
 import time
 from contextlib import contextmanager
@@ -20,6 +19,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
+
+from tests.forks import stele_command
 
 HOST = "127.0.0.1"
 START_TIMEOUT_S = 60
@@ -31,7 +32,6 @@ class Gateway:
 
     endpoint: str
     port: int
-    pid: int
     log_file: Path
     name: str = ""
     host: str = HOST
@@ -49,7 +49,7 @@ class Gateway:
 
 @contextmanager
 def running_gateway(endpoint, *options):
-    command = [sys.executable, "-m", "stele.cli", "gateway", "postgres", "--endpoints", endpoint]
+    command = [*stele_command(), "gateway", "postgres", "--endpoints", endpoint]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("STELE_")}
     with tempfile.NamedTemporaryFile(prefix="gateway-") as log:
         log_file = Path(log.name)
@@ -62,7 +62,7 @@ def running_gateway(endpoint, *options):
                 if process.poll() is not None or time.monotonic() > deadline_s:
                     pytest.fail(f"the gateway did not start:\n{log_file.read_text()}")
                 time.sleep(0.02)
-            yield Gateway(endpoint, int(found[1]), process.pid, log_file)
+            yield Gateway(endpoint, int(found[1]), log_file)
         finally:
             process.kill()
             process.wait()

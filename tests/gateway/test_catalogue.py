@@ -75,6 +75,7 @@ def test_a_mix_is_refused(rest):
     assert refused.value.sqlstate == "0A000"
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("statement", "sqlstate"),
     [

@@ -49,6 +49,7 @@ def encoded(options, rows, types=("text", "text")):
     return content
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("count", [1_500, pytest.param(300_000, marks=pytest.mark.slow)])
 def test_the_split_of_any_input_does_not_matter(count, monkeypatch):
     monkeypatch.setattr(limits, "COPY_ROW_SIZE_BYTES_MAX", 48)
@@ -82,6 +83,7 @@ def test_the_split_of_any_input_does_not_matter(count, monkeypatch):
     assert outcomes >= {None, "22P04", "22021", "22P03", "54000"}
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("options", "head", "unit"),
     [

@@ -1,10 +1,11 @@
 """The warnings of definitions reach the gateway's clients and the commands."""
 
 import subprocess
-import sys
 
 import psycopg
 import pytest
+
+from tests.forks import stele_command
 
 pytestmark = pytest.mark.system
 
@@ -27,6 +28,6 @@ def test_commands_warn_once(database):
         ["query", database.name, "CREATE TABLE IF NOT EXISTS t (n INT)"],
         ["table", "declare", database.name, "t", "--field", "n INT"],
     ):
-        command = [sys.executable, "-m", "stele.cli", *arguments, "--endpoints", database.endpoint]
+        command = [*stele_command(), *arguments, "--endpoints", database.endpoint]
         done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True)
         assert done.stderr.count("n NOT NULL") == 1

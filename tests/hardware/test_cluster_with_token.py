@@ -19,6 +19,8 @@ from tests.node.guarded import Guarded
 from tests.ports import free_port
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 NODES = ("n0", "n1", "n2")
 
 

@@ -15,7 +15,6 @@ from stele.hardware import (
     HardwareKey,
     KeyRefused,
     KeyUri,
-    KeyUriInvalid,
     TokenUnavailable,
     keys_in,
     token,
@@ -29,6 +28,8 @@ from stele.key_files.private_keys import (
 from stele.verify.note import VerifierKey, open_note
 from tests.hardware.softhsm import PIN, SoftHsm, lossy_module
 from tests.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 
 @pytest.fixture
@@ -139,30 +140,6 @@ def test_a_key_file_names_it_and_is_read_without_the_token(
 
 def test_signers_name_a_key_in_hardware_where_a_file_stands(key: HardwareKey) -> None:
     assert load_or_create_key(Path(str(key.uri))).public_key() == key.public_key()
-
-
-@pytest.mark.parametrize(
-    ("uri", "message"),
-    [
-        ("file:key.pem", "does not begin"),
-        ("pkcs11:object=log", "module-path is missing"),
-        ("pkcs11:object=log?module-path=/m.so&pin-value=1234", "does not belong in a URI"),
-        ("pkcs11:object=log?module-path=/m.so&pin-source=1234", "give file:PATH or env:NAME"),
-        ("pkcs11:object?module-path=/m.so", "name=value"),
-        ("pkcs11:object=%zz?module-path=/m.so", "percent-encoded"),
-        ("pkcs11:object=a;object=b?module-path=/m.so", "twice"),
-        ("pkcs11:colour=red?module-path=/m.so", "not a supported attribute"),
-    ],
-)
-def test_a_uri_that_cannot_work_is_refused(uri: str, message: str) -> None:
-    with pytest.raises(KeyUriInvalid, match=message) as refused:
-        KeyUri.parse(uri)
-    assert "1234" not in str(refused.value)
-
-
-def test_a_uri_is_written_as_it_was_read() -> None:
-    uri = KeyUri(module_path="/m.so", token="a b;c", label="ü", id=b"\0\x7f", pin_source="file:/etc/pin")
-    assert KeyUri.parse(str(uri)) == uri
 
 
 def test_a_pin_is_read_from_a_file_that_windows_saved(tmp_path: Path) -> None:

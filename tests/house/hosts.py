@@ -11,11 +11,12 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 from chaos.lab import shim
 from chaos.lab.clock import Clock
+from tests.forks import SETUPS, STELE, Template, write_scripts
 from tests.house.tree import ROOT
 
 TOOLS = ROOT / "tests" / "house" / "host_tools"
@@ -49,14 +50,21 @@ class Hosts:
 
     def __init__(self, root: Path, first_process: int) -> None:
         self._root = root
-        self._first_process = first_process
+        self._enter = ["nsenter", "-t", str(first_process), "-a"]
         self._exports: list[str] = []
         self.desk = root / "desk"
         """The operator's folder."""
         self.desk.mkdir()
+        # The other hosts have other network namespaces, so the script starts Python there.
+        self._template = Template(SETUPS[STELE], _environment(root), self._enter)
+        (root / "bin").mkdir()
+        write_scripts(root / "bin", stele=self._template.command(STELE))
         library = shim.build(root)
         self.clocks = {each: Clock(library, root / each / "clock") for each in ADDRESSES} if library else {}
         """Of the nodes; none without a compiler."""
+
+    def close(self) -> None:
+        self._template.close()
 
     def follow(self, text: str) -> None:
         """Give the commands that a document shows, in its order."""
@@ -86,7 +94,7 @@ class Hosts:
         """Give a command, and do not wait."""
         script = "\n".join([f"cd {self.desk}", *self._exports, command])
         return subprocess.Popen(
-            ["nsenter", "-t", str(self._first_process), "-a", "bash", "-euc", script],
+            [*self._enter, "bash", "-euc", script],
             env=_environment(self._root),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
@@ -128,7 +136,7 @@ def _commands(block: str) -> list[str]:
 def _environment(root: Path) -> dict[str, str]:
     system = ["/usr/local/bin", "/usr/bin", "/bin", "/usr/sbin", "/sbin"]
     return {
-        "PATH": os.pathsep.join([str(TOOLS), str(Path(sys.executable).parent), *system]),
+        "PATH": os.pathsep.join([str(TOOLS), str(root / "bin"), str(Path(sys.executable).parent), *system]),
         "PYTHONPATH": f"{ROOT}:{ROOT / 'sdk'}",
         "HOME": str(root / "desk"),
         "HOSTS": str(root),
@@ -167,7 +175,8 @@ def running(root: Path) -> Iterator[Hosts]:
             process.stdin.close()
             raise NoHosts(f"{said}{process.stdout.read()}")
         (first_process,) = Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()
-        yield Hosts(root, int(first_process))
+        with closing(Hosts(root, int(first_process))) as hosts:
+            yield hosts
     finally:
         process.stdin.close()
         process.wait()

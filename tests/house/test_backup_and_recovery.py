@@ -11,7 +11,8 @@ from tests.house.hosts import Hosts, sections
 from tests.waiting import eventually
 
 
-@pytest.mark.system
+@pytest.mark.extended
+@pytest.mark.timeout(600)
 def test_backups_and_what_they_are_for(hosts: Hosts) -> None:
     hosts.found()
     parts = sections("operate/backup") | sections("runbooks/recovery")

@@ -38,7 +38,8 @@ def test_without_valgrind_the_error_names_it(tmp_path, monkeypatch):
         instructions.run("", None, tmp_path, print)
 
 
-@pytest.mark.system
+@pytest.mark.timeout(300)
+@pytest.mark.extended
 @pytest.mark.skipif(shutil.which("valgrind") is None, reason="valgrind is not installed")
 def test_a_write_is_applied_and_a_read_is_not(tmp_path):
     counts = instructions.counted([ROOT, ROOT / "sdk"], ["put", "select"], tmp_path / "counts")

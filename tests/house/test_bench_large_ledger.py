@@ -76,7 +76,7 @@ def test_tpch_compares_only_queries_that_both_have_answered():
     assert cells(lines)[-1] == ["these 2", "4.00", "8.00", "2.00"]
 
 
-@pytest.mark.system
+@pytest.mark.extended
 def test_only_a_complete_store_is_kept_and_it_gives_the_right_answers(tmp_path, monkeypatch):
     def measured(only):
         lines = []

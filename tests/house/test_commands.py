@@ -27,6 +27,7 @@ import pytest
 
 from tests import postgres_server
 from tests.cluster.cluster import Cluster
+from tests.forks import stele_command, steled_command, write_scripts
 from tests.house.tree import ROOT, relative
 from tests.ports import free_port
 from tests.qldb.export.synthetic import write_sample
@@ -62,6 +63,12 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield running
 
 
+@pytest.fixture(scope="module")
+def scripts(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A folder with `stele` and `steled`, which are forked."""
+    return write_scripts(tmp_path_factory.mktemp("bin"), stele=stele_command(), steled=steled_command())
+
+
 def run(script: str, *, folder: Path, home: Path, path: str) -> None:
     """Run a script in a shell that stops at the first failure; what it printed is in the error."""
     shell = subprocess.Popen(
@@ -83,16 +90,17 @@ def run(script: str, *, folder: Path, home: Path, path: str) -> None:
     assert shell.returncode == 0, f"{out[-3000:]}\n{err[-3000:]}"
 
 
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("folder", FOLDERS, ids=relative)
 def test_commands_of_a_folder_work(
-    folder: Path, cluster: Cluster, tmp_path: Path, subtests: pytest.Subtests
+    folder: Path, cluster: Cluster, tmp_path: Path, scripts: Path, subtests: pytest.Subtests
 ) -> None:
     (tmp_path / "var").mkdir()
     (tmp_path / "var" / "demo").symlink_to(cluster.data)
     for document in DOCUMENTS:
         if document.parent == folder:
             with subtests.test(document.name):
-                follow(document, cluster, tmp_path)
+                follow(document, cluster, tmp_path, scripts)
 
 
 def script_of(text: str) -> str:
@@ -132,7 +140,7 @@ def test_assertions_in_comments_count(command: str, assertion: str, holds: bool,
         run(script_of(page), folder=tmp_path, home=tmp_path, path=os.environ["PATH"])
 
 
-def follow(document: Path, cluster: Cluster, tmp_path: Path) -> None:
+def follow(document: Path, cluster: Cluster, tmp_path: Path, scripts: Path) -> None:
     text = document.read_text(encoding="utf-8")
     if document in GUESTS:
         guest, heading = GUESTS[document]
@@ -155,7 +163,7 @@ def follow(document: Path, cluster: Cluster, tmp_path: Path) -> None:
             script = re.sub(rf"\b{shown}\b", str(free_port()), script)
     if "exports/dmv" in script:
         write_sample(tmp_path / "exports")
-    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    path = f"{scripts}:{Path(sys.executable).parent}:{os.environ['PATH']}"
     with contextlib.ExitStack() as stack:
         if "postgresql://" in script:
             server = stack.enter_context(postgres_server.running())

@@ -1,6 +1,7 @@
-"""`make test-quick` has a test of every package."""
+"""`make test-quick`, and therefore `make test`, has a test of every package."""
 
 from tests.house.tree import ROOT
+from tests.suites import suites_of_module
 
 LINES = (ROOT / "tests/quick.txt").read_text().splitlines()
 ROWS = [line.split() for line in LINES if line.startswith("tests/")]
@@ -14,7 +15,5 @@ def test_every_package_is_listed():
     assert packages - listed == set(), "add a test of each package to tests/quick.txt"
 
 
-def test_every_listed_test_exists():
-    for test, *_ in ROWS:
-        file, _, name = test.partition("::")
-        assert (f"def {name}(" if name else "def test_") in (ROOT / file).read_text("utf-8"), test
+def test_every_listed_file_has_fast_tests():
+    assert [file for file, *_ in ROWS if "fast" not in suites_of_module(ROOT / file)] == []

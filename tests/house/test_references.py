@@ -8,6 +8,7 @@ from docs import generate
 from tests.house.tree import ROOT
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("name", generate.REFERENCES)
 def test_the_committed_page_is_up_to_date(name: str) -> None:
     committed = generate.path_of(name).read_text(encoding="utf-8")

@@ -26,6 +26,7 @@ def project(path: str) -> dict[str, Any]:
     return tomllib.loads((ROOT / path).read_text(encoding="utf-8"))
 
 
+@pytest.mark.system
 def test_no_machine_path_and_no_index_address() -> None:
     found: list[str] = []
     for path in repository_files(*TEXT):
@@ -102,6 +103,7 @@ def wheel_content(project_folder: Path, into: Path) -> set[str]:
         return {name for name in archive.namelist() if ".dist-info/" not in name}
 
 
+@pytest.mark.system
 def test_the_server_ships_its_three_packages_and_the_pytest_plugin(source: Path, tmp_path: Path) -> None:
     content = wheel_content(source, tmp_path)
     assert {name.split("/")[0] for name in content} == {"node", "consensus", "storage", "pytest_stele.py"}
@@ -109,6 +111,7 @@ def test_the_server_ships_its_three_packages_and_the_pytest_plugin(source: Path,
     assert {"node/console/templates/base.html", "node/console/assets/verify.js"} <= content
 
 
+@pytest.mark.system
 def test_the_sdk_ships_one_package(source: Path, tmp_path: Path) -> None:
     content = wheel_content(source / "sdk", tmp_path)
     assert {name.split("/")[0] for name in content} == {"stele"}

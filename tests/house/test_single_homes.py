@@ -61,6 +61,7 @@ def matches(pattern):
     }
 
 
+@pytest.mark.system
 def test_only_service_session_creates_clients_for_outside_services():
     allowed = TO_STELE | {"sdk/stele/client/transport/proxies.py": 1}
     assert [name for name, found in matches(CLIENT).items() if len(found) > allowed.get(name, 0)] == []
@@ -140,6 +141,7 @@ def test_the_search_for_read_messages(statement, is_refused):
     assert reads_message(f"finds = re.compile('a').search\ndef decide(): {statement}") == is_refused
 
 
+@pytest.mark.system
 def test_no_message_decides_control_flow():
     paths = {relative(path): path for path in repository_files(".py") if relative(path).startswith(PRODUCT)}
     sources = {name: path.read_text("utf-8") for name, path in paths.items() if name not in READ_MESSAGES}

@@ -49,6 +49,7 @@ def verdict(path, cores):
         return type(error), str(error)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("forged_at", "damaged"), [((), False), ((), True), ((7,), False), ((2, 5), False), ((4,), True)]
 )
@@ -61,6 +62,7 @@ def test_the_first_error_is_that_of_one_core(tmp_path, children, forged_at, dama
     assert len(children) == 2
 
 
+@pytest.mark.system
 def test_small_journals_start_no_process(tmp_path, children, monkeypatch):
     monkeypatch.setattr(index_workers, "BACKLOG_ENTRIES_MAX", 20_000)
     for seed in range(10):

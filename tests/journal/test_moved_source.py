@@ -30,6 +30,7 @@ from stele.rules.system import ATTACHMENTS_TABLE
 from stele.wire.journal import Departure
 from storage.check import fsck
 from storage.journal.blocks import Journal
+from tests.background_work import until_erased
 from tests.journal.test_moving import Pair, before, key_of
 from tests.node.guarded import DAY_US, now_us
 from tests.node.served import ServedNode
@@ -93,7 +94,7 @@ def test_a_move_finishes_an_erasure_that_its_pause_has_interrupted(pair, monkeyp
         before(monkeypatch, "commit", lambda: erasures.append(pair.old.erase("t", "gone", "all", reason="r")))
         pair.move(switch=unswept.undo)
     assert pair.old.erasure(erasures[0].seq).complete
-    eventually(lambda: pair.new.erasure(erasures[0].seq).complete, "the target has erased the file")
+    until_erased(pair.new, erasures[0].seq)
     assert [stored(each, gone + kept) for each in pair.nodes] == [kept, kept]
 
 

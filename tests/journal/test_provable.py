@@ -8,6 +8,8 @@ from stele.client import BulkLine, TrustPolicy
 from stele.journal import Until, VerifiedExport, export_journal, import_export
 from tests.journal import test_moving
 
+pytestmark = pytest.mark.system
+
 nodes, pair = test_moving.nodes, test_moving.pair
 TOTAL = "SELECT COUNT(*) AS n, SUM(amount) AS total FROM p WHERE account = 'a'"
 

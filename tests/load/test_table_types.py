@@ -54,6 +54,7 @@ def test_cells_get_the_declared_types(tmp_path):
         first_line(path, BOOKS, number="id")
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("row", "message"),
     [

@@ -54,6 +54,7 @@ def load(request, tmp_path, monkeypatch):
     return load
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("lines", "totals"),
     [
@@ -241,6 +242,7 @@ def test_parquet_has_only_records(tmp_path):
         first_line(parquet(tmp_path, n=[1]), skip_last_lines=1)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("is_pipe", [False, True])
 def test_the_totals_of_a_long_report_are_left_out(tmp_path, monkeypatch, is_pipe):
     draw, lines, records = random.Random(1), ["account,amount"], []

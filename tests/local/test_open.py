@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 import stele
-from node.local import preparing
 from stele.client import BlockingClient, FolderUnusable, Invalid, OutcomeUnknown, Rollback, VerificationFailed
 from storage import keys
 from storage.engine import Batch, Engine
@@ -80,12 +79,6 @@ def test_another_user_cannot_connect(books):
         os.chown(books, 65534, -1)
         with pytest.raises(FolderUnusable, match="65534"):
             stele.open(books)
-
-
-def test_a_directory_for_sockets_must_be_private(books):
-    os.chmod(os.environ["STELE_SOCKET_DIR"], 0o755)  # noqa: S103
-    with pytest.raises(FolderUnusable, match="STELE_SOCKET_DIR"):
-        stele.open(books)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to give a directory away")
@@ -175,15 +168,6 @@ def test_a_slip_creates_no_ledger(books):
         with pytest.raises(FolderUnusable):
             stele.open(path)
     assert os.listdir() == ["notes.txt"]
-
-
-@pytest.mark.parametrize("kind", ["nfs4", "cifs", "fuse.sshfs"])
-def test_a_network_file_system_is_refused(books, monkeypatch, kind):
-    device, mounts = books.parent.stat().st_dev, books.with_name(".mounts")
-    mounts.write_text(f"36 35 {os.major(device)}:{os.minor(device)} / /home rw shared:1 - {kind} a:/b rw\n")
-    monkeypatch.setattr(preparing, "_MOUNTS", mounts)
-    with pytest.raises(FolderUnusable, match="network"):
-        preparing.prepare(-1, "books", False)
 
 
 def test_a_backup_with_the_keys_restores_and_a_saved_checkpoint_shows_what_it_lacks(books):

@@ -124,6 +124,7 @@ class History:
                     self.receive(folder, user, self.send(folder, user))
 
 
+@pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     ("seed", "rounds"), [(0, 1), *(pytest.param(seed, 2, marks=pytest.mark.slow) for seed in range(1, 6))]
 )

@@ -14,6 +14,8 @@ from tests.node.served import ServedNode
 from tests.period.conftest import ANY_TIME, Calendar, Log, connect
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 EVENTS = int(os.environ.get("STELE_PERIOD_EVENTS", "100000"))
 """In each period of the slow test."""
 BATCH = 500

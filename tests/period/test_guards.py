@@ -21,6 +21,8 @@ from stele.period.verifying import proved_series, verify_periods
 from tests.node.guarded import Guarded
 from tests.period.conftest import Calendar, Log, connect
 
+pytestmark = pytest.mark.system
+
 
 def test_only_an_administrator_changes_the_list(tmp_path):
     with Guarded(tmp_path, {"access_control": True}) as node:

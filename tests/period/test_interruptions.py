@@ -16,6 +16,8 @@ from stele.period.rotation import rotate
 from tests.node.served import ServedNode
 from tests.period.conftest import ANY_TIME, Calendar, Log, connect
 
+pytestmark = pytest.mark.system
+
 
 class Killed(Exception):
     pass

@@ -17,6 +17,7 @@ from storage import limits
 from tests.waiting import eventually
 
 
+@pytest.mark.system
 def test_a_raised_retention_reaches_the_periods_that_it_covers_once(log):
     outlived, old = (log.client.ledger(log.rotate(1, keep_days=1)) for _ in range(2))
     old.create_table("added")

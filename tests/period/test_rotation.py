@@ -18,6 +18,8 @@ from stele.period.names import check_series_name, period_name
 from tests.node.guarded import Guarded
 from tests.period.conftest import ANY_TIME, Calendar, Log, connect
 
+pytestmark = pytest.mark.system
+
 
 def test_six_periods_leave_three_and_their_exports(log, tmp_path, stele):
     names = []

@@ -11,6 +11,8 @@ import pytest
 from stele.cli.offline.main import main as stele_verify
 from tests.node.guarded import Guarded
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture
 def periods(log):

@@ -22,6 +22,8 @@ from stele.verify.policy import TrustPolicy
 from tests.node.served import ServedNode
 from tests.period.conftest import connect
 
+pytestmark = pytest.mark.system
+
 
 def remove(log, name):
     log.client.create_ledger(name, deletion_protection=False)

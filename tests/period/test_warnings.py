@@ -10,6 +10,8 @@ from stele.period.deletion import Archive
 from stele.period.names import CLOSED_QUOTA_SIZE_BYTES, period_name
 from stele.period.rotation import _Rotation
 
+pytestmark = pytest.mark.system
+
 
 def warnings_of_a_run(log, **options):
     """The warnings that name a period or its export."""

@@ -100,6 +100,7 @@ async def test_python(table, work, target):
     await table.check(call, target)
 
 
+@pytest.mark.timeout(300)
 @pytest.mark.parametrize(("work", "target"), OF_BOTH_CLIENTS)
 async def test_typescript(table, installed, tmp_path, work, target):  # noqa: F811
     (tmp_path / "node_modules").symlink_to(installed / "node_modules")
@@ -165,11 +166,11 @@ def claim_of(error, *, is_atomic):
         (autocommit, writes_first),
         pytest.param(transaction, writes_first, marks=pytest.mark.slow),
         (transaction, commits),
-        (savepoint, writes_second),
-        (copy, writes_second),
+        pytest.param(savepoint, writes_second, marks=pytest.mark.extended),
+        pytest.param(copy, writes_second, marks=pytest.mark.extended),
         pytest.param(copy, commits, marks=pytest.mark.slow),
         pytest.param(copy_in_parts, writes_second, marks=pytest.mark.slow),
-        (copy_in_parts, commits),
+        pytest.param(copy_in_parts, commits, marks=pytest.mark.extended),
     ],
 )
 async def test_gateway(table, monkeypatch, work, target):
@@ -268,6 +269,7 @@ def executes(request):
     return b'"ExecuteStatement"' in request.body
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("work", "target"), [("insert", executes), ("insert_if_absent", commits)])
 async def test_qldb_driver(table, qldb_python, work, target):
     await table.ledger.create_table("t")

@@ -58,11 +58,13 @@ def _described(value: Any) -> Any:
     return type(value), kind, getattr(value, "ion_annotations", ()), repr(inner)
 
 
+@pytest.mark.system
 @given(DOCUMENTS)
 def test_every_document_survives_json(written: Written) -> None:
     assert ion_hash(from_json(to_json(written[1]))) == ion_hash(written[1])
 
 
+@pytest.mark.extended
 @given(DOCUMENTS)
 @example((f"{{a:[1.{ZEROS}, x::{{b:(y::{{}})}}]}}", read_text(f"{{a:[1.{ZEROS}, x::{{b:(y::{{}})}}]}}")))
 def test_documents_of_the_fast_decoder_survive_text_binary_and_json(written: Written) -> None:

@@ -15,6 +15,8 @@ from stele.query.values.model import MISSING, Bag
 from stele.query.values.timestamps import Timestamp
 from tests.vectors import load
 
+pytestmark = pytest.mark.system
+
 DIFFERENT = {
     # Columns of * are known only from the rows.
     "SELECT * FROM hr.employees -- T1 UNION SELECT title FROM engineering.employees -- T2",

@@ -260,6 +260,7 @@ def random_condition(rng, names, kind, depth):
     )
 
 
+@pytest.mark.system
 def test_random_declarations_are_parsed_from_their_text():
     rng = random.Random(42)
     for _ in range(300):

@@ -116,6 +116,7 @@ def answer(node, text, parameters=(), indexes=None, context=None):
     return list(found.rows(node.tables, parameters, context))
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("kind", VALUES)
 def test_indexes_change_no_row_and_no_order(kind):
     for seed in range(60):

@@ -61,6 +61,7 @@ def test_every_value_is_found_by_itself(case: dict[str, str]) -> None:
         assert run("SELECT VALUE n FROM T WHERE a IS NULL", t=documents) == [1]
 
 
+@pytest.mark.system
 @given(RANDOM)
 def test_literals_parameters_and_documents_are_returned_unchanged(written: Written) -> None:
     text, value = f"[{written[0]}]", [written[1]]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
@@ -15,6 +16,8 @@ from stele.query.execute.run import Table
 from stele.query.plan.statement import plan
 from stele.query.values.model import Value
 from tests.qldb.random_ion import SCALARS
+
+pytestmark = pytest.mark.extended
 
 ION = codec("ion")
 NAMES = ("a", "b", "VIN", "Größe")
@@ -61,6 +64,7 @@ def _table(document: Value) -> Table:
     return Table(lambda: iter([("k", document)]), lambda _: [("k", document)])
 
 
+@pytest.mark.timeout(300)
 @given(st.data())
 def test_changes_leave_all_else_as_it_was(data: st.DataObject) -> None:
     tree = Tree(fields=data.draw(st.dictionaries(st.sampled_from(NAMES), TREES, min_size=1, max_size=4)))

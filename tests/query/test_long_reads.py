@@ -196,6 +196,7 @@ IN_POSTGRES = [
 ]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("statements", "sources"),
     [
@@ -224,6 +225,7 @@ def test_shortcuts_change_no_answer_in_the_dialect_of_postgres(events, text):
     assert len(expected[0]) > 1
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", range(4))
 def test_shortcuts_change_no_answer_of_a_generated_query(tmp_path, seed):
     driver, dice = Driver(tmp_path / "store"), Random(seed)

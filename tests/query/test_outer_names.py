@@ -20,6 +20,7 @@ def rows(text, *inner, **options):
     return answer(text, documents=documents, **options)[0]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("source", SOURCES)
 @pytest.mark.parametrize(
     "condition",

@@ -110,6 +110,7 @@ def change(replica, dice):
     replica.apply(*[replica.build(each) for each in INDEXES])
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", range(4))
 def test_indexes_show_the_past_as_a_scan_does(seed, monkeypatch):
     monkeypatch.setattr("node.query.table_reader.QUERY_FIRST_PAGE_ROWS", 2)

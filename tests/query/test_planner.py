@@ -48,6 +48,7 @@ def test_an_index_finds_texts_for_a_time_of_a_subquery(statement: str) -> None:
     assert node.documents_read < 6
 
 
+@pytest.mark.system
 @settings(max_examples=100, deadline=None)
 @given(st.integers(0, 2**32).map(Random))
 def test_indexes_change_no_answer(dice: Random) -> None:
@@ -82,6 +83,7 @@ def test_indexes_change_no_answer(dice: Random) -> None:
     assert len(found) == len(expected[first:last]), text
 
 
+@pytest.mark.system
 def test_an_index_has_the_answers_of_each_condition() -> None:
     """Numbers, booleans and texts that look like them are in one field."""
     values = [*random_queries.VALUES, *random_queries.RARE, "1", "2.0", "true", "2026-06-30"]
@@ -137,6 +139,7 @@ def outcome(changed: Callable[[], Iterable[Change]]) -> list[Any] | None:
         return None
 
 
+@pytest.mark.system
 @settings(max_examples=100, deadline=None)
 @given(st.integers(0, 2**32).map(Random))
 def test_indexes_change_no_statement(dice: Random) -> None:
@@ -149,6 +152,7 @@ def test_indexes_change_no_statement(dice: Random) -> None:
     assert found == outcome(lambda: naive.changed(text, tables, parameters)), text
 
 
+@pytest.mark.system
 @settings(max_examples=100, deadline=None)
 @given(st.integers(0, 2**32).map(Random))
 def test_indexes_change_no_inserted_document(dice: Random) -> None:

@@ -36,6 +36,7 @@ def same(left: Any, right: Any) -> bool:
     return left is not None and type(left) is type(right) and left == right
 
 
+@pytest.mark.system
 @given(TABLE, TABLE)
 def test_joins_are_what_nested_loops_find(a: list[dict[str, Any]], b: list[dict[str, Any]]) -> None:
     tables = {"a": a, "b": b}
@@ -90,6 +91,7 @@ def test_a_set_operation_is_ordered_by_its_columns_before_variables_around_it() 
     assert rows(f"SELECT VALUE ({query}) FROM t AS n", tables) == [7, 7]  # noqa: S608
 
 
+@pytest.mark.system
 def test_a_value_is_looked_up_among_many_and_not_compared_with_each() -> None:
     """It would take minutes."""
     tables = {"t": [{"x": n} for n in range(20_000)]}
@@ -205,6 +207,7 @@ def test_a_key_is_looked_up_where_its_name_belongs() -> None:
         rows("SELECT a, b FROM a BY id, b BY id WHERE id = 'l'", tables)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(("operator", "count"), [("OR", 1), ("AND", 0)])
 def test_chains_of_conditions_may_be_long(operator: str, count: int) -> None:
     statement = f" {operator} ".join(["SELECT VALUE x FROM t WHERE x = 0", *["x = 1999"] * 2_000])
@@ -282,6 +285,7 @@ def test_literals_and_comments_can_be_left_out() -> None:
         assert without_literals(found) == found
 
 
+@pytest.mark.system
 def test_no_text_does_worse_than_an_error() -> None:
     dice = random.Random(7)
     tables = {"t": [{"x": 1, "y": "a"}, {"x": None}, {}], "x": 3}

@@ -27,6 +27,7 @@ def created(text, is_postgres=True):
     return Table(table.table, ready, declaration=table.declaration, write_once=table.write_once)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("is_postgres", [False, True])
 @pytest.mark.parametrize("count", [100, pytest.param(1500, marks=pytest.mark.slow)])
 def test_repeated_definitions_change_nothing_and_never_warn(is_postgres, count):

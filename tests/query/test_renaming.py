@@ -7,6 +7,8 @@ import pytest
 from stele.client import BlockingClient, Invalid
 from tests.node.served import ServedNode
 
+pytestmark = pytest.mark.system
+
 STATEMENTS = re.compile(r"(ALTER TABLE|(CREATE|DROP) [A-Z ]*INDEX|UPDATE [^;,]+ SET) .*")
 """The SQL at the end of a message, whatever text precedes it."""
 TABLES = [

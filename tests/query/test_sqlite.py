@@ -8,6 +8,7 @@ from contextlib import suppress
 from random import Random
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -15,6 +16,8 @@ from stele.query.errors import QueryError
 from stele.query.plan.statement import plan
 from stele.query.syntax.schema import Index
 from tests.query.indexed import Indexed
+
+pytestmark = pytest.mark.system
 
 COLUMNS = {"a": ("x", "y"), "b": ("x", "z"), "c": ("y", "z")}
 VALUES = (None, -1, 0, 1, 2, 3, 4)

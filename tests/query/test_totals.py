@@ -165,6 +165,7 @@ def random_table(dice, codec_name="json"):
 SEEDS = [10, pytest.param(300, marks=pytest.mark.slow)]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seeds", SEEDS)
 @pytest.mark.parametrize(("codec_name", "strict"), [("json", False), ("json", True), ("ion", False)])
 def test_totals_equal_those_of_a_scan(codec_name, strict, seeds):
@@ -190,6 +191,7 @@ def test_totals_equal_those_of_a_scan(codec_name, strict, seeds):
     assert unread > 3 * seeds
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seeds", SEEDS)
 @pytest.mark.parametrize(("codec_name", "strict"), [("json", False), ("json", True), ("ion", False)])
 def test_subtotals_equal_those_of_a_scan(codec_name, strict, seeds):
@@ -222,6 +224,7 @@ def in_any_order(answer):
     return sorted(map(repr, rows)), warnings
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seeds", SEEDS)
 def test_pages_equal_those_of_a_scan_and_take_one_request(seeds):
     limited = 0

@@ -11,6 +11,7 @@ from typing import Any
 from unittest.mock import patch
 
 import msgspec
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
@@ -35,6 +36,8 @@ from storage.outcomes import Committed
 from storage.view import View
 from tests.query import naive, random_queries
 from tests.storage.index.replica import LEDGER, Replica
+
+pytestmark = pytest.mark.system
 
 Documents = dict[str, Any]
 

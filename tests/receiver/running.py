@@ -2,12 +2,12 @@
 
 import secrets
 import subprocess
-import sys
 from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
 from stele.client import BlockingClient, BlockingLedger
+from tests.forks import stele_command
 from tests.ports import free_port
 from tests.waiting import eventually
 
@@ -26,7 +26,7 @@ class RunningReceiver:
 @contextmanager
 def running_receiver(cluster, folder, *options):
     name, port, log = f"logs{secrets.token_hex(4)}", free_port(), folder / "receiver.log"
-    command = [sys.executable, "-m", "stele.cli", "gateway", "logs", name, *options]
+    command = [*stele_command(), "gateway", "logs", name, *options]
     command += ["--listen", f"127.0.0.1:{port}", "--endpoints", ",".join(cluster.endpoints)]
     with BlockingClient(cluster.endpoints, token=cluster.token) as admin, log.open("wb") as output:
         admin.create_ledger(name)

@@ -213,6 +213,7 @@ def as_json(request):
     return json.dumps(fields, indent=random.choice([None, 1])).encode()
 
 
+@pytest.mark.system
 @ROUNDS
 def test_otlp_records_can_be_recovered(rounds):
     for _ in range(rounds):
@@ -317,6 +318,7 @@ def test_an_undecodable_otlp_record_is_kept_as_a_request_of_its_own():
         assert stored(record)["time"] == TIME[:-1] + "000Z"
 
 
+@pytest.mark.system
 def test_limits_refuse_a_request_before_its_first_record(monkeypatch):
     amplified = request_with(100)[0]
     amplified.resource_logs[0].schema_url = "x" * (1 << 20)

@@ -14,7 +14,7 @@ from tests.drivers.programs import node_script, run
 from tests.kubernetes import control_plane
 from tests.receiver.running import running_receiver
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
 
 AUDIT_POLICY = """
 apiVersion: audit.k8s.io/v1
@@ -76,6 +76,7 @@ def test_the_audit_webhook_stores_the_events_of_the_audit_log_file(cluster, tmp_
     assert all(key.startswith(event["stageTimestamp"].removesuffix("Z")) for key, event in stored.items())
 
 
+@pytest.mark.extended
 def test_a_burst_from_winston_is_stored_call_by_call(cluster, tmp_path):
     calls, command = 1000, node_script("with_winston.mjs", tmp_path)
     with running_receiver(cluster, tmp_path) as receiver:

@@ -4,7 +4,6 @@ import json
 import os
 import shutil
 import subprocess
-import sys
 import threading
 from collections import Counter
 from contextlib import ExitStack, contextmanager
@@ -21,6 +20,7 @@ from stele.client import BlockingClient, TrustPolicy
 from stele.period.names import periods_among
 from stele.period.rotation import rotate
 from tests.cluster.members import Members
+from tests.forks import stele_command
 from tests.ports import free_port
 from tests.required import lacking
 from tests.waiting import eventually
@@ -46,7 +46,7 @@ class Receiver:
         self.start()
 
     def start(self):
-        command = [sys.executable, "-m", "stele.cli", "gateway", "logs", SERIES, "--series"]
+        command = [*stele_command(), "gateway", "logs", SERIES, "--series"]
         command += ["--id-field", "id", "--listen", f"127.0.0.1:{self.port}", "--endpoints", self._endpoints]
         with self._log.open("wb") as log:
             self._process = subprocess.Popen(command, stderr=log)

@@ -8,8 +8,9 @@ from contextlib import contextmanager
 import pytest
 
 from stele.client import Client
+from tests.forks import environment_of
 from tests.receiver.test_process import post
-from tests.releases import V0_4, environment_of, tree_of
+from tests.releases import V0_4, tree_of
 
 pytestmark = pytest.mark.system
 

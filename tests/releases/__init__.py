@@ -1,25 +1,26 @@
 """The releases: what they wrote (data/, made by record.py), and their code."""
 
 import io
-import os
 import subprocess
 import sys
 import tarfile
-from functools import cache
+from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from tests.forks import STELE, STELED, environment_of, template_of
 from tests.house.tree import ROOT
 from tests.required import lacking
 
-RELEASES = ("573f9a10", "25dc6615", "4deb6e8f", "23afcceb", "c7659dbe")
-FIRST, V0_2, V0_3, V0_4 = RELEASES[0], RELEASES[2], RELEASES[3], RELEASES[4]
+RELEASES = ("573f9a10", "25dc6615", "4deb6e8f", "23afcceb", "c7659dbe", "c12fb0a5")
+FIRST, _, V0_2, V0_3, V0_4, V0_5 = RELEASES
 PREVIOUS = RELEASES[-1]
 ROLLING = RELEASES[1:]
 """The releases whose nodes can share a cluster with today's."""
 DATA = Path(__file__).with_name("data")
 
-_trees = TemporaryDirectory(prefix="stele-releases-")
+TREES = ROOT / "var" / "releases"
+"""All processes and runs share the trees, so that each module is compiled once."""
 
 
 def unpack(name, folder):
@@ -29,15 +30,20 @@ def unpack(name, folder):
     return folder
 
 
-@cache
 def tree_of(commit):
     """A folder with the code of a commit. Without the history, the test is skipped or fails."""
+    tree = TREES / commit
+    if tree.exists():
+        return tree
     found = subprocess.run(["git", "-C", ROOT, "archive", commit], capture_output=True, check=False)
     if found.returncode:
         lacking(f"this clone lacks commit {commit}: run git fetch --unshallow")
-    tree = Path(_trees.name, commit)
-    with tarfile.open(fileobj=io.BytesIO(found.stdout)) as archive:
-        _extract(archive, tree)
+    TREES.mkdir(parents=True, exist_ok=True)
+    with TemporaryDirectory(dir=TREES) as folder, tarfile.open(fileobj=io.BytesIO(found.stdout)) as archive:
+        _extract(archive, Path(folder, commit))
+        with suppress(OSError):  # Another process was faster.
+            Path(folder, commit).rename(tree)
+    assert tree.is_dir()
     return tree
 
 
@@ -46,14 +52,17 @@ def _extract(archive, folder):
     archive.extractall(folder)  # noqa: S202
 
 
-def environment_of(tree):
-    """The environment of a Python process that runs the code in `tree`; None is this checkout."""
-    return None if tree is None else {**os.environ, "PYTHONPATH": f"{tree}:{tree / 'sdk'}"}
+def python_command(tree, *arguments):
+    """The command for Python with these arguments. `-m` forks `stele` and `steled`."""
+    arguments = [*map(str, arguments)]
+    if arguments[:2] in (["-m", STELE], ["-m", STELED]) and tree != TREES / FIRST:
+        return [*template_of(arguments[1], tree).command(arguments[1]), *arguments[2:]]
+    return [sys.executable, "-P", *arguments]
 
 
 def python(tree, *arguments, text=""):
     """Run Python with the code in `tree`, and return its output."""
-    command = [sys.executable, "-P", *map(str, arguments)]
+    command = python_command(tree, *arguments)
     done = subprocess.run(
         command, input=text, env=environment_of(tree), capture_output=True, text=True, check=False
     )

@@ -17,8 +17,8 @@ from pathlib import Path
 import psycopg
 
 from chaos.lab.access import TOKEN
+from tests.forks import environment_of
 from tests.ports import free_port
-from tests.releases import environment_of
 from tests.releases.writing import wait_for_more
 from tests.waiting import HANG_S, eventually
 

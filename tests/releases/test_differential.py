@@ -1,9 +1,11 @@
 """Generated statements have the outcomes of each release since 0.2.0, except as docs/releases says."""
 
+from functools import cache
+
 import pytest
 
 from tests.house.tree import ROOT
-from tests.releases import V0_2, V0_3
+from tests.releases import PREVIOUS, V0_2, V0_3
 from tests.releases.differential import aspects
 from tests.releases.differential.comparison import differences
 from tests.releases.differential.engines import outcomes_of, script_of
@@ -27,25 +29,31 @@ REGRESSIONS = {
 def between(tmp_path_factory):
     """The differences between two engines."""
     scripts, scratch = [*map(script_of, SEEDS)], tmp_path_factory.mktemp("engines")
-    outcomes = {each: outcomes_of(each, scripts, scratch) for each in (*EXPLAINING, None)}
-    return lambda old, new: differences(scripts, outcomes[old], outcomes[new])
+    outcomes = cache(lambda release: outcomes_of(release, scripts, scratch))
+    return lambda old, new: differences(scripts, outcomes(old), outcomes(new))
 
 
+@pytest.mark.timeout(300)
 @pytest.mark.system
-@pytest.mark.parametrize("release", EXPLAINING)
+@pytest.mark.parametrize(
+    "release",
+    [PREVIOUS, *(pytest.param(each, marks=pytest.mark.extended) for each in EXPLAINING if each != PREVIOUS)],
+)
 def test_each_difference_from_a_release_has_an_entry(between, release):
     lacking = [each for each in between(release, None) if each.unexplained(EXPLAINING[release])]
     assert not lacking, "\n".join(map(str, lacking[:5]))
 
 
-@pytest.mark.system
+@pytest.mark.timeout(300)
+@pytest.mark.extended
 @pytest.mark.parametrize("regression", REGRESSIONS)
 def test_the_regressions_between_the_releases_are_found(between, regression):
     traits, aspect = REGRESSIONS[regression]
     assert any(traits <= {*each.statement.traits} and aspect in each.aspects for each in between(V0_2, V0_3))
 
 
-@pytest.mark.system
+@pytest.mark.timeout(300)
+@pytest.mark.extended
 def test_a_difference_without_an_entry_is_reported(between):
     assert {aspects.FAILS, aspects.VALUES} <= {
         a for each in between(V0_2, V0_3) for a in each.unexplained(FROM_0_2)

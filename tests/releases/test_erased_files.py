@@ -10,9 +10,9 @@ from stele.cli.connection import Session
 from stele.cli.uncertain_files import list_uncertain
 from stele.client import BlockingClient, Gone, TrustPolicy
 from stele.format.attachment import CHUNK_SIZE_BYTES
+from tests.background_work import until_erased
 from tests.releases import python, tree_of
 from tests.releases.test_upgrade import cluster_of
-from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
 
@@ -34,7 +34,7 @@ with BlockingClient(sys.argv[1], trust=TrustPolicy.on_first_use()) as client:
 
 def erase_correction(ledger, key):
     seq = ledger.erase("t", key, [2], reason="r").seq
-    eventually(lambda: ledger.erasure(seq).complete, "the file is erased")
+    until_erased(ledger, seq)
 
 
 def uncertain(url, ledger, capsys):
@@ -92,7 +92,7 @@ def test_an_upgrade_heals_a_moved_source_and_brings_back_no_superseded_file(tmp_
                 del members.trees[node_id]
                 members.start(node_id)
                 members.until_whole()
-            eventually(lambda: moved.erasure(seq).complete, "the source erases the file, without any write")
+            until_erased(moved, seq)
             assert (files_with(tmp_path, gone), bool(files_with(tmp_path, kept))) == ([], True)
             assert moved.info().departure.size == size
 

@@ -28,6 +28,7 @@ from stele.common.files import write_private
 from storage.check import fsck
 from tests import commands, postgres_server
 from tests.cluster.members import Members
+from tests.forks import environment_of
 from tests.hardware.softhsm import MODULE, SoftHsm
 from tests.node.provider import Provider
 from tests.node.qldb import driver
@@ -36,7 +37,7 @@ from tests.node.qldb.journals import SETTINGS, use_account
 from tests.node.trust.test_timestamping import Authority
 from tests.ports import free_port
 from tests.qldb.export.synthetic import write_sample
-from tests.releases import V0_2, V0_3, V0_4, environment_of, outside, python, services, tree_of
+from tests.releases import V0_2, V0_3, V0_4, V0_5, outside, python, services, tree_of
 from tests.releases.record import PROGRAMS
 from tests.releases.services import MIRROR, PAYMENTS
 from tests.releases.writing import stored_writes, writing
@@ -49,7 +50,7 @@ pytestmark = pytest.mark.slow
 STANDBY = "n4"
 DAY_S = 86_400
 LOGS, ARCHIVE = "logs", "archive"
-"""Two series. This checkout ends the first period of LOGS, and 0.4.0 that of ARCHIVE."""
+"""Two series. This checkout ends the first period of LOGS, and the release that of ARCHIVE."""
 SEATS = 3_000
 """More rows than one transaction can change."""
 NOT_FOUND, CONFLICT, KEPT = 3, 4, 8
@@ -217,7 +218,7 @@ def members(release, tmp_path, monkeypatch, aws):
         stack.enter_context(other.running())
         stack.enter_context(members.running())
         features(release, "past")
-        if release == V0_4:
+        if release in (V0_4, V0_5):
             for series in (LOGS, ARCHIVE):
                 run(release, "stele.cli", f"period rotate {series} --by day --keep-days 30")
         members.stop_everything()
@@ -549,16 +550,16 @@ def add_schema_file(number):
 
 
 def check_receipt_of_changes(release):
-    """The offline verifiers of both versions accept a receipt of this release."""
+    """The offline verifiers of each version accept a receipt of this release."""
     changes = "SELECT key, operation FROM changes() WHERE table_name = 'moves'"
     options = "changes.receipt --policy policy"
     run(release, "stele.cli", f'receipt query {PAYMENTS} "{changes}" --cosigned -o {options}')
-    for tree in (tree_of(V0_4), None):
+    for tree in (tree_of(V0_4), tree_of(V0_5), None):
         python(tree, "-c", "from stele.cli.offline.main import console; console()", *options.split())
 
 
 @pytest.mark.timeout(2400)
-@pytest.mark.parametrize("release", [V0_4])
+@pytest.mark.parametrize("release", [V0_4, V0_5])
 def test_every_feature_moves_forward_back_and_forward_under_writes(release, members, aws, destinations):
     with services_in_use(members, aws, destinations) as (move, payer), connect() as client:
         load_seats(payer)

@@ -2,9 +2,13 @@
 
 from dataclasses import replace
 
+import pytest
+
 from stele.verify import TrustPolicy
 from tests.releases import V0_3, python, tree_of
 from tests.verify.former_keys import line, policy
+
+pytestmark = pytest.mark.system
 
 READ = (
     "import sys; from stele.client import TrustPolicy; print(TrustPolicy.parse(sys.stdin.read()).offline())"

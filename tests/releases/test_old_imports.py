@@ -56,6 +56,7 @@ def modules_in(tree):
     return found
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("release", RELEASES)
 def test_the_modules_of_a_release_import_with_their_names(release):
     existing = set().union(*modules_in(ROOT).values())
@@ -102,6 +103,7 @@ def test_a_moved_name_is_found_and_warns_its_user(old, new):
         import_module(f"{module}_misspelt")
 
 
+@pytest.mark.system
 def test_only_an_old_import_loads_the_table():
     program = """
 import pkgutil, sys, warnings

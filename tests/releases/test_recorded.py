@@ -21,6 +21,7 @@ def old(request, tmp_path, monkeypatch):
     return unpack(request.param, tmp_path)
 
 
+@pytest.mark.system
 def test_receipts_and_exports_verify(old):
     for what in (
         ["--file", old / "export.ndjson"],
@@ -39,6 +40,7 @@ def test_offline_verifiers_take_the_policy_of_a_client(old):
         verify_receipt(receipt, text)
 
 
+@pytest.mark.system
 def test_stores_open(old):
     for node_id in ("n0", "n1", "n2"):
         with closing(Store.open(old / node_id)) as store:

@@ -51,6 +51,7 @@ def breaks(listing, exempt=()):
         yield from (f"{name} requires {each[1:]}" for each in sorted(new - old) if each.startswith("!"))
 
 
+@pytest.mark.system
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 @pytest.mark.parametrize("release", RELEASES)
 def test_the_surface_of_a_release_remains(release):

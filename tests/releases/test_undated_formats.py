@@ -37,6 +37,7 @@ def caught_up(folder, name):
     return found
 
 
+@pytest.mark.system
 def test_a_node_that_was_behind_makes_the_same_blocks(old):
     assert caught_up(old, "half") == caught_up(old, "whole")
 

@@ -12,9 +12,11 @@ import pytest
 from node.demo import sample
 from stele.client import BlockingClient, Conflict, Put, TrustPolicy
 from storage.check import fsck
+from tests.background_work import until_built
 from tests.cluster.cluster import Cluster
 from tests.cluster.members import LEDGER, Members
-from tests.releases import FIRST, RELEASES, ROLLING, V0_2, V0_3, V0_4, environment_of, python, tree_of
+from tests.forks import environment_of
+from tests.releases import FIRST, PREVIOUS, RELEASES, ROLLING, V0_2, V0_3, V0_4, python, tree_of
 from tests.releases.record import PROGRAMS
 from tests.releases.writing import stored_writes, writing
 from tests.waiting import eventually
@@ -41,7 +43,15 @@ def cluster_of(release, folder):
     return members.running()
 
 
-@pytest.mark.parametrize(("client", "nodes"), [(FIRST, FIRST), *((None, each) for each in (*RELEASES, None))])
+@pytest.mark.parametrize(
+    ("client", "nodes"),
+    [
+        (None, None),
+        (None, PREVIOUS),
+        *(pytest.param(None, each, marks=pytest.mark.extended) for each in RELEASES[:-1]),
+        pytest.param(FIRST, FIRST, marks=pytest.mark.extended),
+    ],
+)
 def test_a_program_of_the_first_release_works(client, nodes, tmp_path):
     with cluster_of(nodes, tmp_path) as members:
         python(
@@ -71,7 +81,7 @@ def test_released_clients_verify_declared_and_restored_tables(tmp_path):
             )
         for statement in (SERIAL, NUMBERED, NUMBERED):
             assert in_postgres_dialect(url, statement).get("tag")
-        for tree in (tree_of(V0_3), tree_of(V0_4), None):
+        for tree in (*map(tree_of, (V0_3, V0_4, PREVIOUS)), None):
             python(tree, *stele, "verify", LEDGER, "--policy", policy, *where)
 
 
@@ -117,7 +127,7 @@ def prove_balance(urls, policy):
         ledger = client.ledger(LEDGER)
         ledger.declare_table("postings", ["account STRING", "amount DECIMAL(12, 2)"])
         ledger.query(PROVABLE)
-        eventually(lambda: ledger.index("postings", "by_account").state == "ready", "the index is built")
+        until_built(ledger, "postings")
         amounts = [Decimal(each["amount"]) for each in POSTINGS.values() if each["account"] == "a1"]
         for selected, expected in (("SUM(amount)", [sum(amounts)]), ("amount", amounts)):
             statement = f"SELECT VALUE {selected} FROM postings WHERE account = ?"  # noqa: S608
@@ -133,9 +143,14 @@ def all_at_once(members):
     yield
 
 
+@pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     ("release", "client", "upgrade"),
-    [*((each, each, one_by_one) for each in ROLLING), (FIRST, None, all_at_once)],
+    [
+        *((each, each, one_by_one) for each in (ROLLING[0], PREVIOUS)),
+        *(pytest.param(each, each, one_by_one, marks=pytest.mark.extended) for each in ROLLING[1:-1]),
+        pytest.param(FIRST, None, all_at_once, marks=pytest.mark.extended),
+    ],
 )
 def test_an_upgrade_under_writes_loses_and_doubles_nothing(release, client, upgrade, tmp_path):
     policy = tmp_path / "policy"
@@ -161,6 +176,7 @@ def test_an_upgrade_under_writes_loses_and_doubles_nothing(release, client, upgr
         assert fsck.check(tmp_path / node_id).findings == []
 
 
+@pytest.mark.extended
 def test_a_demo_of_the_first_release_continues(tmp_path):
     demo = Cluster(tmp_path, 1)
     command = [sys.executable, "-m", "node.main", "demo", "--nodes=1", f"--port={demo.port}"]

@@ -5,7 +5,7 @@ import subprocess
 import sys
 from contextlib import contextmanager
 
-from tests.releases import environment_of
+from tests.forks import environment_of
 from tests.releases.record import PROGRAMS
 from tests.waiting import eventually
 

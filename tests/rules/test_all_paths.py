@@ -335,6 +335,7 @@ def check_import_and_verifier(folder, source, *, is_valid):
     return chain
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("case", CASES)
 def test_all_paths_agree(tmp_path, case):
     steps, act, reason = CASES[case]
@@ -354,6 +355,7 @@ def check_snapshot_and_apply(honest, lax, act, reason):
     assert getattr(act(honest), "reason", None) == reason
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("steps", "act"),
     [

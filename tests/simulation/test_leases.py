@@ -5,11 +5,15 @@ from __future__ import annotations
 import random
 from dataclasses import replace
 
+import pytest
+
 from chaos.simulation.faults import CLOCK_DRIFT_PPM, CLOCK_RATES
 from chaos.simulation.world import World
 from consensus.config import ReadLease
 from tests.consensus.cores import Outcome
 from tests.simulation.test_returns import MILD
+
+pytestmark = pytest.mark.system
 
 SEEDS = 30
 ALONE = "n0"

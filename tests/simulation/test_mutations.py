@@ -42,6 +42,8 @@ def test_the_canary_is_seen(
     assert summary.violating is not None, "PySyncObj's own handlers kept every promise"
 
 
+@pytest.mark.extended
+@pytest.mark.timeout(300)
 @pytest.mark.parametrize("mutation", MUTATIONS, ids=lambda each: each.rule)
 def test_a_broken_rule_is_found(mutation: Mutation, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     mutation.patch(monkeypatch)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import random
 from dataclasses import replace
 
+import pytest
+
 from chaos.simulation.faults import SmallLimits
 from chaos.simulation.workload import Workload
 from chaos.simulation.world import World
@@ -13,6 +15,8 @@ from consensus.membership import Member
 from storage.commands import encode_group
 from tests.consensus.cores import Outcome
 from tests.simulation.test_returns import MILD
+
+pytestmark = pytest.mark.system
 
 RATE_BYTES_S = 9_000
 REQUESTS = 150

@@ -12,6 +12,8 @@ from chaos.simulation.world import World
 from consensus.config import Timing
 from consensus.raft.election import Election
 
+pytestmark = pytest.mark.system
+
 SEEDS = 10
 TIMING = Timing(heartbeat_s=0.05, election_s_min=0.3, election_s_max=0.6, leader_fallback_s=0.6, tick_s=0.02)
 MILD = replace(

@@ -25,6 +25,7 @@ SEEDS_SLOW = range(20, 3_000)
 HASH = "import sys; from tests.simulation.test_simulation import *; print(transcript_hash(int(sys.argv[1])))"
 
 
+@pytest.mark.timeout(300)
 def test_every_promise_is_kept() -> None:
     summary = run(SEEDS, "mixed")
     assert summary.violating is None, summary.violating

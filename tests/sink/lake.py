@@ -1,14 +1,11 @@
 """Run the commands for Delta Lake, and read their tables as other programs do."""
 
-import subprocess
-import sys
-from contextlib import contextmanager
-
 import pyarrow as pa
 import pyarrow.parquet as pq
 from deltalake import DeltaTable, QueryBuilder
 
 from tests.commands import stele
+from tests.forks import running_stele
 
 
 def sink(ledger, lake, *options, code=0):
@@ -41,11 +38,6 @@ def files_with(lake, text):
     return [each for each in lake.rglob("*") if each.is_file() and holds(each.read_bytes(), text)]
 
 
-@contextmanager
 def running(*arguments):
     """A process of `stele sink`, which is killed at the end."""
-    with subprocess.Popen([sys.executable, "-m", "stele.cli", "sink", *map(str, arguments)]) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
+    return running_stele("sink", *arguments)

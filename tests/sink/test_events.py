@@ -124,6 +124,7 @@ def test_bad_settings_are_refused_before_anything_is_sent(receiver, tmp_path, mo
     assert not receiver.attempts
 
 
+@pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     "down_s", [pytest.param(1, marks=pytest.mark.system), pytest.param(60, marks=pytest.mark.slow)]
 )

@@ -17,6 +17,7 @@ def unreserved(monkeypatch):
     monkeypatch.setattr("storage.apply.catalogue.check_not_reserved", lambda name: None)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("name", ["_stele_contexts", "_stele_attachments", "_index_roots"])
 def test_it_is_copied_and_erased(books, tmp_path, name):
     lake = tmp_path / "lake"

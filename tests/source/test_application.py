@@ -17,6 +17,8 @@ from tests.postgres_server import postgres, postgres_server
 from tests.source.mirrors import mirror, node
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture
 def standby_names(postgres):

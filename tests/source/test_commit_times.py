@@ -2,9 +2,13 @@
 
 from datetime import UTC, datetime
 
+import pytest
+
 from tests.commands import stele
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
 from tests.source.mirrors import mirror, node  # noqa: F401
+
+pytestmark = pytest.mark.system
 
 CLAIM = """SELECT pg_logical_emit_message(true, 'stele', '{"user": "ada"}');"""
 

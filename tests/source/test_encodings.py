@@ -16,6 +16,8 @@ from tests.commands import stele
 from tests.node.served import ServedNode
 from tests.postgres_server import postgres_server  # noqa: F401
 
+pytestmark = pytest.mark.system
+
 # The numbers up to that of KOI8U are those of server encodings.
 ENCODINGS = """
 SELECT pg_encoding_to_char(n), pg_encoding_max_length(n)

@@ -12,6 +12,8 @@ from tests.commands import stele
 from tests.node.served import ServedNode
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
 
+pytestmark = pytest.mark.system
+
 _numbers = itertools.count()
 
 

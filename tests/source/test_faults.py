@@ -284,6 +284,7 @@ async def play(scene, faults):
     print(f"PostgreSQL {scene.server.version}: {dict(scene.revisions)}, {dict(scene.faults)}")
 
 
+@pytest.mark.timeout(300)
 @pytest.mark.slow
 @pytest.mark.faults
 async def test_histories_survive_kills_and_a_crash_of_postgres(tmp_path):

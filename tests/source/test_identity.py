@@ -7,6 +7,8 @@ import pytest
 from tests.postgres_server import postgres, postgres_server
 from tests.source.mirrors import mirror, node
 
+pytestmark = pytest.mark.system
+
 SECRET = "4111-secret"
 PARTITIONED = f"""
 CREATE TABLE p (id int PRIMARY KEY, card text, note text) PARTITION BY RANGE (id);

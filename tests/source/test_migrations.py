@@ -11,6 +11,7 @@ def check(seeds):
         pytest.fail("\n".join(failures), pytrace=False)
 
 
+@pytest.mark.timeout(300)
 @pytest.mark.system
 def test_a_few_seeds():
     check(range(4))

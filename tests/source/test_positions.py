@@ -4,7 +4,6 @@
 
 import shutil
 import subprocess
-import sys
 from contextlib import contextmanager
 
 import pytest
@@ -12,6 +11,7 @@ import pytest
 from stele.cli.exits import Exit
 from stele.client import BlockingClient
 from tests.commands import stele
+from tests.forks import running_stele
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
 from tests.waiting import eventually
 
@@ -34,14 +34,8 @@ def catch_up(ledger, postgres):
     return stele("source", "postgres", ledger.name, postgres.dsn, "--table", "t", "--once").code
 
 
-@contextmanager
 def running_source(ledger, postgres):
-    command = [sys.executable, "-m", "stele.cli", "source", "postgres", ledger.name, postgres.dsn]
-    with subprocess.Popen(command) as source:
-        try:
-            yield source
-        finally:
-            source.kill()
+    return running_stele("source", "postgres", ledger.name, postgres.dsn)
 
 
 def values(ledger, key):

@@ -91,6 +91,7 @@ def agree(query, found, expected):
     return (found.names, arranged(found.rows)) == (expected.names, arranged(expected.rows))
 
 
+@pytest.mark.timeout(300)
 def test_generated_queries_give_postgresqls_answer_or_an_error(mirror):
     chance = random.Random(QUERIES)
     mirror.database.sql(typed_queries.TYPES)

@@ -9,6 +9,8 @@ from stele.source.snapshots import Snapshot
 from tests.postgres_server import postgres, postgres_server
 from tests.source.mirrors import LARGE, mirror, node
 
+pytestmark = pytest.mark.system
+
 HIDDEN = "UPDATE t SET v = 666 WHERE id = 1"
 RICH = """
 CREATE TYPE mood AS ENUM ('low'); CREATE TYPE pair AS (a int, m mood);

@@ -2,7 +2,6 @@
 
 import subprocess
 import sys
-import time
 
 import pytest
 
@@ -10,6 +9,7 @@ from stele.cli.exits import Exit
 from stele.cli.main import run
 from stele.client import BlockingClient
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
 
@@ -178,13 +178,6 @@ def test_loses_nothing_while_the_ledger_refuses(pair):
     pair.ledger.query("ALTER TABLE t DROP CONSTRAINT short")
     pair.follow()
     assert [each.data["v"] for each in pair.history("1")] == ["a", "long"]
-
-
-def eventually(holds):
-    deadline_s = time.monotonic() + 60
-    while not holds():
-        assert time.monotonic() < deadline_s
-        time.sleep(0.05)
 
 
 def test_a_running_source_reconciles_on_request_and_unpublishes_a_table_without_key(pair):

@@ -12,7 +12,7 @@ from stele.client.queries.postgres import Statement
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
 from tests.source.mirrors import mirror, node  # noqa: F401
 
-pytestmark = pytest.mark.filterwarnings("ignore::stele.client.QueryWarning")
+pytestmark = [pytest.mark.system, pytest.mark.filterwarnings("ignore::stele.client.QueryWarning")]
 
 
 def now():

@@ -22,6 +22,8 @@ from stele.source.values import TYPE_MAP
 from tests.node.served import ServedNode
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
 
+pytestmark = pytest.mark.system
+
 TIMES = ["infinity", "-infinity", "4713-01-01 BC", "0001-12-31 BC", "0001-01-01", "9999-12-31", "10000-01-01"]
 MOMENTS = [*TIMES, "294276-12-31 23:59:59.999999+00", "2026-03-29 09:00:00.12+02", "1800-01-01 00:00:00"]
 FLOATS = ["NaN", "Infinity", "-Infinity", "-0", "0", "0.1", "1e-5", "1.5e-6", "1e15", "1e16", "1e21", "1e23"]

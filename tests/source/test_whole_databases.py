@@ -7,6 +7,8 @@ import pytest
 from tests.postgres_server import postgres, postgres_server
 from tests.source.mirrors import mirror, node
 
+pytestmark = pytest.mark.system
+
 
 def statements(text):
     """The SQL that a command has printed for the administrator."""

@@ -9,6 +9,8 @@ import sqlalchemy as sa
 
 from node import limits
 
+pytestmark = pytest.mark.system
+
 METADATA = sa.MetaData()
 T = sa.Table(
     "order",

@@ -59,6 +59,7 @@ def typed(result):
     return [[(each, type(each)) for each in row] for row in rows]
 
 
+@pytest.mark.system
 def test_values_have_the_classes_of_sqlite(ours, subtests):
     statements = [
         *[sa.select(each).select_from(T).order_by(N) for each in VALUES],

@@ -37,6 +37,7 @@ def classes_of(error, module):
     return {name for name in CLASSES if isinstance(error, getattr(module, name))}
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("isolation", ["SERIALIZABLE", "AUTOCOMMIT"])
 def test_errors_have_their_classes_and_invite_no_retry(engine, books, isolation, subtests):
     books.query("CREATE UNIQUE INDEX by_account ON postings (account)")

@@ -27,6 +27,7 @@ def stored(books):
     return sorted(each.data["n"] for each in books.scan("notes"))
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     "fail",
     [

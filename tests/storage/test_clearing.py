@@ -25,6 +25,8 @@ from tests.storage.apply.test_erasure import erase
 from tests.storage.driver import LEDGER, Driver, committed
 from tests.storage.snapshot.test_erasure_snapshot import complete, install, made
 
+pytestmark = pytest.mark.system
+
 FIELDS = (Field("STRING", "plain"), Field("STRING", "unique"), Field("STRING", "proved"))
 CONTROL = "control"
 Document = dict[str, str]

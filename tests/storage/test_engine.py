@@ -99,6 +99,7 @@ def test_a_flipped_record_type_is_refused(killed: Path, pattern: str, is_first: 
         Engine(killed)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("pattern", ["*.log", "MANIFEST-*"])
 @pytest.mark.parametrize("record", [0, -2, -1])
 def test_a_flipped_record_length_is_not_taken_for_a_torn_end(killed: Path, pattern: str, record: int) -> None:
@@ -284,6 +285,7 @@ def test_the_compactions_of_distant_ranges_begin_together(layered, monkeypatch):
     assert met == set(ranges)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", range(3))
 def test_many_ranges_lose_their_deleted_rows_while_others_are_written(layered, tmp_path, seed):
     rng = random.Random(seed)
@@ -376,6 +378,7 @@ def test_no_file_has_a_deleted_key_after_a_rewrite(tmp_path: Path, monkeypatch: 
     engine.close()
 
 
+@pytest.mark.system
 def test_a_rewrite_does_not_need_space_for_a_second_database(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

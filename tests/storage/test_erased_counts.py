@@ -35,6 +35,7 @@ def erased(revisions):
     return sum(each is not None and each.op == "put" and each.erased_by is not None for each in revisions)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", range(4))
 def test_counts_follow_the_revisions(tmp_path, seed):
     driver = played(tmp_path, seed)

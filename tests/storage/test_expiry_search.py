@@ -95,6 +95,7 @@ def driver(tmp_path):
     assert fsck.check(made.path).findings == []
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", range(6))
 def test_the_cursor_forgets_nothing_and_finds_nothing_early(driver, monkeypatch, seed):
     rng = random.Random(seed)

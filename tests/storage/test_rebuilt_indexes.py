@@ -98,6 +98,7 @@ def entry_files(driver: Driver) -> set[str]:
     return {each["name"] for each in files if each["start_key"][:1] == each["end_key"][:1] == b"P"}
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("event", [settle, killed, installed])
 def test_a_key_at_which_a_tombstone_was_cut_leaves_the_files(driver, event):
     settle(driver)

@@ -121,7 +121,7 @@ class LedgerModel(RuleBasedStateMachine):
         assert report.findings == []
 
 
-TestLedgerModel = LedgerModel.TestCase
+TestLedgerModel = pytest.mark.system(LedgerModel.TestCase)
 TestLedgerModel.settings = settings(max_examples=25, stateful_step_count=25, deadline=None)
 
 

@@ -48,6 +48,7 @@ def evaluate(application, script):
     return run("node", "--input-type=module", "-e", script, cwd=application)
 
 
+@pytest.mark.timeout(300)
 def test_suites_pass_in_nodejs(application):
     token = new_token()
     settings = {"access_control": True, "first_token": f"{key_id_of(token)}:{token_hash(token)}"}

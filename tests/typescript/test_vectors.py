@@ -81,6 +81,7 @@ async def check_everywhere(folder, vectors):
     check(await in_chromium(folder, vectors))
 
 
+@pytest.mark.timeout(300)
 async def test_named_vectors_and_changes_of_every_member(folder, named):
     changes = [each for name in MUTATED for each in mutations.of_every_member(named[name])]
     await check_everywhere(folder, [*named.values(), *changes])

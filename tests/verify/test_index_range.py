@@ -43,6 +43,7 @@ def test_a_change_of_any_member_is_refused(seed):
     assert accepted(cases) == []
 
 
+@pytest.mark.system
 def test_rows_and_totals_equal_a_scan_or_the_proof_is_refused():
     draw, items = random.Random(3), bank().trees["postings", "by_account"][1].items
 

@@ -123,6 +123,7 @@ def act(books, chosen):
         books.seal()
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", range(6))
 def test_exactly_the_roots_over_erased_contents_are_not_recomputed(seed, monkeypatch):
     monkeypatch.setattr(index_replay, "_PENDING_DOCUMENTS_MAX", 7)

@@ -17,11 +17,16 @@ REPLAYS = re.compile(
 SLOW_FOLDERS = ["cli", "client", "journal", "node", "period", "releases", "storage"]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
-    "folder", ["rules", *(pytest.param(each, marks=pytest.mark.slow) for each in SLOW_FOLDERS)]
+    "folder",
+    [
+        "rules",
+        *(pytest.param(each, marks=[pytest.mark.slow, pytest.mark.timeout(3600)]) for each in SLOW_FOLDERS),
+    ],
 )
 def test_a_folder_passes_when_spilled(folder):
     files = [path for path in sorted((TESTS / folder).rglob("test_*.py")) if REPLAYS.search(path.read_text())]
     assert files
-    command = [sys.executable, "-m", "pytest", "-q", "-m", "not system and not slow", *files]
+    command = [sys.executable, "-m", "pytest", "-q", "--timeout=0", "-m", "not extended and not slow", *files]
     subprocess.run(command, env={**os.environ, BUDGET_VARIABLE: "0"}, cwd=TESTS.parent, check=True)

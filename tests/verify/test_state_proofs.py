@@ -78,6 +78,7 @@ def claims(rows: Pairs, key_hash: bytes) -> list[Pairs]:
     return [rows, rows[:12], [], without, without[:12], rows[1:], older, added, added[:12], rows[::-1]]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("count", [0, 1, 12, 13, 60, 300])
 def test_one_bucket_in_one_form_proves(count: int) -> None:
     rows = rows_of(count)

@@ -23,6 +23,7 @@ def test_a_map_is_a_dict(budget_bytes):
     assert (dict(found), len(found)) == (model, len(model))
 
 
+@pytest.mark.system
 def test_keys_may_share_a_hash(monkeypatch):
     monkeypatch.setattr("stele.verify.store._hashed", lambda text: len(text).to_bytes(4))
     test_a_map_is_a_dict(20_000)

@@ -191,6 +191,7 @@ def test_an_invalid_token_is_refused(fault: str, is_pss: bool) -> None:
         verified(replace(INVALID[fault], is_pss=is_pss).encoded())
 
 
+@pytest.mark.system
 @pytest.mark.filterwarnings("ignore")  # The library warns of odd certificates.
 def test_no_changed_byte_changes_the_time_of_a_token_with_pss() -> None:
     reply = Token(is_pss=True).encoded()

@@ -71,6 +71,7 @@ def test_spacing_order_and_escapes_of_members_do_not_matter() -> None:
     assert verify_export(lines, VERIFIER).root == JOURNAL.root()
 
 
+@pytest.mark.system
 @given(
     st.lists(
         st.lists(
@@ -137,6 +138,7 @@ def test_no_other_order_or_end_is_accepted(order: list[int], end: int) -> None:
         refused(lines, None)
 
 
+@pytest.mark.system
 @given(st.integers(1, len(LINES) - 1), st.integers(1, len(LINES) - 1))
 def test_missing_and_repeated_blocks(number: int, other: int) -> None:
     refused(LINES[:number] + LINES[number + 1 :])
@@ -357,6 +359,7 @@ def test_a_member_that_stands_twice_in_the_first_line_is_refused() -> None:
     assert isinstance(refused([line, *LINES[1:]]), Malformed)
 
 
+@pytest.mark.system
 def test_lines_have_a_bound() -> None:
     padded = LINES[1].rstrip().ljust(limits.EXPORT_LINE_SIZE_BYTES_MAX)
     assert verify_export([LINES[0], padded, *LINES[2:]], VERIFIER).root == JOURNAL.root()

@@ -144,6 +144,7 @@ def test_an_export_may_begin_after_the_erased_version() -> None:
         verify_export(journal.export(first), None)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("store", [ReplacedPuts, SpilledPuts])
 def test_the_latest_time_counts_also_if_it_was_corrected(store: type[ReplacedPuts]) -> None:
     puts = store()

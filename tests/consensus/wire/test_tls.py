@@ -295,6 +295,7 @@ async def test_what_was_recorded_on_one_connection_is_worthless_on_another(
     await check_at_work(cluster)
 
 
+@pytest.mark.system
 @on_cluster
 async def test_attacks_take_no_memory(cluster: Cluster, tmp_path: Path) -> None:
     stranger = context_of(tmp_path, new_member(new_authority("test", DAY), "test", "n1", DAY))

@@ -21,6 +21,8 @@ from tests.consensus.cluster import Cluster
 from tests.consensus.wire.test_tls import DAY, check_at_work, context_of, hello, send_to
 from tests.waiting import eventually_async
 
+pytestmark = pytest.mark.system
+
 
 async def speak_in_plain(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     writer.write(b"SSH-2.0-x\r\n")

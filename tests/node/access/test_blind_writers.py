@@ -66,6 +66,7 @@ def run(request, node, token, blind):
     return lambda statement: blind.transact(lambda tx: list(tx.query(statement)))
 
 
+@pytest.mark.system
 def test_statements_refuse_right_and_wrong_guesses_alike(ledger, run):
     for statement in (
         "INSERT INTO acct VALUE {'used': GUESS} AT 'ada' ON CONFLICT DO UPDATE EXCLUDED",
@@ -119,6 +120,7 @@ def test_only_conditions_on_a_key_need_no_read(ledger, send, route):
     assert len(list(ledger.history("acct", "new"))) == 6
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(("more", "status"), [(0, 200), (1, 403)])
 def test_key_lookups_cannot_be_merged_into_a_range(send, more, status):
     session = f"sessions/{send('POST', 'sessions').json['session']}"

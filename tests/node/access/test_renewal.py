@@ -87,6 +87,7 @@ def writing(connect):
     write()
 
 
+@pytest.mark.system
 def test_each_credential_raises_an_alert_and_is_renewed_without_a_failed_write(tmp_path, monkeypatch):
     folder, first = tmp_path / "cluster", new_token()
     certificates.create(folder, "stele", ["n0"], days=365)

@@ -18,6 +18,7 @@ BINDING = {
 }
 
 
+@pytest.mark.timeout(400)
 @pytest.mark.system
 def test_kubernetes_signs_in_a_service_account(tmp_path):
     with control_plane(tmp_path, "--authorization-mode=RBAC") as api:

@@ -38,6 +38,8 @@ from tests.node.guarded import Guarded
 from tests.node.provider import AUDIENCE, Provider, encoded
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 WHOAMI = "/v1/access/whoami"
 DISCOVERY = "/.well-known/openid-configuration"
 DOCUMENT = "/v1/ledgers/clinic/tables/patients/documents/k"

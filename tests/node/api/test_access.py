@@ -106,6 +106,7 @@ def test_every_route_needs_a_permission_but_those_for_everybody() -> None:
     assert {route.permission for route in ROUTES} <= set(get_args(Permission))
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("route", ROUTES, ids=lambda route: f"{route.method} {route.path}")
 def test_credentials_that_do_not_count(node: Guarded, no_good: dict[str, str | None], route: Route) -> None:
     if route.permission == "public":
@@ -125,6 +126,7 @@ def test_credentials_that_do_not_count(node: Guarded, no_good: dict[str, str | N
     assert node.journals() == before
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("route", ROUTES, ids=lambda route: f"{route.method} {route.path}")
 def test_each_role_may_do_what_it_is_for(
     node: Guarded, of_role: dict[Role | None, str], route: Route
@@ -434,6 +436,7 @@ def test_a_body_that_arrives_after_the_revocation_of_its_token_writes_nothing(no
     assert node.send(node.admin, "GET", path).status == 404
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("revoked", ["token", "grant"])
 def test_a_query_ends_when_its_sender_may_no_longer_read(
     node: Guarded, monkeypatch: pytest.MonkeyPatch, revoked: str

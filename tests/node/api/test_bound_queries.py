@@ -23,6 +23,7 @@ def books(node, ledger):
         yield found
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("options", [{"verify": False}, {"verify": True}, {"complete": True}])
 def test_proved_answers_resolve_names_and_types(books, options):
     for statement, expected in {

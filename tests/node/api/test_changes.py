@@ -15,6 +15,8 @@ from storage.journal.blocks import Journal
 from tests.commands import stele
 from tests.node.guarded import Guarded
 
+pytestmark = pytest.mark.system
+
 NEWEST = "ORDER BY block DESC, ordinal DESC"
 
 

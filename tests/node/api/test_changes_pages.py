@@ -49,6 +49,7 @@ def test_a_context_names_only_readable_tables(books, monkeypatch):
 BY = '? IN (c.principal, c.claimed_user, c.context."user")'
 
 
+@pytest.mark.system
 def test_skipping_blocks_changes_no_answer(books, monkeypatch):
     draw, start = random.Random(1), datetime.now(UTC).isoformat()
     monkeypatch.setattr("node.service.journal_changes.PAGE_COST_MAX", 40)

@@ -72,6 +72,7 @@ def by_statement(node, ledger, key, text):
     )
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("write", [by_put, by_large_put, by_transaction, by_load, by_session, by_statement])
 def test_every_way_of_writing_converts_and_obeys(node, books, write):
     assert write(node, books, "a", f'{{"amount": {LONG}, "booked": "2026-03-29T11:00:00+02:00"}}') is None

@@ -41,6 +41,7 @@ def names(clinic):
     return list(clinic.query("SELECT VALUE name FROM patient"))
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("signer", [None, SIGNER])
 def test_no_write_takes_an_erased_key_as_a_new_one(client, clinic, signer):
     writer = client.ledger(clinic.name, signer=signer)

@@ -106,6 +106,7 @@ def test_drivers_write_the_stored_form_with_valid_hashes(node, books):
     check_block(read_text(qldb.get_block(Name=books, BlockAddress=address)["Block"]["IonText"]))
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("document", "named"),
     [

@@ -65,6 +65,7 @@ def books(node, ledger):
     return Books(node, ledger)
 
 
+@pytest.mark.system
 def test_totals_equal_a_scan_and_read_no_documents(node, ledger, books):
     books.rows("CREATE INDEX ON postings (account, day)")
     books.rows(CREATE)

@@ -16,6 +16,8 @@ from stele.query.values.timestamps import Timestamp
 from tests.node.served import ServedNode
 from tests.query import naive, random_queries
 
+pytestmark = pytest.mark.system
+
 QUERIES = 40
 
 

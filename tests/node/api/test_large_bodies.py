@@ -15,7 +15,7 @@ from stele.format.canonical import canonicalize
 from tests.node.served import Answer, ServedNode
 from tests.procfs import children_running
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.real_starts]
 
 
 def text_of(value: str, size_bytes: int) -> str:

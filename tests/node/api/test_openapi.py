@@ -48,6 +48,7 @@ def test_proofs_are_described_as_the_verifier_reads_them() -> None:
     assert schemas["ShownErasure"]["required"] == ["header", "info", "path"]
 
 
+@pytest.mark.system
 def test_the_document_is_valid_openapi() -> None:
     # Imported here, because it would take each worker of a test run a second.
     from schemathesis import openapi

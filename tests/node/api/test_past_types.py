@@ -34,6 +34,7 @@ def same(found, wanted):
     return repr(found) == repr(wanted)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("change", CHANGES)
 def test_every_read_of_an_earlier_block_has_its_types(books, change):
     table = books.create_table("t", FIELDS)

@@ -98,6 +98,7 @@ def test_what_is_current_is_proved_without_reading_it(
         verify_absence(answer["proof"], verifier, table, key)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(("table", "key"), CASES)
 def test_every_past(node: ServedNode, ledger: str, verifier: ProofVerifier, table: str, key: str) -> None:
     size = node.size(ledger)

@@ -26,6 +26,8 @@ from tests.node.served import Answer, ServedNode
 from tests.procfs import children_running
 from tests.waiting import eventually
 
+pytestmark = [pytest.mark.system, pytest.mark.real_starts]
+
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServedNode]:

@@ -161,6 +161,7 @@ def test_the_console_asks_for_time_and_cancels_when_the_browser_leaves(node, run
     until_killed(running)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("dialect", ["partiql", "postgres"])
 @pytest.mark.parametrize("headers", [{}, {"Stele-Progress": "true"}])
 def test_progress_is_sent_only_on_request(node, monkeypatch, dialect, headers):
@@ -177,6 +178,7 @@ def test_progress_is_sent_only_on_request(node, monkeypatch, dialect, headers):
     assert end["rows"] == 1
 
 
+@pytest.mark.system
 def test_strict_limits_and_the_progress_of_a_sender_who_may_not_read(tmp_path, monkeypatch):
     monkeypatch.setattr(query_workers, "QUERY_SCANNED_MAX", 20)
     monkeypatch.setattr(query_progress, "PROGRESS_INTERVAL_S", 0.001)

@@ -33,6 +33,8 @@ from tests.node.qldb.driver import Driver
 from tests.node.served import ServedNode
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:

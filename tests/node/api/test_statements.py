@@ -21,6 +21,8 @@ from tests.node.guarded import Guarded
 from tests.node.served import Answer, ServedNode
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServedNode]:

@@ -310,6 +310,7 @@ def test_a_node_that_stops_sends_its_readers_elsewhere(tmp_path: Path) -> None:
     assert (ended.problem, ended.data["retryable"]) == ("shutting-down", True)
 
 
+@pytest.mark.system
 def test_a_node_that_needs_a_snapshot_is_not_ready_and_ends_its_streams(tmp_path: Path) -> None:
     node = ServedNode(tmp_path).start()
     ledger = node.ledger("behind")

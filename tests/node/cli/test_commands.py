@@ -23,6 +23,8 @@ from tests.node.served import ServedNode
 from tests.node.test_config import steled
 from tests.ports import free_port
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture(scope="module")
 def stopped(tmp_path_factory: pytest.TempPathFactory) -> Path:

@@ -43,6 +43,7 @@ def node(tmp_path_factory, provider):
         yield served
 
 
+@pytest.mark.timeout(300)
 async def test_a_person_with_many_groups_signs_in_and_out(node, provider, monkeypatch):
     provider.add_user("ada", email="ada@example.com", groups=[*MANY_GROUPS, "sales"])
     provider.add_user("eve", email="eve@example.com")

@@ -176,6 +176,8 @@ async def watched(browser: Browser, node: ServedNode) -> AsyncIterator[Watched]:
     await context.close()
 
 
+@pytest.mark.extended
+@pytest.mark.timeout(300)
 async def test_each_page_fits_a_phone_and_proves_what_it_shows(watched: Watched, node: ServedNode) -> None:
     changed = node.ask("GET", "/v1/ledgers/shop/tables/records/documents/shapes?version=2").json["seq"]
     for path in (*PAGES, f"/console/ledgers/shop/blocks/{changed}"):

@@ -48,6 +48,7 @@ def followed(node: ServedNode, path: str, pattern: str) -> list[str]:
     return found
 
 
+@pytest.mark.system
 def test_pages_lead_to_every_document_revision_and_block(node: ServedNode) -> None:
     keys = followed(node, TABLE, r"documents/(c\d+)\">")
     assert keys == [f"c{n:03}" for n in range(120)]

@@ -13,6 +13,8 @@ import pytest
 from node.console.chart import CONSOLE_BARS_MAX, chart_of
 from tests.node.guarded import Guarded
 
+pytestmark = pytest.mark.system
+
 API = "/v1/ledgers/firm"
 LEDGER = "/console/ledgers/firm"
 ODD = 'a"b?{0}'

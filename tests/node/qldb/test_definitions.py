@@ -12,6 +12,8 @@ from stele.qldb.ion_hash import ion_hash
 from tests.node.qldb.driver import Driver
 from tests.node.qldb.journals import Ledger
 
+pytestmark = pytest.mark.system
+
 
 def test_the_block_of_a_definition_has_its_statement(node):
     ledger, table_id = Ledger(node), None

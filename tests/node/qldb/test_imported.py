@@ -16,6 +16,8 @@ from tests.node.qldb.driver import Driver, client
 from tests.node.served import ServedNode
 from tests.qldb.export.synthetic import Journal, made_id, time_of, write_export
 
+pytestmark = pytest.mark.system
+
 CAR, BIKE = made_id("car"), made_id("bike")
 
 

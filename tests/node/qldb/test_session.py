@@ -36,6 +36,8 @@ from tests.node.served import ServedNode
 from tests.qldb.samples import CASES
 from tests.vectors import load
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServedNode]:

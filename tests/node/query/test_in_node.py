@@ -102,6 +102,7 @@ async def compare(node, admitted, ask, *, is_in_node):
     return expected[0]
 
 
+@pytest.mark.system
 async def test_the_node_answers_as_a_worker_does(node):
     declared = "UPDATE d BY id SET n = n - ? WHERE id = ? RETURNING ALL NEW n"
     for ask in (

@@ -73,6 +73,7 @@ def books(node, monkeypatch):
         yield made
 
 
+@pytest.mark.system
 def test_forms_and_warnings(books):
     for accept in ("*/*", "application/x-ndjson"):
         for asked in ((BY_KEY, "a"), (BY_KEY, "absent"), (PRIMARY, 1), (POSTGRES, "1"), (POSTGRES, "2")):

@@ -43,6 +43,7 @@ def test_an_unexpected_error_ends_only_its_query(
     assert succeeded.lines == b"3\n"
 
 
+@pytest.mark.system
 def test_cached_plans_share_the_tables_of_a_ledger():
     fields = tuple(Field("INT", f"field{number}") for number in range(20))
     tables = [Table(f"t{number}", (), declaration=Declaration(fields)) for number in range(100)]

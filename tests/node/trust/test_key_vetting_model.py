@@ -175,7 +175,8 @@ class Attack:
         return self.world[self._chance.choice(self._honest)]
 
 
-@pytest.mark.parametrize("nodes", [3, 5])
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("nodes", [3, pytest.param(5, marks=pytest.mark.extended)])
 def test_no_honest_replica_cosigns_a_key_that_the_leader_has_made(tmp_path: Path, nodes: int) -> None:
     sound = 0
     for seed in range(HISTORIES):

@@ -57,6 +57,10 @@ def entries(node, monkeypatch):
     return found
 
 
+def until_expired(node):
+    eventually(lambda: documents(node) == 0, "all have expired", progress=lambda: documents(node))
+
+
 def erasures(entry):
     return [each for each in entry if isinstance(each, Erase)]
 
@@ -79,7 +83,7 @@ def test_documents_expire_in_batches_oldest_first(node, age, entries):
     keys = [f"k{number}" for number in reversed(range(200))]
     load(node, keys)
     age()
-    eventually(lambda: documents(node) == 0, "all have expired")
+    until_expired(node)
     assert [each.key for entry in entries for each in erasures(entry)] == keys
     assert [len(erasures(each)) for each in entries] == [80, 80, 40]
 
@@ -98,7 +102,7 @@ def test_batches_are_small_and_go_last_while_clients_write(node, age, entries, m
 
     monkeypatch.setattr(services.committer, "submit_patiently", followed_by_a_write)
     age()
-    eventually(lambda: documents(node) == 0, "all have expired")
+    until_expired(node)
     kinds = [[type(each) for each in entry if isinstance(each, Transact | Erase)] for entry in entries]
     assert kinds == [[Transact] * 24 + [Erase] * 24] * 2
 
@@ -110,7 +114,7 @@ def test_parts_stay_in_order_and_a_full_entry_loses_no_document(node, age, entri
         load(node, ["long"])
     load(node, [f"k{number}" for number in range(30)])
     age()
-    eventually(lambda: documents(node) == 0, "all have expired")
+    until_expired(node)
     parts = [[each.versions for each in erasures(entry) if each.key == "long"] for entry in entries]
     assert [each for each in parts if each] == [[(0, 1, 2)], [(3, 4, 5)], [(6, 7)]]
 
@@ -158,4 +162,4 @@ def test_a_run_waits_for_the_interval_but_not_after_a_start(tmp_path, age):
         eventually(lambda: overdue_s(node) > 0.1, "the next document waits")
         assert documents(node) == 1
     with ServedNode(tmp_path) as node:
-        eventually(lambda: documents(node) == 0, "it has expired")
+        until_expired(node)

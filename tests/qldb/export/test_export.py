@@ -108,6 +108,7 @@ def test_an_export_holds_and_reaches_the_digests_that_were_kept(
     ]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("output_format", ["ION_TEXT", "ION_BINARY"])
 def test_a_changed_byte_is_named(
     journal: synthetic.Journal, blocks: list[Block], output_format: Format, tmp_path: Path

@@ -12,11 +12,12 @@ from psycopg2.errors import ObjectNotInPrerequisiteState as UpdateRefused
 
 from stele.cli.exits import Exit
 from tests.source.migrations import checks, traced
-from tests.source.migrations.commands import WATCH_INTERVAL_S, Command
+from tests.source.migrations.commands import WATCH_INTERVAL_S
 from tests.source.migrations.steps import Act, Concurrently, Forgery, Transaction
 from tests.waiting import eventually
 
 ALARMS = (Exit.VERIFICATION_FAILED, Exit.GAP)
+_COMMAND_TIMEOUT_S = 120
 _SNAPSHOTS = "SELECT 1 FROM pg_replication_slots WHERE database = current_database() AND temporary"
 _SLOT_READERS = "SELECT 1 FROM pg_replication_slots WHERE database = current_database() AND active"
 
@@ -24,8 +25,8 @@ _SLOT_READERS = "SELECT 1 FROM pg_replication_slots WHERE database = current_dat
 class Runner:
     """`played` has the steps so far, and `log` what the commands have reported."""
 
-    def __init__(self, plan, database, ledger, parent, folder):
-        self._plan, self._database, self._ledger, self._parent = plan, database, ledger, parent
+    def __init__(self, plan, database, ledger, fork, folder):
+        self._plan, self._database, self._ledger, self._fork = plan, database, ledger, fork
         self.played = [f"-- the source's role is {plan.role}, with {' '.join(plan.options)}"]
         self.log, self._output = folder / f"{plan.name}.log", folder / f"{plan.name}.json"
         self.log.touch()
@@ -50,7 +51,7 @@ class Runner:
             finally:
                 if self._source is not None:
                     self._source.send_signal(signal.SIGKILL)
-                    self._source.wait()
+                    self._source.wait(_COMMAND_TIMEOUT_S)
 
     def _note(self, step):
         self.played.append(str(step))
@@ -102,7 +103,7 @@ class Runner:
 
     def _start(self, command, *options):
         arguments = ["source", command, self._plan.name, self._database.dsn_of(self._plan.role), *options]
-        return Command(self._parent, arguments, self._output, self.log)
+        return self._fork(arguments, self.log, output=self._output)
 
     def _start_source(self, *options):
         return self._start("postgres", f"--slot={self._plan.name}", *self._plan.options, *options)
@@ -127,14 +128,14 @@ class Runner:
         if self._source is None:
             return
         self._source.send_signal(number)
-        code, self._source = self._source.wait(), None
+        code, self._source = self._source.wait(_COMMAND_TIMEOUT_S), None
         self._check_exit(code, -number)
         if number == signal.SIGTERM:
             eventually(lambda: not self._database.sql(_SLOT_READERS), "PostgreSQL frees the slot")
 
     def _catch_up(self):
         self._end_source(signal.SIGTERM)
-        self._check_exit(self._start_source("--once").wait())
+        self._check_exit(self._start_source("--once").wait(_COMMAND_TIMEOUT_S))
 
     def _check_exit(self, code, *others):
         if code == Exit.GAP and self._may_end_at_gap:
@@ -148,7 +149,7 @@ class Runner:
             time.sleep(0.01)
 
     def _compare(self, wait_s=30):
-        code = self._start("compare", f"--wait-s={wait_s}", "-o", "json").wait()
+        code = self._start("compare", f"--wait-s={wait_s}", "-o", "json").wait(_COMMAND_TIMEOUT_S)
         return code, json.loads(self._output.read_text() or "null")
 
     # The end of a round.
@@ -161,7 +162,7 @@ class Runner:
             code, report = self._compare()
             assert code in ALARMS, f"no alarm follows the hidden change: compare ends with {code}: {report}"
         self._note("-- source: reconcile")
-        code = self._start("reconcile").wait()
+        code = self._start("reconcile").wait(_COMMAND_TIMEOUT_S)
         may_fail = not all(each.is_readable for each in round_.tables)
         assert code == Exit.OK or (may_fail and code == Exit.ERROR), f"reconcile ends with {code}"
         self._may_end_at_gap = self._has_ended_at_gap = False

@@ -43,19 +43,19 @@ def outcomes_of(seeds, jobs):
         server.trust(ROLE)
         members = stack.enter_context(Members(folder, ["n0"]).running())
         url = members.url("n0")
-        parent = stack.enter_context(forking(STELE_ENDPOINTS=url, STELE_STATE_DIR=str(folder / "state")))
+        fork = stack.enter_context(forking(STELE_ENDPOINTS=url, STELE_STATE_DIR=str(folder / "state")))
         members.settled()
         threads = ThreadPoolExecutor(jobs)
         stack.callback(threads.shutdown, cancel_futures=True)
-        yield from threads.map(partial(_outcome, server, url, parent, folder), seeds)
+        yield from threads.map(partial(_outcome, server, url, fork, folder), seeds)
 
 
-def _outcome(server, url, parent, folder, seed):
+def _outcome(server, url, fork, folder, seed):
     plan = plan_of(seed)
     with server.new_database() as database, BlockingClient(url, typed=False) as client:
         database.sql(f"GRANT CREATE ON DATABASE {database.database} TO {ROLE}")
         client.create_ledger(plan.name, deletion_protection=False)
-        runner = Runner(plan, database, client.ledger(plan.name), parent, folder)
+        runner = Runner(plan, database, client.ledger(plan.name), fork, folder)
         try:
             runner.run()
         except Exception as error:

@@ -36,7 +36,10 @@ for index, line in enumerate(sys.stdin, 1):
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("release", ROLLING)
+@pytest.mark.parametrize(
+    "release",
+    [ROLLING[0], *(pytest.param(each, marks=pytest.mark.extended) for each in ROLLING[1:-1]), ROLLING[-1]],
+)
 def test_a_release_applies_its_commands_in_the_same_way(release: str, tmp_path: Path) -> None:
     earlier = tree_of(release)
     version = int(python(earlier, "-c", "from storage.command_versions import *; print(LATEST_VERSION)"))

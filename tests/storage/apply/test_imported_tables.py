@@ -114,6 +114,7 @@ def test_all_changes_of_tables_can_be_imported(kinds: list[str]) -> None:
     assert copy.state.row.keep_days == source.state.row.keep_days
 
 
+@pytest.mark.system
 @settings(max_examples=200, deadline=None)
 @given(st.lists(st.sampled_from(CHANGES), min_size=8, max_size=30))
 def test_the_verifier_accepts_all_changes_of_tables(kinds: list[str]) -> None:

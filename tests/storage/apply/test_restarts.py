@@ -15,6 +15,8 @@ from storage.apply.machine import LedgerMachine
 from storage.commands import Command, Seal, encode_group
 from storage.outcomes import Refused
 
+pytestmark = pytest.mark.system
+
 _OWN_KINDS = b"SW"
 """The state map's buckets, which each replica writes back when it wants to."""
 _SMALL_LIMITS = {

@@ -27,6 +27,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.system
 @settings(max_examples=30, deadline=None)
 @given(STEPS)
 def test_the_counts_are_those_of_a_recount(

@@ -22,6 +22,8 @@ from storage.journal.checkpoints import Cosignature
 from storage.store import Store
 from tests.storage.driver import LEDGER, Driver, committed, refused
 
+pytestmark = pytest.mark.system
+
 BLOCKS = 300
 SEALS = 3
 

@@ -145,6 +145,7 @@ def some_command(books, chance):
     return chance.choices([each for _, each in weighted], [weight for weight, _ in weighted])[0]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", range(6))
 def test_after_any_history_roots_and_ranges_equal_a_scan(seed, monkeypatch):
     monkeypatch.setattr(limits, "INDEX_BUILD_DOCUMENTS", 20)

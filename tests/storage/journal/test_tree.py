@@ -47,6 +47,7 @@ def test_tiles_are_complete_subtrees(grown: tuple[JournalTree, Tiles]) -> None:
     assert tiles[1, 0][:32] == root_of_leaves(LEAVES[:256])
 
 
+@pytest.mark.system
 @given(size=st.integers(1, len(LEAVES)))
 @settings(max_examples=30, deadline=None)
 def test_roots_and_restarts(grown: tuple[JournalTree, Tiles], size: int) -> None:

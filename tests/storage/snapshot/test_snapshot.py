@@ -371,6 +371,7 @@ STEPS = {
 """Where the process dies, and whether the new store is what the next start finds."""
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("step", STEPS)
 def test_kill_9_at_every_step_leaves_one_whole_store(leader: Driver, tmp_path: Path, step: str) -> None:
     path = tmp_path / "follower"

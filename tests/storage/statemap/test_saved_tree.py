@@ -97,6 +97,7 @@ def test_the_tree_of_an_older_seal_is_not_used(driver: Driver) -> None:
     assert saved(driver.store.engine, number) == {}
 
 
+@pytest.mark.system
 def test_a_damaged_or_incomplete_tree_is_rebuilt(replica: Replica) -> None:
     rows, expected = saved(replica.disk, replica.state.number), replica.state.map.root
     for number, (key, page) in enumerate(rows.items()):
@@ -127,6 +128,7 @@ def test_fsck_names_a_damaged_page(driver: Driver) -> None:
     committed(driver.one(driver.transact(driver.put("cars", "k1", {}))))
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("damage", DAMAGES, ids=lambda damage: damage.__name__)
 def test_a_bucket_that_was_damaged_meanwhile_is_neither_served_nor_sealed(
     replica: Replica, damage: Callable[[Buckets], Buckets]

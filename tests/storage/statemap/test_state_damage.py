@@ -146,6 +146,7 @@ DAMAGES = [
 ]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("damage", DAMAGES, ids=lambda damage: damage.__name__)
 def test_a_damaged_bucket_is_named_and_never_served(
     replica: Replica, damage: Callable[[Buckets], Buckets]

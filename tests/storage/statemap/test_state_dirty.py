@@ -77,6 +77,7 @@ def test_a_killed_node_makes_the_same_map_again(driver: Driver) -> None:
     assert not driver.store.machine.ledgers[LEDGER].map.buckets.kept
 
 
+@pytest.mark.system
 @pytest.mark.usefixtures("few_are_dirty")
 def test_fsck_knows_which_buckets_the_disk_may_have(driver: Driver) -> None:
     load(driver, 40)

@@ -104,6 +104,7 @@ _hashes = st.one_of(
 _batches = st.lists(st.lists(st.builds(row_of, _hashes, st.integers(0, 300)), max_size=40), max_size=6)
 
 
+@pytest.mark.system
 @settings(deadline=None, max_examples=60)
 @given(_batches, st.lists(_hashes, max_size=4))
 def test_any_batches_make_the_root_of_the_definition(batches: list[list[bytes]], others: list[bytes]) -> None:
@@ -139,6 +140,7 @@ def test_what_is_staged_shows_in_the_next_seal_only(
     assert rows.map.root == state_map.state_root(list(rows.rows.values()))
 
 
+@pytest.mark.system
 @settings(deadline=None, max_examples=50)
 @given(_batches, _batches, st.sampled_from([0, 3, 40, 1_000]), st.sampled_from([0, 5, 60, 1_000]))
 def test_the_journal_makes_up_for_what_was_not_written_back(
