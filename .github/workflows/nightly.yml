@@ -10,13 +10,13 @@ permissions:
 
 jobs:
   nightly:
-    name: make ${{ matrix.target }}
+    name: .ci/run ${{ matrix.target }}
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     strategy:
       fail-fast: false
       matrix:
-        target: [test-slow, simulate, chaos]
+        target: [all, test-slow, simulate, chaos]
     steps:
       - uses: actions/checkout@v5
         with:

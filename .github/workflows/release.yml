@@ -9,7 +9,33 @@ permissions:
   contents: read
 
 jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # Tests run the code of earlier releases.
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - uses: actions/setup-node@v5
+        with:
+          node-version: "22"
+      - name: Install micromamba, with which .ci/run installs programs
+        run: |
+          "$CONDA/bin/conda" create -y -q -p "$RUNNER_TEMP/tools" --override-channels -c conda-forge micromamba
+          sudo ln -s "$RUNNER_TEMP/tools/bin/micromamba" /usr/local/bin/
+      - run: make setup PYTHON=python3.11
+      # Network namespaces and the image's tests need root.
+      - name: Run all tests
+        run: |
+          sudo git config --system --add safe.directory "$PWD"
+          sudo env "PATH=$PATH" TEST_STRICT=1 .ci/run all
+
   build:
+    needs: test
     runs-on: ubuntu-24.04 # It includes helm and buildah.
     timeout-minutes: 30
     steps:
