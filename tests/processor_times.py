@@ -14,7 +14,7 @@ from tests.house.tree import ROOT
 from tests.procfs import processor_time_s
 
 BASELINE = ROOT / "tests" / "processor_times.tsv"
-"""Suite, module and seconds of one whole run of `.ci/run all`."""
+"""Suite, module and seconds, for all suites of `.ci/run all`."""
 RESULTS = ROOT / "var" / "processor-times"
 COLLECTION = "(collection)"
 SHOWN_MODULES = 10
@@ -42,6 +42,8 @@ class ProcessorTimes:
     def pytest_collection_modifyitems(self, items):
         # The others keep their order, in which the modules of a package share its node.
         items.sort(key=lambda item: -max(LONG_S, self._baseline.get(_module_of(item), 0.0)))
+        # The clusters of the examples run until the session ends, and an idle node takes 2 % of a core.
+        items.sort(key=lambda item: item.path.is_relative_to(ROOT / "examples"))
 
     def pytest_collection_finish(self):
         self._count(COLLECTION)

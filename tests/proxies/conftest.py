@@ -4,10 +4,10 @@ from stele.client import Client
 from tests.proxies.table import Table
 
 
-@pytest.fixture(scope="package")
-def stele_endpoint(stele_start):
+@pytest.fixture(scope="module")
+def stele_endpoint(start_for_module):
     """A node of their own, because these tests leave transactions open."""
-    return stele_start().endpoints[0]
+    return start_for_module().endpoints[0]
 
 
 @pytest.fixture
