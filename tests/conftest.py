@@ -13,6 +13,7 @@ import pytest
 import structlog
 from cyclopts.argument import _argument as cyclopts_argument
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
 from consensus import limits as consensus_limits
 from pytest_stele import _running_cluster
@@ -33,6 +34,10 @@ settings.register_profile(
 # Many random examples: HYPOTHESIS_PROFILE=thorough .venv/bin/pytest --timeout=0 FILE
 settings.register_profile("thorough", settings.get_profile("default"), max_examples=5000, derandomize=False)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "default"))
+if settings().derandomize:
+    # Hypothesis would parse each imported module for constants. That takes every worker ten seconds, and a
+    # test's examples would depend on the tests that ran before it.
+    providers.is_local_module_file = lambda _: False
 
 # A shell that starts tests in the background has them ignore Ctrl-C, and so every process that they start.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:

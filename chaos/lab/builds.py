@@ -22,8 +22,9 @@ def copied(folder: Path) -> Sequence[Path]:
         found = importlib.util.find_spec(name)
         if found is None or found.origin is None:
             raise RuntimeError(f"the package {name} cannot be found")
-        ignored = shutil.ignore_patterns("__pycache__")
-        shutil.copytree(Path(found.origin).parent, folder / name, ignore=ignored)
+        # Bytecode stays valid, because the copies keep their times. Another process may be writing some.
+        unfinished = shutil.ignore_patterns("*.pyc.*")
+        shutil.copytree(Path(found.origin).parent, folder / name, ignore=unfinished)
     return _compiled(folder)
 
 

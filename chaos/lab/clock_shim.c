@@ -19,7 +19,8 @@
 static int64_t none;
 static volatile int64_t *ahead = &none;
 
-__attribute__((constructor)) static void begin(void) {
+/* Exported, so that a forked process can take a clock of its own. */
+__attribute__((constructor)) void stele_map_clock(void) {
     const char *path = getenv("STELE_CLOCK");
     int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
     if (file < 0) return;

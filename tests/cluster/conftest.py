@@ -1,6 +1,8 @@
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
+from contextlib import closing
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 
@@ -11,6 +13,7 @@ from storage.check import fsck
 from tests.cluster.cluster import Cluster
 from tests.cluster.members import Members
 from tests.cluster.timed import Timed
+from tests.forks import SETUPS, STELED, Template
 
 
 @pytest.fixture
@@ -55,12 +58,19 @@ def may_be_restarted(url: str) -> bool:
         connection.close()
 
 
-@pytest.fixture
-def timed(tmp_path: Path) -> Iterator[Timed]:
-    library = shim.build(tmp_path)
+@pytest.fixture(scope="session")
+def shimmed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Path, Template]]:
+    """The shim, and a template of nodes that has loaded it."""
+    library = shim.build(tmp_path_factory.mktemp("shim"))
     if library is None:
         pytest.skip("the shim before the clocks needs gcc")
-    made = Timed(tmp_path, library)
+    with closing(Template(SETUPS[STELED], os.environ | {"LD_PRELOAD": str(library)})) as template:
+        yield library, template
+
+
+@pytest.fixture
+def timed(tmp_path: Path, shimmed: tuple[Path, Template]) -> Iterator[Timed]:
+    made = Timed(tmp_path, *shimmed)
     try:
         yield made
     finally:

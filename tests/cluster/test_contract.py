@@ -70,15 +70,22 @@ def part_to_test(schema: dict[str, Any]) -> dict[str, Any]:
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("phase", ["coverage", pytest.param("fuzzing", marks=pytest.mark.slow)])
-def test_the_api_is_what_its_schema_says(cluster: Cluster, tmp_path: Path, phase: str) -> None:
+@pytest.mark.parametrize(
+    ("phase", "mode"),
+    [
+        ("coverage", "positive"),
+        pytest.param("coverage", "negative", marks=pytest.mark.extended),
+        pytest.param("fuzzing", "all", marks=pytest.mark.slow),
+    ],
+)
+def test_the_api_is_what_its_schema_says(cluster: Cluster, tmp_path: Path, phase: str, mode: str) -> None:
     url = cluster.nodes()[0].http
     with urllib.request.urlopen(f"{url}/openapi.json", timeout=60) as answer:  # noqa: S310
         schema = part_to_test(json.load(answer))
     (tmp_path / "openapi.json").write_text(json.dumps(schema))
     (tmp_path / "schemathesis.toml").write_text(SETTINGS)
     tool = Path(sys.executable).with_name("schemathesis")
-    command = [str(tool), "run", "openapi.json", "--url", url]
+    command = [str(tool), "run", "openapi.json", "--url", url, "--mode", mode]
     command += ["--phases", phase, "--max-examples", "10", "--workers", "1", "--no-color"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=400, check=False, cwd=tmp_path)
     assert done.returncode == 0, done.stdout.partition("= WARNINGS =")[0][-8000:] + done.stderr[-2000:]

@@ -39,7 +39,14 @@ class History(list[Operation]):
 
 @pytest.mark.timeout(300)
 @pytest.mark.slow
-@pytest.mark.parametrize("operations", [pytest.param(10_000, marks=pytest.mark.faults), 100_000])
+@pytest.mark.parametrize(
+    "operations",
+    [
+        pytest.param(2_500, marks=pytest.mark.faults),
+        pytest.param(10_000, marks=[pytest.mark.faults, pytest.mark.extended]),
+        100_000,
+    ],
+)
 async def test_a_long_history_of_appends_is_serializable(sound: Cluster, operations: int) -> None:
     history = History()
     stopped = asyncio.Event()

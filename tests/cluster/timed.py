@@ -3,27 +3,21 @@
 from __future__ import annotations
 
 import os
-import subprocess
-import sys
 from pathlib import Path
 
 from chaos.lab.access import FIRST_TOKEN
 from chaos.lab.clock import Clock
 from node.trust.keys.signing_keys import create_log_key
 from tests.cluster.cluster import STOP_TIMEOUT_S
+from tests.forks import Forked, Template
 from tests.ports import free_demo_port
-
-_STELED = (
-    "import node.upkeep.retention_expiry, runpy; node.upkeep.retention_expiry.EXPIRY_INTERVAL_S = 0.5; "
-    "runpy.run_module('node.cli.main', run_name='__main__')"
-)
-"""Searches for expired contents often: setting the wall clock does not shorten the pause between searches."""
 
 
 class Timed:
     """Three nodes without a supervisor, each with a wall clock of its own."""
 
-    def __init__(self, root: Path, library: Path) -> None:
+    def __init__(self, root: Path, library: Path, template: Template) -> None:
+        self._template = template
         self.root, base = root, free_demo_port()
         create_log_key(root / "log-key.pem")
         self.urls = {f"n{number}": f"http://127.0.0.1:{base + number}" for number in range(3)}
@@ -33,7 +27,7 @@ class Timed:
         ]
         self._commands = {
             f"n{number}": [
-                *(sys.executable, "-c", _STELED, "serve", "--insecure", "--node-id", f"n{number}"),
+                *("serve", "--insecure", "--node-id", f"n{number}"),
                 *("--data-dir", str(root / f"n{number}"), "--log-key-file", str(root / "log-key.pem")),
                 *("--http-port", str(base + number), "--raft-port", str(base + 100 + number)),
                 *("--access-control", "--first-token", FIRST_TOKEN),
@@ -41,17 +35,17 @@ class Timed:
             ]
             for number in range(3)
         }
-        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        self.processes: dict[str, Forked] = {}
         self.clocks = {node_id: Clock(library, root / f"{node_id}.clock") for node_id in self.urls}
         for node_id in self.urls:
             self.start(node_id)
 
     def start(self, node_id: str, *options: str) -> None:
         environment = os.environ | dict(self.clocks[node_id].environment)
-        with (self.root / f"{node_id}.log").open("ab") as log:
-            self.processes[node_id] = subprocess.Popen(
-                [*self._commands[node_id], *options], stdout=log, stderr=log, env=environment
-            )
+        arguments, log = [*self._commands[node_id], *options], self.root / f"{node_id}.log"
+        self.processes[node_id] = self._template.start(
+            "tests.cluster.timed_node", arguments, log, environment=environment
+        )
 
     def stop(self, node_id: str) -> None:
         self.processes[node_id].terminate()

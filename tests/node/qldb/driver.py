@@ -6,6 +6,7 @@ from typing import Any
 
 from botocore.config import Config
 from botocore.exceptions import ClientError
+from botocore.loaders import create_loader
 from botocore.session import get_session
 
 from stele.qldb import commit_digest
@@ -14,10 +15,15 @@ from stele.qldb.ion import IonValue, read_binary, read_text, write_binary
 ANY = "any"
 """Credentials for a cluster without access control."""
 
+_LOADER = create_loader()
+"""Shared, because reading the descriptions of services takes most of a client's creation."""
+
 
 def client(service: str, url: str, key_id: str = ANY, secret: str = ANY) -> Any:
     """Amazon's client of a service, without retries."""
-    return get_session().create_client(
+    session = get_session()
+    session.register_component("data_loader", _LOADER)
+    return session.create_client(
         service,
         region_name="eu-central-2",
         endpoint_url=url,
