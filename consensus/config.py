@@ -103,11 +103,13 @@ class CatchUp:
     """Limits for members that lag. Raises ValueError.
 
     `rate_bytes_s` is what a leader sends to all of them together, besides new entries.
-    `log_retained_size_bytes` is the size of the log kept for them.
+    `log_retained_size_bytes` is the size of the log kept for them. `erasure_wait_s` is how long a
+    requested compaction waits for them.
     """
 
     rate_bytes_s: int = limits.CATCH_UP_RATE_BYTES_S
     log_retained_size_bytes: int = limits.LOG_RETAINED_SIZE_BYTES_MAX
+    erasure_wait_s: float = limits.ERASURE_WAIT_S
 
     def __post_init__(self) -> None:
         if self.rate_bytes_s <= 0 or self.log_retained_size_bytes <= 0:
@@ -180,6 +182,14 @@ class ReplicaConfig:
         return found
 
 
+class SnapshotProgress(NamedTuple):
+    """Step 0 receives a snapshot, and counts bytes. Later steps install it. A `total` of 0 is unknown."""
+
+    step: int
+    done: int
+    total: int
+
+
 @dataclass(frozen=True, slots=True)
 class MemberStatus:
     """One member as this node sees it.
@@ -187,7 +197,8 @@ class MemberStatus:
     Known to the leader only, and otherwise None or False: `match_index`, the last entry that it is known to
     hold; `caught_up`, whether that is near enough to the end of the log for a vote; `last_heard_s`, the
     seconds since it last answered (0 for the leader itself); `snapshotting`, whether it is sent a snapshot;
-    `forgotten`, whether it lacks entries that it acknowledged.
+    `forgotten`, whether it lacks entries that it acknowledged; `snapshot_progress`, how far it is with a
+    snapshot.
     """
 
     id: str
@@ -200,6 +211,7 @@ class MemberStatus:
     snapshotting: bool = False
     standby: bool = False
     forgotten: bool = False
+    snapshot_progress: SnapshotProgress | None = None
 
 
 @dataclass(frozen=True, slots=True)

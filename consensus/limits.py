@@ -56,7 +56,20 @@ LOG_RETAINED_SIZE_BYTES_MAX = 256 << 20
 """Default size of the log kept for members that lag or are down. Members that need more get a snapshot."""
 
 LOG_PINNED_FACTOR = 8
-"""The log may grow to this many times that size while a member catches up from a snapshot."""
+"""On a disk that is short of space, the log grows to at most this many times that size while a member
+catches up."""
+
+ERASURE_WAIT_S = 3_600.0
+"""Default time for which a requested compaction waits for an absent member."""
+
+COMPACTION_REQUESTS_MAX = 64
+"""Requests that wait for an absent member are merged into about this many."""
+
+CATCH_UP_STALLED_S = 600.0
+"""The log is kept for a member that catches up until it has made no progress for this long."""
+
+LAST_RESORT_ELECTIONS = 3
+"""Election timeouts without a leader after which a member that should not lead campaigns."""
 
 LOG_COMPACTION_STEP_SIZE_BYTES = 4 << 20
 """Deletions of this size are worth a range tombstone, however few entries they are."""
@@ -89,8 +102,7 @@ SNAPSHOT_RETRY_S = 10.0
 """Delay before a leader tries again to make a snapshot."""
 
 SNAPSHOT_ABANDONED_S = 60.0
-"""How long a leader keeps a snapshot, and entries to be compacted, for a follower that does not answer.
-Installing a snapshot takes a small machine half a minute. Later, the follower needs a new snapshot."""
+"""How long a leader keeps a snapshot for a follower that sends no message."""
 
 MEMBERSHIP_SIZE_BYTES_MAX = 64 << 10
 

@@ -28,6 +28,7 @@ from consensus.raft.core import RaftCore
 from consensus.raft.messages import (
     Append,
     AppendResponse,
+    Installing,
     InstallSnapshot,
     Message,
     Notice,
@@ -37,7 +38,7 @@ from consensus.raft.messages import (
 from consensus.raft.proposals import fail
 from consensus.raft.snapshot import Snapshot, SnapshotSink, SnapshotSource
 from consensus.raft.state import State
-from consensus.state_machine import StateMachine
+from consensus.state_machine import Backlog, StateMachine
 from consensus.wire.handshake import KnownMembership, RecoveryProof
 from consensus.wire.tls import CredentialFiles, MutualTls
 from consensus.wire.transport import Counters, TcpTransport
@@ -83,7 +84,7 @@ class Replica:
     `cluster_id` returns the id of the cluster whose data the state machine has, "" for none. Servers whose
     ids differ never exchange messages.
     `recovery_proof` (wire/handshake.py): without it, members that a disaster recovery gave up do not stop.
-    `on_sync` gets the seconds of each sync of the log.
+    `on_sync` gets the seconds of each sync of the log. `backlog` is asked before each entry is applied.
     """
 
     def __init__(
@@ -102,6 +103,7 @@ class Replica:
         cluster_id: Callable[[], str] = lambda: "",
         recovery_proof: RecoveryProof = lambda *_: b"",
         on_sync: Callable[[float], None] = lambda took_s: None,
+        backlog: Callable[[], Backlog] = lambda: Backlog.NONE,
     ) -> None:
         self._config = config
         self._log_store = log_store
@@ -122,6 +124,7 @@ class Replica:
             read_lease=config.read_lease,
             snapshot_source=snapshot_source,
             snapshot_sink=snapshot_sink,
+            backlog=backlog,
         )
         self._transport = TcpTransport(
             config, self, rng=rng, tls=tls, listen_socket=listen_socket, recovery_proof=recovery_proof
@@ -168,6 +171,18 @@ class Replica:
         if self._driver is not None:
             await self._driver.close()
 
+    async def suspend(self) -> None:
+        """As `stop`, which must follow, but keeps the connections for `report_installing`."""
+        self._stop_core()
+        self._tell_leadership()
+        if self._driver is not None:
+            await self._driver.close()
+
+    def report_installing(self, report: Installing) -> None:
+        """Asks the leader to keep the log for this member. Repeat it: the leader may change."""
+        for peer_id in self.peers_with(revision=1):
+            self._transport.send(peer_id, [report])
+
     # Called by the node.
 
     @property
@@ -197,6 +212,12 @@ class Replica:
         return self._driver is not None and self._driver.syncs.is_stalled
 
     @property
+    def backlog(self) -> Backlog:
+        """That of this member's store, but at least RAISED if no majority is free of a backlog."""
+        core = self._started()
+        return core.state.backlog or (Backlog.RAISED if core.replication.has_backlog() else Backlog.NONE)
+
+    @property
     def faster_voter_ids(self) -> list[str]:
         """The voters that should lead instead, if this leader's disk is much slower than theirs."""
         return self._running().syncs.faster_ids if self.is_leader else []
@@ -222,6 +243,10 @@ class Replica:
     def versions(self) -> dict[str, int]:
         """By id of the other members, the version of the protocol agreed on; 0 while not connected."""
         return self._transport.versions()
+
+    def peers_with(self, revision: int) -> list[str]:
+        """The connected peers that read this revision of messages and notices."""
+        return self._transport.peers_with(revision)
 
     def on_notice(self, callback: Callable[[str, bytes], None]) -> None:
         """Calls `callback(peer_id, body)` for each notice received.
@@ -250,13 +275,17 @@ class Replica:
     def compact_to(self, index: int) -> None:
         """Compacts the log up to `index`, however few entries that deletes.
 
-        It happens once a later payload is applied here and held by all members that the leader hears.
+        It happens once a later payload is applied here and held by all members, or after `erasure_wait_s`.
         `status().first_index` is then above `index`. A restart forgets the request; repeating it is harmless.
         Raises ReplicaStopped.
         """
         driver = self._running()
         driver.core.compaction.request(index)
         driver.schedule()
+
+    def save_space(self, is_short: bool) -> None:
+        """Sets whether the disk is too full to keep more of the log for members that lag."""
+        self._started().compaction.is_space_short = is_short
 
     async def transfer_leadership(self, target_id: str | None = None) -> str:
         """Transfers the leadership to `target_id`, or to the most up-to-date follower.
@@ -280,6 +309,13 @@ class Replica:
         This member still votes, and campaigns when there is no leader.
         """
         self._started().state.declines = declines
+
+    def lead_as_last_resort(self, is_last_resort: bool) -> None:
+        """Sets whether this member declines the leadership, and lets other voters campaign first.
+
+        It must still campaign in the end: if all voters abstained, no repair could be committed.
+        """
+        self._started().state.is_last_resort = is_last_resort
 
     def needs(self, snapshot: Snapshot) -> bool:
         """Whether this member, stopped or not, needs the snapshot in its sink.
@@ -482,11 +518,14 @@ class Replica:
 
     def _halt(self) -> None:
         """Nothing is sent, applied or promised from here on."""
+        self._stop_core()
+        self._transport.abort()
+
+    def _stop_core(self) -> None:
         self._stopped = True
         if self._driver is not None:
             self._driver.stop()
             self._driver.core.stop()
-        self._transport.abort()
 
     def _die(self, error: BaseException) -> None:
         """Fail-stop: this member's state may no longer be correct or durable."""

@@ -2,7 +2,20 @@
 
 from __future__ import annotations
 
+import enum
 from typing import Protocol
+
+
+class Backlog(enum.IntEnum):
+    """How far the store of a state machine lags with its flushes and compactions."""
+
+    NONE = 0
+    RAISED = 1
+    """Background work should wait."""
+    HIGH = 2
+    """A leader should refuse new writes."""
+    STALLING = 3
+    """A write could block the thread. The member applies nothing, but still replicates and votes."""
 
 
 class StateMachine(Protocol):

@@ -23,6 +23,7 @@ from consensus.raft.core import RaftCore
 from consensus.raft.messages import (
     AppendResponse,
     Contacts,
+    Installing,
     Message,
     PreVote,
     PreVoteResponse,
@@ -37,7 +38,7 @@ _TERM = struct.Struct(">IQ")
 _CHECKSUM_SIZE_BYTES = 4
 _ROWS_PARSED_MAX = 256
 
-_PROMISE_NOTHING = (PreVote, PreVoteResponse, Contacts)
+_PROMISE_NOTHING = (PreVote, PreVoteResponse, Contacts, Installing)
 
 
 class Server(Protocol):

@@ -44,6 +44,7 @@ FAULTS = (
 class Incident(Enum):
     """A sequence of faults that follows the random ones (incidents.py)."""
 
+    LONG_ABSENCE = "long absence"
     SYNCED_DATA_LOST = "synced data lost"
     OLD_VOLUME = "old volume"
     SYNC_HANGS = "leader's sync hangs"
@@ -54,8 +55,8 @@ _INCIDENT_PERIOD_SEEDS = 41
 """The last seeds of each period have one incident each. A prime, to meet all sizes and workloads."""
 
 _BLOCK_SEEDS = 250
-"""Every second block of seeds has the start wait, and may have hung syncs and idle periods. These leave less
-time for writes, so the other blocks find most broken rules sooner."""
+"""Every second block of seeds has the start wait, and may have hung syncs, idle periods and slow
+installations. These leave less time for writes, so the other blocks find most broken rules sooner."""
 
 CLOCK_RATES = (0.85, 1.2)
 """How slow and how fast the clocks of nodes may run."""
@@ -89,6 +90,8 @@ class Weather:
     # How long a slow disk's first sync may hang, and how long clients pause at an operator's request.
     hang_s_max: float = 0.0
     idle_s: float = 0.0
+    # How long a node is stopped while it installs a snapshot.
+    install_s: float = 0.0
     incident: Incident | None = None
 
     @classmethod
@@ -112,6 +115,7 @@ class Weather:
             catch_up=CatchUp(
                 rate_bytes_s=rng.choice((1_000_000, 100_000_000)),
                 log_retained_size_bytes=rng.choice((1_000, 10_000, 1_000_000)),
+                erasure_wait_s=1.0,
             ),
             read_lease=rng.choice((None, None, ReadLease(CLOCK_DRIFT_PPM))),
             leases_alike=rng.random() < 0.5,
@@ -122,7 +126,10 @@ class Weather:
         place = seed % _INCIDENT_PERIOD_SEEDS - _INCIDENT_PERIOD_SEEDS
         if place >= -len(Incident):
             timing = replace(self.timing, start_wait_s=1.0)
-            return replace(self, seconds=self.seconds / 2, timing=timing, incident=list(Incident)[place])
+            weather = replace(self, seconds=self.seconds / 2, timing=timing, incident=list(Incident)[place])
+            if weather.incident is Incident.LONG_ABSENCE:
+                return replace(weather, catch_up=replace(self.catch_up, erasure_wait_s=3.0), install_s=5.0)
+            return weather
         if seed // _BLOCK_SEEDS % 2 == 0:
             return self
         rng = random.Random(f"varied {seed}")
@@ -131,6 +138,7 @@ class Weather:
             timing=replace(self.timing, start_wait_s=rng.choice((0.2, 1.0))),
             hang_s_max=rng.choice((0.0, 3.0)),
             idle_s=rng.choice((0.0, 0.0, 1.0)),
+            install_s=rng.choice((0.0, 0.3, 2.5)),
         )
 
 
@@ -168,6 +176,7 @@ def small_limits(rng: random.Random) -> dict[str, float]:
         "SNAPSHOT_CHUNKS_IN_FLIGHT_MAX": rng.choice((1, 4, 16)),
         "SNAPSHOT_RETRY_S": 0.2,
         "SNAPSHOT_ABANDONED_S": 1.0,
+        "CATCH_UP_STALLED_S": 3.0,
         "CAUGHT_UP_LAG_ENTRIES_MAX": rng.choice((0, 8, 256)),
     }
 

@@ -18,10 +18,12 @@ from chaos.simulation.operators import Operators, Told
 from chaos.simulation.violation import Violation
 from consensus.membership import Member, Membership
 from consensus.raft.core import RaftCore
+from storage.commands import CreateLedger, DropLedger, encode_group
 
 _STEP_S = 0.02
 _PATIENCE_S = 20.0
 _HANG_S = 4.0
+_ERASURE_INTERVAL_S = 0.4
 _OUTAGE_S = 5.0
 """Longer than any message is delayed: a real connection ends with its process."""
 _VOTERS_MIN = 3
@@ -53,6 +55,8 @@ class Incidents:
         self._world.counts[incident.value] += 1
         self._stop(node for node in self._world.nodes if node.id not in membership.ids)
         match incident:
+            case Incident.LONG_ABSENCE:
+                self._return_during_erasures()
             case Incident.SYNCED_DATA_LOST:
                 self._lose_synced_data()
             case Incident.OLD_VOLUME:
@@ -61,6 +65,58 @@ class Incidents:
                 self._hang_leaders_sync()
             case Incident.REMOVAL_INTERRUPTED:
                 self._interrupt_removal()
+
+    # A node is away.
+
+    def _return_during_erasures(self) -> None:
+        """A member catches up with at most one slow installation, although erasures never stop."""
+        catch_up = self._world.weather.catch_up
+        victim = self._world.node(self._rng.choice(sorted(self._membership().ids)))
+        installations = victim.installations
+        away_s = self._rng.choice((0.8, 2.0)) * catch_up.erasure_wait_s
+        self._stop([victim])
+        with self._erasures():
+            self._scheduler.advance(away_s)
+            # Smaller logs are compacted for their size.
+            is_kept = (
+                away_s < catch_up.erasure_wait_s and catch_up.log_retained_size_bytes > victim.disk.size_bytes
+            )
+            self._start([victim])
+            self._await("a snapshot or entries", lambda: victim.is_installing or self._has_caught_up(victim))
+            if self._rng.random() < 0.5:
+                self._scheduler.advance(self._rng.uniform(0.0, self._world.weather.install_s))
+                self._operators.transfer()
+            self._await(f"{victim.id} to catch up", lambda: self._has_caught_up(victim))
+        needed = victim.installations - installations
+        self._world.counts["returns by snapshot" if needed else "returns by log"] += 1
+        if needed > (0 if is_kept else 1):
+            raise Violation(f"{victim.id} needed {needed} snapshots after {away_s:.1f} s")
+
+    def _has_caught_up(self, node: SimulatedNode) -> bool:
+        commit_index = self._leader().state.commit_index
+        return node.core is not None and node.core.state.last_applied >= commit_index
+
+    @contextmanager
+    def _erasures(self) -> Iterator[None]:
+        """Deletes a new ledger again and again. That compacts the log as an erasure does."""
+        is_running = True
+
+        def erase(core: RaftCore) -> None:
+            stamps = self._world.node(core.state.node_id).stamps
+            at = stamps.now_us()
+            create = CreateLedger(
+                "erased", stamps.ledger_id(), stamps.transaction_id(at), at, "simulation", False
+            )
+            core.propose(encode_group([create, DropLedger("erased")], at), self._told("erased"))
+
+        def repeat() -> None:
+            if is_running:
+                self._operators.ask_leaders(erase)
+                self._scheduler.after(_ERASURE_INTERVAL_S, repeat)
+
+        repeat()
+        yield
+        is_running = False
 
     # A node forgets.
 

@@ -6,6 +6,8 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from typing import Protocol
 
+from msgspec.structs import replace
+
 from chaos.simulation.disk import DiskCopy, DiskFailed, Fate, OrderedRows, PowerLost, SimulatedDisk
 from chaos.simulation.faults import Weather
 from chaos.simulation.promises import Promises
@@ -16,7 +18,7 @@ from consensus.config import ReadLease, Role
 from consensus.log.durable_log import DurableLog
 from consensus.membership import Membership
 from consensus.raft.core import RaftCore
-from consensus.raft.messages import Message
+from consensus.raft.messages import Installing, Message
 from consensus.raft.snapshot import Snapshot
 from node.stamps import Stamps
 from storage import keys, rows
@@ -27,6 +29,7 @@ from storage.outcomes import Outcome
 _START_US = 1_790_000_000_000_000
 _SYNC_S_MAX = 0.003
 _TURN_S = 0.0001
+_REPORT_INTERVAL_S = 0.1
 
 
 class Surroundings(Protocol):
@@ -37,6 +40,7 @@ class Surroundings(Protocol):
     weather: Weather
     counts: Counter[str]
     healed: bool
+    ids: list[str]
 
     def send(self, source: SimulatedNode, target: str, message: Message, after_s: float) -> None: ...
     def went_down(self, node: SimulatedNode) -> None: ...
@@ -89,6 +93,8 @@ class SimulatedNode:
         self.next_fate = Fate.DONE
         self.fate_after_deletion = False
         self.crashes = 0
+        self.installations = 0
+        self.is_installing = False
         self.required_in = 0
         """The last term in which it led and put RequireVersion into the log."""
         self.stamps = Stamps(self._wall_clock_ns, rng.randbytes)
@@ -155,7 +161,7 @@ class SimulatedNode:
 
     def start(self) -> None:
         """Starts from what is on the disk. Any failure but one of the disk breaks a promise."""
-        if self.core is not None or self.kept_down:
+        if self.core is not None or self.kept_down or self.is_installing:
             return
         if (loss := self.disk.loss()) is not None:
             if not self._went_back:
@@ -258,7 +264,22 @@ class SimulatedNode:
             self._sink.forget()
             self._world.counts["installed"] += 1
             self._scheduler.note(self.id, "installs a snapshot of entry", snapshot.index)
+            self.installations += 1
+            if steps := round(self._world.weather.install_s / _REPORT_INTERVAL_S):
+                self._report(Installing(snapshot.index, total=steps), self.life)
         self._go_down(power_lost=self._scheduler.rng.random() < 0.5)
+
+    def _report(self, report: Installing, life: int) -> None:
+        """Stays down during a slow installation, and reports its progress to the other nodes."""
+        self.is_installing = report.done < report.total and life == self.life
+        if not self.is_installing:
+            self.start()
+            return
+        for target in self._world.ids:
+            if target != self.id:
+                self._world.send(self, target, report, 0.0)
+        later = replace(report, done=report.done + 1)
+        self._scheduler.after(_REPORT_INTERVAL_S, lambda: self._report(later, life))
 
     def pause(self, seconds: float) -> None:
         """Like SIGSTOP: messages and timers wait."""

@@ -203,7 +203,8 @@ class World:
         Twice, because a snapshot may be abandoned when its leader fails.
         """
         size_bytes = max(node.disk.size_bytes for node in self.nodes)
-        return 2 * len(self.nodes) * size_bytes / self.weather.catch_up.rate_bytes_s
+        sending_s = len(self.nodes) * size_bytes / self.weather.catch_up.rate_bytes_s
+        return 2 * (sending_s + self.weather.install_s)
 
     def _members(self) -> frozenset[str]:
         """Ids of the members of the cluster, which must all come back."""

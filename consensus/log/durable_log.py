@@ -104,6 +104,10 @@ class DurableLog:
         """Term of the entry at `index`, None outside the log."""
         return self._terms.term_at(index)
 
+    def checksum_at(self, index: int) -> int:
+        """Checksum of the record at `index`, which must be in the log. Raises LogCorrupt."""
+        return record.checksum_of(self._cache.get(index) or next(self._read_disk(index, index + 1)))
+
     def check_applied(self, applied_index: int) -> None:
         """Raises LogCorrupt unless a state machine at this index can resume from this log."""
         # A start gives an empty log its first entry, which is never applied.

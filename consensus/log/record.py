@@ -62,6 +62,11 @@ def check(record: bytes) -> Header:
     return Header(index, term, Kind(kind))
 
 
+def checksum_of(record: bytes) -> int:
+    """The checksum of a record that was checked."""
+    return int.from_bytes(record[:_CHECKSUM_SIZE_BYTES], "big")
+
+
 def kind_of(record: bytes) -> Kind:
     """The kind of a record that was checked."""
     return Kind(record[HEADER_SIZE_BYTES - 1])

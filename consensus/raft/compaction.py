@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import math
+from collections import deque
 
 from consensus import limits
 from consensus.config import CatchUp
@@ -33,17 +33,27 @@ class Compaction:
         self._retained_size_bytes = catch_up.log_retained_size_bytes
         self._keeps_for_all = keeps_for_all
         self._unwanted_index = 0
-        # On a follower: requests of this interval, requests before it, and when it ends (`_overdue`).
-        self._awaited_index = self._overdue_index = 0
-        self._overdue_at = -math.inf
+        self._erasure_wait_s = catch_up.erasure_wait_s
+        # Requests that may still wait for members: when each wait begins, and where the log may begin then.
+        self._requests: deque[tuple[float, int]] = deque()
+        self._overdue_index = 0
+        self.is_space_short = False
+        """Whether the disk's space matters more than sparing a member a snapshot."""
 
     def request(self, index: int) -> None:
         """Compacts the log up to `index` once this member has applied a later payload.
 
-        Members that the leader hears must hold it, too. A restart forgets the request.
+        All members must hold it too, or `erasure_wait_s` must have passed. Followers wait as well, because
+        they may become the leader. A restart forgets the request.
         """
         self._state.check_running()
-        self._unwanted_index = max(self._unwanted_index, index)
+        if index <= self._unwanted_index:
+            return
+        self._unwanted_index, now = index, self._state.clock()
+        begins_at = now + self._erasure_wait_s / limits.COMPACTION_REQUESTS_MAX
+        if self._requests and now < self._requests[-1][0]:
+            begins_at, _ = self._requests.pop()
+        self._requests.append((begins_at, index + 1))
 
     def advance(self) -> None:
         """Deletes the oldest entries in one atomic batch (F6).
@@ -77,32 +87,28 @@ class Compaction:
 
     def _outgrown_before(self) -> int:
         """Where the log must begin to keep its size; members that catch up may need more."""
-        log, state = self._log, self._state
-        pinned = self._replication.pinned_index(log.last_index) if state.leads else log.last_index
-        outgrown = log.sizes.first_within(limits.LOG_PINNED_FACTOR * self._retained_size_bytes)
-        return min(log.sizes.first_within(self._retained_size_bytes), max(pinned, outgrown))
+        sizes, pinned = self._log.sizes, self._state.pinned_index or self._log.last_index
+        if self.is_space_short:
+            pinned = max(pinned, sizes.first_within(limits.LOG_PINNED_FACTOR * self._retained_size_bytes))
+        return min(sizes.first_within(self._retained_size_bytes), pinned)
 
     def _unwanted_before(self) -> int:
         """Where the log may begin after a `request`; 0 without one.
 
-        Entries that recently heard members lack are kept; other members get a snapshot.
+        Members that answer or catch up keep their entries also after the wait; others then get a snapshot.
         """
         if self._unwanted_index < self._log.first_index:
+            self._requests.clear()
             return 0
-        held = min(self._state.retain_index, self._state.last_applied)
-        if not self._keeps_for_all:
-            last = self._machine.applied_index
-            held = max(held, self._replication.needed_index(last) if self._state.leads else self._overdue())
+        state, overdue = self._state, self._overdue()
+        held = min(state.retain_index, state.last_applied)
+        if not self._keeps_for_all and overdue > held:
+            held = max(held, self._replication.needed_index(min(overdue, state.pinned_index or overdue)))
         return min(held, self._unwanted_index + 1)
 
     def _overdue(self) -> int:
-        """On a follower, where the log may begin after a `request` that is old enough.
-
-        This follower may become the leader. Without the delay, it would have to send a snapshot to every
-        member that was away for a moment.
-        """
-        now = self._state.clock()
-        if now >= self._overdue_at:
-            self._overdue_at = now + limits.SNAPSHOT_ABANDONED_S
-            self._overdue_index, self._awaited_index = self._awaited_index, self._unwanted_index + 1
+        """Where the log may begin for the requests whose wait has ended."""
+        since = self._state.clock() - (0.0 if self.is_space_short else self._erasure_wait_s)
+        while self._requests and self._requests[0][0] <= since:
+            _, self._overdue_index = self._requests.popleft()
         return self._overdue_index

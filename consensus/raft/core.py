@@ -30,6 +30,7 @@ from consensus.raft.messages import (
     Append,
     AppendResponse,
     Contacts,
+    Installing,
     InstallSnapshot,
     Message,
     Outgoing,
@@ -49,7 +50,7 @@ from consensus.raft.snapshot_intake import SnapshotIntake
 from consensus.raft.snapshot_streams import SnapshotStreams
 from consensus.raft.state import State
 from consensus.raft.transfer import Transfer
-from consensus.state_machine import StateMachine
+from consensus.state_machine import Backlog, StateMachine
 
 
 class RaftCore:
@@ -74,6 +75,7 @@ class RaftCore:
         read_lease: ReadLease | None = None,
         snapshot_source: SnapshotSource | None = None,
         snapshot_sink: SnapshotSink | None = None,
+        backlog: Callable[[], Backlog] = lambda: Backlog.NONE,
     ) -> None:
         if log.last_index == 0:
             log.append_new(0, Kind.NO_OP, b"")
@@ -81,6 +83,7 @@ class RaftCore:
         self.state = state = State(node_id, bootstrap, log=log, timing=timing, clock=clock)
         self._log = log
         self._machine = state_machine
+        self._backlog = backlog
         self._roles = Roles(state)
         self._election = Election(state, self._roles, rng, leases=read_lease is not None)
         log.sync()  # Incarnation and promise must be on disk before any message depends on them.
@@ -90,8 +93,14 @@ class RaftCore:
         catch_up = catch_up or CatchUp()
         self._budget = budget = Budget(catch_up.rate_bytes_s, clock)
         streams = None if snapshot_source is None else SnapshotStreams(state, snapshot_source, budget)
-        promise_us = self._election.promise_us
-        self.replication = Replication(state, state_machine, budget, streams, promise_us=promise_us)
+        self.replication = Replication(
+            state,
+            state_machine,
+            budget,
+            streams,
+            promise_us=self._election.promise_us,
+            retained_size_bytes=catch_up.log_retained_size_bytes,
+        )
         self._follower = Follower(state, self._election, SnapshotIntake(snapshot_sink))
         self.compaction = Compaction(
             state, state_machine, self.replication, catch_up, keeps_for_all=streams is None
@@ -196,6 +205,9 @@ class RaftCore:
         if isinstance(message, Contacts):
             state.learn_contacts(message)
             return
+        if isinstance(message, Installing):
+            self.replication.on_installing(sender_id, message)
+            return
         if isinstance(message, Answer) and not state.counts(sender_id):
             return
         terms = self._check(message)
@@ -293,7 +305,9 @@ class RaftCore:
     @property
     def has_ready(self) -> bool:
         """Whether another pass has something to do at once."""
-        return self.state.last_applied < self.state.commit_index or self._log.staged
+        state = self.state
+        may_apply = state.last_applied < state.commit_index and state.backlog is not Backlog.STALLING
+        return may_apply or self._log.staged
 
     def _excuse_stall(self) -> None:
         """Extends timeouts after this node did not run (a slow sync, a stopped process).
@@ -395,7 +409,9 @@ class RaftCore:
         if state.commit_index > log.synced_index:
             raise InvariantBroken(f"entry {state.commit_index} is committed but not on this node's disk")
         first = state.last_applied + 1
-        if first > state.commit_index:
+        if state.backlog:
+            state.backlog = self._backlog()
+        if first > state.commit_index or state.backlog is Backlog.STALLING:
             return
         records = log.records(
             first,
@@ -404,6 +420,9 @@ class RaftCore:
             size_bytes_max=limits.APPLY_SIZE_BYTES_PER_TICK_MAX,
         )
         for index, each in enumerate(records, first):
+            state.backlog = self._backlog()
+            if state.backlog is Backlog.STALLING:
+                break
             self._apply(index, each)
 
     def _apply(self, index: int, record_bytes: bytes) -> None:
@@ -446,6 +465,7 @@ class RaftCore:
             match_index, last_heard_s = self._log.synced_index, 0.0
         elif progress is not None:
             match_index, last_heard_s = progress.match_index, state.clock() - progress.silent_since
+        snapshot_progress = None if progress is None else self.replication.snapshot_progress(member.id)
         return MemberStatus(
             id=member.id,
             zone=member.zone,
@@ -454,7 +474,8 @@ class RaftCore:
             voter=member.voter,
             caught_up=state.leads and (own or self.replication.caught_up(member.id)),
             last_heard_s=last_heard_s,
-            snapshotting=progress is not None and progress.stream is not None,
+            snapshotting=snapshot_progress is not None,
+            snapshot_progress=snapshot_progress,
             standby=member.standby,
             forgotten=progress is not None and progress.forgotten,
         )

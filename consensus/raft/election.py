@@ -9,6 +9,7 @@ import math
 import random
 from dataclasses import dataclass, field
 
+from consensus import limits
 from consensus.config import Role
 from consensus.membership import Membership
 from consensus.raft.messages import PreVote, PreVoteResponse, RequestVote, TimeoutNow, VoteResponse
@@ -45,6 +46,7 @@ class Election:
         self._ballot: Ballot | None = None
         self._deadline = math.inf
         self._heard_at = -math.inf
+        self._started_at = state.clock()
         self.start_wait = StartWait(state)
         self.promise_us = math.floor(1e6 * state.timing.election_s_min) if leases else 0
         # This member may have answered a leader with this promise just before a restart.
@@ -136,9 +138,16 @@ class Election:
         state = self._state
         if state.stopping or not state.may_have_committed(self._log.last_index):
             return False
+        if state.is_last_resort and len(state.membership.voters) > 1 and not self._has_nobody_won():
+            return False
         return self._is_voter_of(state.membership) or (
             not state.membership_committed and self._is_voter_of(state.committed_membership)
         )
+
+    def _has_nobody_won(self) -> bool:
+        """Whether the other voters have had time for several elections since a leader was heard."""
+        since = max(self._heard_at, self._started_at + self._timing.start_wait_s)
+        return self._clock() - since >= limits.LAST_RESORT_ELECTIONS * self._timing.election_s_max
 
     def _begin_pre_vote(self) -> None:
         """Asks whether this member could win, before it raises its term (pre-vote).

@@ -16,6 +16,7 @@ from consensus.raft.messages import Append, AppendResponse, InstallSnapshot, Sna
 from consensus.raft.snapshot import Snapshot
 from consensus.raft.snapshot_intake import SnapshotIntake
 from consensus.raft.state import State
+from consensus.state_machine import Backlog
 
 
 class Answer(NamedTuple):
@@ -46,13 +47,15 @@ class Follower:
             return
         self._hear(sender_id)
         answer = append(state.log, state.commit_index, message, terms)
+        state.pinned_index = message.pinned_index
         if answer.accepted:
             state.commit_index = max(state.commit_index, min(message.commit_index, answer.log_index))
             state.retain_index = max(state.retain_index, message.retain_index)
             self._intake.discard()  # The log continues, so no snapshot is needed.
         promise_us = self._election.promise_us
-        declines = state.stopping or state.declines
-        response = AppendResponse(state.term, *answer, message.round, promise_us, declines)
+        declines = state.stopping or state.declines or state.is_last_resort or state.backlog >= Backlog.HIGH
+        has_backlog = state.backlog > Backlog.NONE
+        response = AppendResponse(state.term, *answer, message.round, promise_us, declines, has_backlog)
         state.outbox.put(sender_id, response)
 
     def on_install_snapshot(self, sender_id: str, message: InstallSnapshot) -> None:
@@ -125,6 +128,7 @@ def append(log: DurableLog, commit_index: int, message: Append, terms: list[int]
             continue  # Compacted here, so it was committed and is the same entry.
         if index <= log.last_index:
             if log.term_at(index) == term:
+                _check_same(log, index, record.checksum_of(message.entries[offset]))
                 continue
             # F2. Truncate only on a conflict: entries with the same index and term are equal, and so are all
             # before them (Log Matching, section 3.5). A duplicate or late message must not delete entries.
@@ -147,10 +151,24 @@ def _conflict(log: DurableLog, commit_index: int, message: Append) -> Answer | N
         return Answer(False, prev_index, log.last_index + 1, 0)
     term = log.term_at(prev_index)
     if term == message.prev_term:
+        if message.prev_checksum is not None:
+            _check_same(log, prev_index, message.prev_checksum)
         return None
     if term is None or prev_index <= commit_index:
         raise HistoryDiverged(f"the leader contradicts entry {prev_index}; {commit_index} is committed")
     return Answer(False, prev_index, log.first_index_of_term_at(prev_index), term)
+
+
+def _check_same(log: DurableLog, index: int, checksum: int) -> None:
+    """Raises HistoryDiverged if the leader has another entry with the same index and term.
+
+    A member whose disk went back in time can lead a term twice. Either entry may have been acknowledged to
+    a client, even if this member has not learned of its commit.
+    """
+    if log.checksum_at(index) != checksum:
+        raise HistoryDiverged(
+            f"the leader contradicts entry {index}: term {log.term_at(index)} was used twice"
+        )
 
 
 def check_chunk(message: InstallSnapshot) -> None:

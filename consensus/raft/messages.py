@@ -19,6 +19,13 @@ Count: TypeAlias = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
 NodeId: TypeAlias = Annotated[str, Meta(min_length=1, max_length=limits.NODE_ID_LENGTH_MAX)]
 Records: TypeAlias = Annotated[tuple[bytes, ...], Meta(max_length=limits.BATCH_ENTRIES_MAX)]
 
+REVISION = 1
+"""The revision of the messages that this code reads. Each connection negotiates it (wire/handshake.py).
+
+Unlike the version of the protocol, it changes nothing that is stored, so a member can return to older code.
+Revision 1 adds Installing, the last two fields of Append, and the last field of AppendResponse.
+"""
+
 
 class RequestVote(Struct, frozen=True, tag=10, array_like=True, forbid_unknown_fields=True, gc=False):
     """A candidate asks for a vote (thesis section 3.4) and shows the end of its log (section 3.6.1).
@@ -45,6 +52,8 @@ class Append(Struct, frozen=True, tag=12, array_like=True, forbid_unknown_fields
     `entries` are records (record.py) that follow `prev_index`. `commit_index` is at most the last index that
     the message covers. `round` counts the leader's read confirmation rounds (section 6.4).
     `retain_index` is the lowest index that every member is known to hold in this term, 0 when unknown.
+    `prev_checksum` is that of the record at `prev_index`. `pinned_index` is the lowest index that members
+    need while they catch up, 0 for none; followers keep it too, because they may become the leader.
     """
 
     term: Count
@@ -54,6 +63,8 @@ class Append(Struct, frozen=True, tag=12, array_like=True, forbid_unknown_fields
     commit_index: Count
     round: Count
     retain_index: Count
+    prev_checksum: Count | None = None
+    pinned_index: Count = 0
 
 
 class AppendResponse(Struct, frozen=True, tag=13, array_like=True, forbid_unknown_fields=True, gc=False):
@@ -66,6 +77,7 @@ class AppendResponse(Struct, frozen=True, tag=13, array_like=True, forbid_unknow
     `round` is the message's.
     `promise_us`: for so many microseconds after hearing this leader, the sender elects nobody (reads.py).
     `declines`: the sender is about to stop, or should not lead for another reason.
+    `has_backlog`: the sender's store lags with its compactions (state_machine.py).
     """
 
     term: Count
@@ -76,6 +88,7 @@ class AppendResponse(Struct, frozen=True, tag=13, array_like=True, forbid_unknow
     round: Count
     promise_us: Count = 0
     declines: bool = False
+    has_backlog: bool = False
 
 
 class PreVote(Struct, frozen=True, tag=14, array_like=True, forbid_unknown_fields=True, gc=False):
@@ -140,6 +153,18 @@ class SnapshotResponse(Struct, frozen=True, tag=19, array_like=True, forbid_unkn
     offset: Count
 
 
+class Installing(Struct, frozen=True, tag=20, array_like=True, forbid_unknown_fields=True, gc=False):
+    """The sender has stopped to install the snapshot of entry `index`, and will need the later entries.
+
+    It has `done` of `total` items of its current `step`. The message acknowledges nothing (F1).
+    """
+
+    index: Count
+    step: Count = 1
+    done: Count = 0
+    total: Count = 0
+
+
 class Notice(Struct, frozen=True, tag=30, array_like=True, forbid_unknown_fields=True, gc=False):
     """A message between the applications on two nodes, outside Raft. It may be lost."""
 
@@ -147,7 +172,9 @@ class Notice(Struct, frozen=True, tag=30, array_like=True, forbid_unknown_fields
 
 
 Answer: TypeAlias = VoteResponse | AppendResponse | PreVoteResponse | SnapshotResponse
-Message: TypeAlias = Answer | RequestVote | Append | PreVote | TimeoutNow | InstallSnapshot | Contacts
+Message: TypeAlias = (
+    Answer | RequestVote | Append | PreVote | TimeoutNow | InstallSnapshot | Contacts | Installing
+)
 
 Outgoing: TypeAlias = list[tuple[str, list[Message]]]
 """Messages for each peer, in order."""
@@ -176,17 +203,27 @@ _frame_decoder: msgspec.msgpack.Decoder[Message | Notice] = msgspec.msgpack.Deco
 encode = _encoder.encode
 
 
-def encode_for(version: int, message: Message) -> bytes:
-    """Encodes a message for a member with this version of the protocol.
+def encode_for(version: int, message: Message, revision: int = REVISION) -> bytes:
+    """Encodes a message for a member with this version of the protocol and revision of messages.
 
     Members refuse messages with fields that they do not know.
     """
     if version < 4 and isinstance(message, AppendResponse):
-        return encode((message.__struct_config__.tag, *msgspec.structs.astuple(message)[:-1]))
+        return _encode_before("declines", message)
+    if revision < 1 and isinstance(message, AppendResponse):
+        return _encode_before("has_backlog", message)
+    if revision < 1 and isinstance(message, Append):
+        return _encode_before("prev_checksum", message)
     if isinstance(message, Contacts):
         membership = encodable(message.membership, brief=version < 4)
         return encode((message.__struct_config__.tag, message.index, membership))
     return encode(message)
+
+
+def _encode_before(field: str, message: Message) -> bytes:
+    """Encodes a message without `field` and the later fields."""
+    known = msgspec.structs.astuple(message)[: message.__struct_fields__.index(field)]
+    return encode((message.__struct_config__.tag, *known))
 
 
 _MESSAGE_SIZE_BYTES = 256

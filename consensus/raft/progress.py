@@ -16,6 +16,7 @@ from collections import deque
 from dataclasses import dataclass, field
 
 from consensus import limits
+from consensus.raft.messages import Installing
 from consensus.raft.snapshot_streams import SnapshotStream
 
 
@@ -41,10 +42,16 @@ class Progress:
     in_flight: deque[tuple[int, int]] = field(default_factory=deque)
     in_flight_size_bytes: int = 0
     stream: SnapshotStream | None = None
+    installing: Installing | None = None
+    # The follower catches up from entries that compaction could delete, and its smallest lag meanwhile.
     recovering: bool = False
+    lag_size_bytes_min: int = 0
+    # When it last made progress with a snapshot or with such entries.
+    advanced_at: float = -math.inf
     # The follower lags by so many bytes that its entries are sent at the catch-up rate (budget.py).
     behind: bool = False
     declines: bool = False
+    has_backlog: bool = False
     # When it was added, when it last answered, and since when its silence counts against the leader.
     added_at: float = -math.inf
     heard_at: float = -math.inf
@@ -110,15 +117,15 @@ class Progress:
         """Whether only a later round can tell a late refusal from lost entries."""
         return self.denied and read_round <= self.matched_round
 
-    def begin_snapshot(self) -> None:
+    def begin_snapshot(self, now: float) -> None:
         """Starts a snapshot: the log no longer has the entry that this follower needs next."""
         self.restart()
-        self.stream = SnapshotStream()
+        self.stream, self.recovering, self.advanced_at = SnapshotStream(), False, now
 
-    def end_snapshot(self) -> None:
-        """Ends the snapshot: the follower holds an entry of the log, and catches up from it."""
-        self.stream = None
-        self.recovering = True
+    def recovers(self, lag_size_bytes: int, now: float) -> None:
+        """Records the lag of a follower that is far behind. Only a lag that shrinks is progress."""
+        if not self.recovering or lag_size_bytes < self.lag_size_bytes_min:
+            self.recovering, self.lag_size_bytes_min, self.advanced_at = True, lag_size_bytes, now
 
     def refused(self, prev_index: int, candidate: int, floor: int) -> bool:
         """The follower does not have `prev_index`; try `candidate` next, but nothing below `floor`.

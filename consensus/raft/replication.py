@@ -10,9 +10,10 @@ import math
 from collections.abc import Sequence
 
 from consensus import limits
+from consensus.config import SnapshotProgress
 from consensus.errors import InvariantBroken
 from consensus.raft.budget import Budget
-from consensus.raft.messages import Append, AppendResponse, SnapshotResponse
+from consensus.raft.messages import Append, AppendResponse, Installing, SnapshotResponse
 from consensus.raft.progress import Progress
 from consensus.raft.snapshot_streams import SnapshotStreams
 from consensus.raft.state import State
@@ -25,7 +26,7 @@ class Replication:
     """Replicates the log to the followers in `progress`, which is empty unless this node leads.
 
     Without `streams`, no snapshots are sent. An answer must promise at least `promise_us` to count for a
-    lease (reads.py).
+    lease (reads.py). `retained_size_bytes` is the size of the log that is kept for any follower.
     """
 
     def __init__(
@@ -36,6 +37,7 @@ class Replication:
         streams: SnapshotStreams | None,
         *,
         promise_us: int,
+        retained_size_bytes: int,
     ) -> None:
         self._state = state
         self._log = state.log
@@ -44,6 +46,9 @@ class Replication:
         self._budget = budget
         self._streams = streams
         self._promise_us = promise_us
+        self._retained_size_bytes = retained_size_bytes
+        if self._log.sizes.total > retained_size_bytes:
+            state.pinned_index = self._log.first_index  # It may have been pinned before the restart.
         self._heartbeat_at = -math.inf
         self.progress: dict[str, Progress] = {}
 
@@ -108,6 +113,12 @@ class Replication:
         heard = {peer_id for peer_id, each in self.progress.items() if each.silent_since > silent_since}
         return self._state.membership.has_quorum(heard | {self._state.node_id})
 
+    def has_backlog(self) -> bool:
+        """Whether every majority includes a follower whose store has a backlog."""
+        lagging = {peer_id for peer_id, each in self.progress.items() if each.has_backlog}
+        free = (self._state.connected - lagging) | {self._state.node_id}
+        return bool(lagging) and not self._state.membership.has_quorum(free)
+
     def excuse_silence(self, seconds: float) -> None:
         """Gives each follower at least `seconds` more to answer before the quorum is lost."""
         silent_since = self._clock() - self._state.timing.leader_fallback_s + seconds
@@ -136,6 +147,7 @@ class Replication:
         if heartbeat:
             self._heartbeat_at = now + state.timing.heartbeat_s
             self._advance_snapshots()
+            self._pin()
         held_by_all = min([self._log.synced_index, *(each.match_index for each in self.progress.values())])
         state.retain_index = max(state.retain_index, held_by_all)
         for peer_id in [each for each in self.progress if each in state.connected]:
@@ -162,7 +174,7 @@ class Replication:
         progress = self.progress[peer_id]
         if self._streams is not None:
             if progress.stream is None and progress.next_index <= self._log.first_index:
-                progress.begin_snapshot()
+                progress.begin_snapshot(self._clock())
             if progress.stream is not None:
                 self._send_snapshot(peer_id, progress, self._streams, heartbeat=heartbeat)
                 return
@@ -200,6 +212,8 @@ class Replication:
             commit_index=min(state.commit_index, last_index),
             round=state.read_round,
             retain_index=state.retain_index,
+            prev_checksum=self._log.checksum_at(prev_index),
+            pinned_index=state.pinned_index,
         )
         state.outbox.put(peer_id, message)
         progress.sent_round = state.read_round
@@ -220,7 +234,7 @@ class Replication:
         if progress is None or message.term != self._state.term or not message.log_index:
             return
         progress.heard_at = progress.silent_since = self._clock()
-        progress.declines = message.declines
+        progress.declines, progress.has_backlog = message.declines, message.has_backlog
         # Any answer of this term, even a refusal, proves that this node still led when the message was read.
         progress.confirmed_round = max(progress.confirmed_round, message.round)
         if message.promise_us >= self._promise_us:
@@ -240,7 +254,9 @@ class Replication:
         if progress.stream is not None:
             if index < self._log.first_index:
                 return  # A late answer: the log no longer has the entries that follow.
-            progress.end_snapshot()
+            progress.stream = None
+        if progress.installing is not None and index >= progress.installing.index:
+            progress.installing = None
         probed = progress.probing
         progress.accepted(index)
         if probed or progress.behind:
@@ -248,15 +264,20 @@ class Replication:
             progress.behind = lag_size_bytes > (
                 limits.CATCH_UP_LAG_SIZE_BYTES_MAX if probed else limits.CATCH_UP_LAG_SIZE_BYTES_MIN
             )
-        if progress.match_index + 1 >= self._log.cached_from:
-            progress.recovering = False
+        if probed or progress.recovering:
+            # Half of the size leaves the follower time to reach the end before compaction reaches it.
+            if progress.match_index < self._log.sizes.first_within(self._retained_size_bytes // 2):
+                progress.recovers(self._log.sizes.after(progress.match_index), self._clock())
+            else:
+                progress.recovering = False
+            self._pin()
 
     def _refused(self, progress: Progress, message: AppendResponse) -> None:
         first_index = self._log.first_index
         if progress.refused(message.log_index, self._candidate(message), first_index + 1):
             return
         if message.log_index <= first_index and self._streams is not None:
-            progress.begin_snapshot()
+            progress.begin_snapshot(self._clock())
 
     def _candidate(self, message: AppendResponse) -> int:
         """Where to probe next, skipping one term at a time (F10, thesis section 3.5).
@@ -280,10 +301,14 @@ class Replication:
         """Takes a snapshot while a live follower needs one, and releases it afterwards."""
         if self._streams is None:
             return
-        if any(each.stream is not None and self._answers(each) for each in self.progress.values()):
-            self._streams.advance(self._machine.applied_index)
-        else:
+        waiting = [each for each in self.progress.values() if each.stream is not None and self._answers(each)]
+        if not waiting:
             self._streams.release()
+            return
+        if self._streams.snapshot is None:
+            for each in waiting:
+                each.advanced_at = self._clock()  # The wait for the leader does not count.
+        self._streams.advance(self._machine.applied_index)
 
     def _answers(self, progress: Progress) -> bool:
         return self._clock() - progress.heard_at < limits.SNAPSHOT_ABANDONED_S
@@ -311,8 +336,35 @@ class Replication:
         if progress is None or message.term != self._state.term:
             return
         progress.heard_at = progress.silent_since = self._clock()
+        progress.installing = None
         if progress.stream is not None and progress.stream.digest == message.digest:
+            if message.offset > progress.stream.furthest:
+                progress.advanced_at = progress.heard_at
             progress.stream.answered(message)
+
+    def on_installing(self, sender_id: str, message: Installing) -> None:
+        """Keeps the place of a follower that installs a snapshot, which a former leader may have sent.
+
+        The follower cannot vote or acknowledge meanwhile, so it stays silent for the quorum.
+        """
+        progress = self.progress.get(sender_id)
+        if progress is None or progress.match_index >= message.index or progress.installing == message:
+            return
+        progress.installing = message
+        progress.heard_at = progress.advanced_at = self._clock()
+        self._pin()
+
+    def snapshot_progress(self, peer_id: str) -> SnapshotProgress | None:
+        """How far a follower is with a snapshot; None if it needs none."""
+        progress = self.progress[peer_id]
+        if (installing := progress.installing) is not None:
+            return SnapshotProgress(installing.step, installing.done, installing.total)
+        if progress.stream is None or self._streams is None:
+            return None
+        snapshot = self._streams.snapshot
+        if snapshot is None or snapshot.digest != progress.stream.digest:
+            return SnapshotProgress(0, 0, 0)
+        return SnapshotProgress(0, progress.stream.acknowledged, snapshot.size_bytes)
 
     def snapshot_size(self, digest: bytes) -> int:
         """Size of the snapshot `digest` in bytes; 2^63 if it is not the current one."""
@@ -321,26 +373,34 @@ class Replication:
 
     # Entries that followers still need (compaction.py).
 
-    def pinned_index(self, last: int) -> int:
-        """Lowest index, at most `last`, from which followers that catch up need the log.
+    def _pin(self) -> None:
+        """Sets the lowest index from which followers that catch up need the log."""
+        places = filter(None, map(self._place_of, self.progress.values()))
+        self._state.pinned_index = min([each for each in places if each >= self._log.first_index], default=0)
 
-        A snapshot is of use only while the log continues from its end, until the follower has reached the end
-        of the log.
-        """
-        pins = [
-            each.match_index for each in self.progress.values() if each.recovering and self._answers(each)
-        ]
-        if self._streams is not None and self._streams.pinned_index is not None:
-            pins.append(self._streams.pinned_index)
-        return min(pins, default=last)
+    def _place_of(self, progress: Progress) -> int | None:
+        """The entry from which a follower will continue, while it catches up and makes progress."""
+        now = self._clock()
+        if not progress.match_index and progress.stream is None and progress.installing is None:
+            # The place is not known yet. The former leader may have kept the log for this follower.
+            return self._state.pinned_index if now - progress.added_at < limits.SNAPSHOT_ABANDONED_S else None
+        if now - progress.advanced_at >= limits.CATCH_UP_STALLED_S:
+            return None
+        if progress.installing is not None:
+            return progress.installing.index  # It is silent while it opens the new store.
+        if progress.stream is not None and self._streams is not None:
+            return self._streams.pinned_index
+        return progress.match_index if progress.recovering and self._answers(progress) else None
 
     def needed_index(self, last: int) -> int:
         """Lowest index, at most `last`, from which followers heard lately need the log."""
         since = self._clock() - limits.SNAPSHOT_ABANDONED_S
         awaited = [
-            each.match_index for each in self.progress.values() if max(each.heard_at, each.added_at) > since
+            each.match_index
+            for each in self.progress.values()
+            if each.stream is None and max(each.heard_at, each.added_at) > since
         ]
-        return min([*awaited, self.pinned_index(last), last])
+        return min([*awaited, last])
 
 
 def _denies(progress: Progress, refusal: AppendResponse) -> bool:

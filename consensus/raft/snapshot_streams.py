@@ -31,6 +31,8 @@ class SnapshotStream:
     digest: bytes = b""
     acknowledged: int = 0
     next_offset: int = 0
+    # The highest offset so far. A follower whose disk fails may begin again and again.
+    furthest: int = 0
     probing: bool = True
     probe_out: bool = False
 
@@ -40,6 +42,7 @@ class SnapshotStream:
 
     def answered(self, message: SnapshotResponse) -> None:
         """Handles an answer about `digest`."""
+        self.furthest = max(self.furthest, message.offset)
         if not message.accepted:
             if not self.probing:
                 self.restart()
@@ -128,7 +131,8 @@ class SnapshotStreams:
         if snapshot is None:
             return False
         if stream.digest != snapshot.digest:
-            stream.digest, stream.acknowledged, stream.next_offset = snapshot.digest, 0, 0
+            stream.digest = snapshot.digest
+            stream.acknowledged = stream.next_offset = stream.furthest = 0
             stream.restart()
         if heartbeat or (stream.probing and not stream.probe_out):
             stream.probe_out = True

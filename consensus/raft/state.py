@@ -13,6 +13,7 @@ from consensus.errors import NotLeader, ReplicaStopped
 from consensus.log.durable_log import DurableLog
 from consensus.membership import Location, Membership
 from consensus.raft.messages import Contacts, Outbox
+from consensus.state_machine import Backlog
 
 logger = logging.getLogger(__name__)
 
@@ -48,12 +49,16 @@ class State:
         self.commit_index = 0
         # The lowest index that every member is known to hold in this term, 0 when unknown.
         self.retain_index = 0
+        # The lowest index that members need while they catch up, 0 for none. It outlasts a term.
+        self.pinned_index = 0
         # reads.py: the number of the last confirmation round; it only rises.
         self.read_round = 0
         # core.py
         self.last_applied = 0
         self.stopping = False  # This node is about to stop: it still votes, and does not campaign.
         self.declines = False  # Leaders should not transfer the leadership to this node.
+        self.is_last_resort = False  # This node declines, and campaigns only if no other node wins.
+        self.backlog = Backlog.NONE
         self.stopped = False
         self.connected: set[str] = set()
         self.incarnations: dict[str, bytes] = {}

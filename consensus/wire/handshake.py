@@ -92,11 +92,13 @@ class Welcome(Struct, frozen=True, tag=2, array_like=True, gc=False):
     """Accepts the connection, with this version of the protocol.
 
     If `cluster_id` is not that of Hello, and neither is empty, it refuses the connection instead.
+    `revision` is the newest revision of messages that the sender reads (raft/messages.py).
     """
 
     sender: NodeId
     version: Count
     cluster_id: ClusterId = ""
+    revision: Count = 0
 
 
 class GivenUp(Struct, frozen=True, tag=3, array_like=True, gc=False):

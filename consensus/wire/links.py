@@ -15,7 +15,7 @@ from consensus import limits
 from consensus.config import Address, ReplicaConfig
 from consensus.errors import ClusterDiffers, IdentityRefused, LeftBehind, MalformedMessage, VersionsDoNotMeet
 from consensus.membership import Location
-from consensus.raft.messages import Message, Notice, decode_frame, encode
+from consensus.raft.messages import REVISION, Message, Notice, decode_frame, encode
 from consensus.wire.framing import FrameReader, frame
 from consensus.wire.handshake import (
     PROTOCOL_VERSION_MAX,
@@ -125,7 +125,7 @@ class Inbound(asyncio.Protocol):
         if self._secured and self._certified_uri != member_uri(hello.cluster, hello.sender):
             raise IdentityRefused(f"it identifies itself as {hello.sender}, and shows {self._certified_uri}")
         known = KnownMembership(hello.membership_index, hello.recovered_at, hello.cluster_id)
-        welcome = Welcome(self._config.node_id, version, self._owner.known.cluster_id)
+        welcome = Welcome(self._config.node_id, version, self._owner.known.cluster_id, REVISION)
         accepted = self._owner.accepts(hello.sender, known)
         if not accepted and self._owner.gave_up(hello.sender, known):
             error = LeftBehind("the recovery gave it up; stop it, and keep its data for a comparison")
@@ -197,6 +197,7 @@ class Outbound(asyncio.Protocol):
         self.closed: asyncio.Future[None] = loop.create_future()
         self.address = address
         self.cluster_id = ""
+        self.revision = 0
         self._known = known
         self._recovery_proof = recovery_proof
         self._hello = Hello(
@@ -243,7 +244,7 @@ class Outbound(asyncio.Protocol):
                 f"it chose version {answer.version} of the protocol, which was not offered"
             )
         self._known.check_cluster(answer.sender, answer.cluster_id)
-        self.cluster_id = answer.cluster_id
+        self.cluster_id, self.revision = answer.cluster_id, answer.revision
         self.welcomed.set_result(answer.version)
 
     def _left_behind(self, answer: GivenUp) -> LeftBehind | IdentityRefused:

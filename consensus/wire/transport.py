@@ -201,11 +201,11 @@ class TcpTransport:
     def send(self, peer_id: str, messages: Sequence[Message]) -> None:
         """Sends messages to a peer; drops the last ones if its buffer is full."""
         link = self._outbound.get(peer_id)
-        version = 0 if link is None else link.version
+        version, revision = (0, 0) if link is None else (link.version, link.revision)
         frames: list[bytes] = []
         size_bytes = 0
         for message in messages:
-            each = frame(encode_for(version, message))
+            each = frame(encode_for(version, message, revision))
             if link is None or not link.room_for(size_bytes + len(each)):
                 break
             frames.append(each)
@@ -233,6 +233,10 @@ class TcpTransport:
         """By peer, the version of the protocol that its link agreed on; 0 while it is not connected."""
         links = {peer_id: self._outbound.get(peer_id) for peer_id in self._addresses}
         return {peer_id: 0 if link is None else link.version for peer_id, link in links.items()}
+
+    def peers_with(self, revision: int) -> list[str]:
+        """The connected peers that read this revision of messages."""
+        return [peer_id for peer_id, link in self._outbound.items() if link.revision >= revision]
 
     # The dialling side.
 

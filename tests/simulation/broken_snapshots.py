@@ -67,3 +67,8 @@ def incarnation_of_the_leader_taken_over(patch: pytest.MonkeyPatch) -> None:
 def membership_left_out(patch: pytest.MonkeyPatch) -> None:
     """The membership as of the snapshot's end is forgotten."""
     patch.setattr(install, "_membership_of", lambda snapshot: [])
+
+
+def installation_forgotten(patch: pytest.MonkeyPatch) -> None:
+    """The leader gives up a member that is silent because it installs a snapshot."""
+    patch.setattr("consensus.raft.replication.Replication.on_installing", lambda *_: None)

@@ -114,6 +114,7 @@ MUTATIONS = [
     Mutation("incident: a store behind its mark votes", elections.mark_ignored, 1, first=119),
     Mutation("incident: an old volume outvotes an intact node", elections.no_start_wait, 1, first=161),
     Mutation("incident: an old volume reconnects", elections.no_wait_after_reconnection, 1, first=243),
+    Mutation("incident: each snapshot comes too late", snapshots.installation_forgotten, 1, first=77),
     Mutation("incident: a removal never ends", membership.commit_of_membership_forgotten, 1, first=40),
     Mutation("a vote is not on disk", elections.lost_vote, 200),
     Mutation("a term is not on disk", elections.term_not_on_disk),

@@ -140,7 +140,9 @@ def test_a_follower_keeps_unwanted_entries_for_members_that_were_away_for_a_mome
     bench.core.compaction.request(7)
     bench.ready()
     assert bench.state.log.first_index == 3
-    bench.wait(0.9 * limits.SNAPSHOT_ABANDONED_S)
+    bench.clock.now += 0.9 * limits.ERASURE_WAIT_S
+    bench.ready()
     assert bench.state.log.first_index == 3
-    bench.wait(limits.SNAPSHOT_ABANDONED_S)
+    bench.clock.now += 0.2 * limits.ERASURE_WAIT_S
+    bench.ready()
     assert bench.state.log.first_index == 8

@@ -158,7 +158,8 @@ def test_after_the_snapshot_the_log_goes_on_from_its_end(leader: Leader) -> None
     assert sent[0].prev_index == leader.source.index
 
 
-def test_a_snapshot_is_worthless_once_the_log_has_outgrown_even_that(leader: Leader) -> None:
+def test_a_disk_that_is_short_of_space_bounds_the_log_for_a_snapshot(leader: Leader) -> None:
+    leader.core.compaction.is_space_short = True
     leader.refuse()
     assert leader.source.begun == 1
     leader.write(RETAINED // ENTRY * limits.LOG_PINNED_FACTOR + 10)

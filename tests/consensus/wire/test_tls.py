@@ -23,7 +23,7 @@ from tests.consensus.cluster import DEADLINE_S, Cluster
 from tests.waiting import eventually_async
 
 FOREIGN_TERM = 1_000_000
-WELCOME = frame(encode(Welcome("n0", PROTOCOL_VERSION_MAX)))
+WELCOME = frame(encode(Welcome("n0", PROTOCOL_VERSION_MAX, revision=1)))
 DAY = Validity.days(1)
 PAST = Validity(datetime.now(UTC) - timedelta(days=9), datetime.now(UTC) - timedelta(days=1))
 

@@ -191,7 +191,7 @@ def hello(
     return frame(encode(Hello(*versions, cluster, sender, target)))
 
 
-WELCOME = frame(encode(Welcome("n0", PROTOCOL_VERSION_MAX)))
+WELCOME = frame(encode(Welcome("n0", PROTOCOL_VERSION_MAX, revision=1)))
 
 
 @pytest.mark.parametrize(
@@ -305,11 +305,12 @@ def test_every_new_field_of_a_message_has_a_version() -> None:
     kinds = [*get_args(Message), Notice, Member, Membership]
     assert {each.__name__: len(each.__struct_fields__) for each in kinds} == {
         "VoteResponse": 2,
-        "AppendResponse": 8,
+        "AppendResponse": 9,
         "PreVoteResponse": 3,
         "SnapshotResponse": 4,
         "RequestVote": 4,
-        "Append": 7,
+        "Append": 9,
+        "Installing": 4,
         "PreVote": 3,
         "TimeoutNow": 1,
         "InstallSnapshot": 5,
@@ -318,6 +319,15 @@ def test_every_new_field_of_a_message_has_a_version() -> None:
         "Member": 9,
         "Membership": 3,
     }, "leave the new field out for older versions in `encode_for`, then count it here"
+
+
+def test_revision_0_gets_no_fields_that_it_refuses() -> None:
+    append = Append(1, 2, 3, (), 4, 5, 6, prev_checksum=7, pinned_index=8)
+    answer = AppendResponse(1, True, 5, 0, 0, 2, 7, declines=True, has_backlog=True)
+    assert msgspec.msgpack.decode(encode_for(14, append, 0)) == [12, 1, 2, 3, [], 4, 5, 6]
+    assert msgspec.msgpack.decode(encode_for(14, answer, 0)) == [13, 1, True, 5, 0, 0, 2, 7, True]
+    for message in append, answer:
+        assert decode_frame(encode_for(14, message, 1)) == message
 
 
 def test_version_3_gets_no_fields_that_it_refuses() -> None:
@@ -336,7 +346,7 @@ def test_version_3_gets_no_fields_that_it_refuses() -> None:
 
 
 def test_a_newer_welcome_is_read_too() -> None:
-    assert decode_handshake(encode([2, "n0", 1, "", "more"])) == Welcome("n0", 1)
+    assert decode_handshake(encode([2, "n0", 1, "", 0, "more"])) == Welcome("n0", 1)
 
 
 @on_cluster
