@@ -43,6 +43,7 @@ from node.trust.keys.key_journal import RecordedKeys
 from node.upkeep.membership import ZoneCheck
 from node.upkeep.open_files import prepare_open_files
 from node.upkeep.recovery import open_store
+from node.upkeep.snapshots import Installation
 from node.upkeep.store_watch import watch_store
 from node.wiring import Services
 from stele.format.structures import work_out_structures
@@ -315,11 +316,12 @@ class Node:
         await services.canonicalizer.close()
         await services.workers.close()
         services.read_log.close()
-        await services.replica.stop()
+        await services.replica.suspend()
 
     async def _close_store(self) -> None:
         """Close the store after all threads have finished with it."""
         services = self.services
+        await services.replica.stop()
         await on_thread(services.store.finish)
         await services.erasing.close()
         await services.source.close()
@@ -346,11 +348,14 @@ class Node:
             _log.info("installing a snapshot", index=snapshot.index)
             self._prepare_to_stop()
             self.services.streams.end()
-            self._http.answer = Opening().answer
+            self._http.answer = Opening("installing a snapshot").answer
             await self._http.end_requests()
             await self._stop_running()
             if services.replica.needs(snapshot):
-                await on_thread(partial(sink.install, snapshot, services.store))
+                installation = Installation(snapshot)
+                self._background.start("reporting", installation.report(services.replica))
+                await on_thread(partial(sink.install, snapshot, services.store, installation.advanced))
+                await self._background.stop()
             await self._close_store()
             # RocksDB closes a database only when no reference to it is left, and frozen objects may hold
             # some.

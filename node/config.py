@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 
 from cyclopts import Parameter, Token
 
-from consensus.limits import ADDRESS_LENGTH_MAX, START_WAIT_S
+from consensus.limits import ADDRESS_LENGTH_MAX, ERASURE_WAIT_S, START_WAIT_S
 from node import limits
 from stele.format.api_token import HASH_PATTERN, KEY_ID_PATTERN
 from stele.format.errors import InvalidTime
@@ -250,6 +250,9 @@ class Config:
         MiB a second that this node, as leader, sends at most to all nodes that are far behind.
     log_retained_mib
         MiB of log kept for nodes that are behind or down. A node that needs older entries gets a snapshot.
+    erasure_wait_s
+        Seconds for which erased contents stay in this node's log while an absent member lacks their entries.
+        A member that returns later needs a snapshot. Removing the member ends the wait.
     allow_erasure
         With false, this node as leader refuses all erasures and expiries, whatever the roles. Set the same on
         every node.
@@ -353,6 +356,7 @@ class Config:
     entries_in_flight_max: int = limits.ENTRIES_IN_FLIGHT_MAX
     catch_up_rate_mib_s: int = CATCH_UP_RATE_MIB_S
     log_retained_mib: int = LOG_RETAINED_MIB
+    erasure_wait_s: float = ERASURE_WAIT_S
     allow_erasure: bool = True
     start_wait_s: float = START_WAIT_S
     read_lease: Annotated[bool, Parameter(negative="")] = False
@@ -397,6 +401,7 @@ class Config:
         _check_range("entries_in_flight_max", self.entries_in_flight_max, 1, 64)
         _check_range("catch_up_rate_mib_s", self.catch_up_rate_mib_s, 1, 10_000)
         _check_range("log_retained_mib", self.log_retained_mib, 1, 65_536)
+        _check_range("erasure_wait_s", self.erasure_wait_s, 0, 86_400)
         _check_range("start_wait_s", self.start_wait_s, 0, 3_600)
         _check_range("clock_drift_max_ppm", self.clock_drift_max_ppm, 0, 500_000)
         # Two clocks that pass are less than half a minute apart: storage/limits.py, TIME_AHEAD_US.

@@ -1,8 +1,8 @@
 """Messages between nodes besides Raft: tagged MessagePack arrays.
 
 They are decoded strictly. Most are questions or carry their own signature, so the sender does not matter.
-Only TimeTold, KeysHeld, DiskLow, AccessRequired, VersionKnown and StandbyBehind are believed because of the
-sender's identity.
+Only TimeTold, KeysHeld, DiskLow, AccessRequired, VersionKnown, StandbyBehind and TurnAnswered are believed
+because of the sender's identity.
 """
 
 from __future__ import annotations
@@ -93,6 +93,19 @@ class StandbyBehind(Struct, frozen=True, tag=11, array_like=True, forbid_unknown
     lag_s: Annotated[float, Meta(ge=0, le=2**32)]
 
 
+class TurnAsked(Struct, frozen=True, tag=12, array_like=True, forbid_unknown_fields=True, gc=False):
+    """The sender wants to rewrite its files (upkeep/erasure_turns.py). Since revision 1 of the messages."""
+
+    ticket: Annotated[int, Meta(ge=1, le=2**62)]
+
+
+class TurnAnswered(Struct, frozen=True, tag=13, array_like=True, forbid_unknown_fields=True, gc=False):
+    """The response to TurnAsked."""
+
+    ticket: int
+    agrees: bool
+
+
 NodeNotice: TypeAlias = (
     Cosigned
     | Wanted
@@ -105,6 +118,8 @@ NodeNotice: TypeAlias = (
     | AccessRequired
     | VersionKnown
     | StandbyBehind
+    | TurnAsked
+    | TurnAnswered
 )
 
 encode_notice = msgspec.msgpack.Encoder().encode
@@ -134,6 +149,11 @@ def is_about_versions(body: bytes) -> bool:
 def is_about_standbys(body: bytes) -> bool:
     """Whether a notice is StandbyBehind, without decoding it."""
     return body[1:2] == b"\x0b"
+
+
+def is_about_turns(body: bytes) -> bool:
+    """Whether a notice is TurnAsked or TurnAnswered, without decoding it."""
+    return body[1:2] in (b"\x0c", b"\x0d")
 
 
 def decode_notice(peer_id: str, body: bytes) -> NodeNotice | None:

@@ -53,6 +53,7 @@ from node.ledger.committer import Committer
 from node.ledger.converting import Converting
 from node.ledger.indexing import Indexing
 from node.ledger.own_ledgers import cluster_id
+from node.ledger.pacing import Pacing, backlog_of
 from node.ledger.past import Past
 from node.ledger.reads import Reads
 from node.ledger.sealing import Sealing
@@ -103,6 +104,7 @@ from node.upkeep.certificate_expiry import CertificateExpiry
 from node.upkeep.clocks import Clocks
 from node.upkeep.disk_space import DiskSpace
 from node.upkeep.erasing import Erasing
+from node.upkeep.erasure_turns import ErasureTurns
 from node.upkeep.expiry_pause import ExpiryPause
 from node.upkeep.leadership import Leadership
 from node.upkeep.membership import MembershipWatch
@@ -172,6 +174,7 @@ class Services:
             cluster_id=partial(cluster_id, store),
             recovery_proof=lambda *ids: recovery_proof(self.signing.log_key(), *ids),
             on_sync=self.metrics.syncs.observe,
+            backlog=partial(backlog_of, store.engine),
         )
 
     def _wire_ledger(self, config: Config, store: Store, replica: Replica) -> None:
@@ -186,6 +189,7 @@ class Services:
         self.committer = committer = Committer(
             replica,
             clock=self.clocks,
+            pacing=Pacing(lambda: replica.backlog),
             admit=self._admit,
             convert=Converting(store).converted,
             entries_in_flight_max=config.entries_in_flight_max,
@@ -210,7 +214,7 @@ class Services:
             leads=lambda: replica.is_leader,
             interval_s=config.seal_interval_s,
         )
-        self.indexing = Indexing(store, replica, committer)
+        self.indexing = Indexing(store, replica, committer, committer.pacing)
         self.sessions = Sessions(replica)
 
     def _wire_trust(self, config: Config, store: Store, replica: Replica) -> None:
@@ -228,7 +232,13 @@ class Services:
         self.timestamps = Timestamps(store)
 
     def _wire_upkeep(self, config: Config, store: Store, replica: Replica) -> None:
-        self.disk_space = DiskSpace(config.node_id, config.data_dir, config.disk_reserve_mib << 20, replica)
+        self.disk_space = DiskSpace(
+            config.node_id,
+            config.data_dir,
+            config.disk_reserve_mib << 20,
+            replica,
+            on_check=replica.save_space,
+        )
         replica.on_notice(self.disk_space.take)
         # A new leader has not applied all proposals of the previous one yet.
         self.quotas = Quotas(store, lambda key: replica.is_new_leader or self.committer.is_pending(key))
@@ -238,14 +248,17 @@ class Services:
         self.scrubbing = Scrubbing(
             store, self.signing.checkpoints, rows_per_s=config.scrub_rows_per_s, data_dir=config.data_dir
         )
-        self.erasing = Erasing(store, replica, self.committer, self.stamps)
+        turns = ErasureTurns(config.node_id, replica)
+        replica.on_notice(turns.take)
+        self.erasing = Erasing(store, replica, self.committer, self.stamps, turns)
         self.expiry_pause = ExpiryPause(store, replica, self.committer, self.stamps, config.data_dir)
         self.expiring = RetentionExpiry(store, replica, self.committer, self.stamps, self.expiry_pause)
         self.sweeping = AttachmentCleanup(store, replica, self.committer, self.stamps, self.expiry_pause)
         self.forgetting = RequestExpiry(store, replica, self.committer, self.stamps)
         self.resources = ResourceWatch(self.disk_space)
         reasons = self.signing.publishing.why_unsigned, self.clocks.alarm, self.disk_space.shortage
-        self.leadership = Leadership(replica, *reasons, few_open_files)
+        is_in_doubt = self.signing.cosigning.contradictions.is_in_doubt
+        self.leadership = Leadership(replica, *reasons, few_open_files, is_in_doubt=is_in_doubt)
         uses = {"replication": self.raft_tls, "http": self.http_tls}
         self.expiry = CertificateExpiry({use: each for use, each in uses.items() if each is not None})
 
@@ -414,7 +427,9 @@ def _replica_config(config: Config) -> ReplicaConfig:
         listen_host=config.raft_host,
         listen_port=config.raft_port,
         listens=not config.is_local,
-        catch_up=CatchUp(config.catch_up_rate_mib_s << 20, config.log_retained_mib << 20),
+        catch_up=CatchUp(
+            config.catch_up_rate_mib_s << 20, config.log_retained_mib << 20, config.erasure_wait_s
+        ),
         timing=Timing(start_wait_s=config.start_wait_s),
         read_lease=ReadLease(config.clock_drift_max_ppm) if config.read_lease else None,
     )

@@ -156,6 +156,8 @@ class Engine:
         self._options.set_memtable_whole_key_filtering(True)
         self._options.set_max_bytes_for_level_base(limits.BASE_LEVEL_SIZE_BYTES)
         families = {RAFT_FAMILY: _options(limits.RAFT_WRITE_BUFFER_SIZE_BYTES, cache)}
+        families[RAFT_FAMILY].set_level_zero_slowdown_writes_trigger(limits.RAFT_LEVEL_ZERO_FILES_MAX)
+        families[RAFT_FAMILY].set_level_zero_stop_writes_trigger(limits.RAFT_LEVEL_ZERO_FILES_MAX)
         access = AccessType.read_only() if read_only else AccessType.read_write()
         try:
             if not read_only:
@@ -255,6 +257,14 @@ class Engine:
         """Memtables that were flushed and are not compacted yet, without those of the Raft log."""
         found: int | None = self._database.property_int_value("rocksdb.num-files-at-level0")
         return found or 0
+
+    @property
+    def are_memtables_full(self) -> bool:
+        """Whether the last free memtable is half full. Once it is full, a write waits for a flush."""
+        read = self._database.property_int_value
+        if (read("rocksdb.num-immutable-mem-table") or 0) < limits.WRITE_BUFFERS_MAX - 1:
+            return False
+        return (read("rocksdb.cur-size-active-mem-table") or 0) >= limits.WRITE_BUFFER_SIZE_BYTES // 2
 
     @property
     def rows_estimated(self) -> int:

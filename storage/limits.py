@@ -140,9 +140,13 @@ ZSTD_LEVEL = 1
 LEVEL_ZERO_FILES = 12
 """Level-0 files at which RocksDB compacts them into the next level. With its default of four, at 16 MiB each,
 some hundred MB were rewritten for every 64 MiB of new data. Each waiting file costs a lookup about 0.2 us."""
-LEVEL_ZERO_FILES_SLOW = 24
-LEVEL_ZERO_FILES_MAX = 40
-"""Level-0 files at which writes are slowed down, and stopped, until some are compacted."""
+LEVEL_ZERO_FILES_SLOW = 40
+LEVEL_ZERO_FILES_MAX = 48
+"""Level-0 files at which RocksDB sleeps in writes, and blocks them. A node stops writing earlier
+(node/ledger/pacing.py)."""
+RAFT_LEVEL_ZERO_FILES_MAX = 4_096
+"""Both limits for the Raft log, which must take entries while nothing is applied. It is read in order, so
+many files cost little."""
 BASE_LEVEL_SIZE_BYTES = 96 << 20
 """The level below level 0. Each erasure rewrites it whole, because a flushed file spans all kinds of rows.
 A smaller one makes loads write more."""

@@ -8,7 +8,7 @@ single write does not wait for others, and a bulk load keeps every disk busy.
 
 There are three queues, and commands of a queue are proposed and applied in order. Seals go first. Commands of
 streams go last, because a bulk load queues whole chunks of lines, but each entry includes at least one of
-them.
+them. While streams yield to single writes (pacing.py), only one entry in flight has commands of streams.
 
 A single command has a timeout. Commands of streams wait as long as entries are being applied, so that
 overload slows down a bulk load without breaking it off.
@@ -24,12 +24,14 @@ import math
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from functools import partial
+from itertools import accumulate, islice
 from typing import Any, Protocol, cast
 
 from consensus.errors import ConsensusError, NotLeader, TooManyProposals
 from node import limits
+from node.ledger.pacing import YIELDING_DOCUMENTS_MAX, Pacing
 from node.ledger.series import CURRENT_LINK, Link
 from storage.commands import Command, Transact, encode_command, join_group
 from storage.outcomes import Outcome
@@ -149,7 +151,7 @@ class OwnClock:
 class _Pending:
     """A command that waits to be proposed or committed."""
 
-    __slots__ = ("command", "deadline_s", "encoded", "future", "key", "link", "streamed", "tx")
+    __slots__ = ("command", "deadline_s", "documents", "encoded", "future", "key", "link", "streamed", "tx")
 
     def __init__(
         self,
@@ -165,6 +167,8 @@ class _Pending:
         """Kept while it waits for a lock."""
         self.link: Link | None = None
         """Its place in a series."""
+        self.documents = 1
+        """How many it writes, if it is part of a stream."""
         self.key = key
         self.encoded = encoded
         self.tx = tx
@@ -192,6 +196,7 @@ class Committer:
         timeout_s: float = limits.COMMIT_TIMEOUT_S,
         delay_s: float = limits.COMMIT_DELAY_S,
         clock: EntryClock | None = None,
+        pacing: Pacing | None = None,
         admit: Callable[[Command], None] = lambda command: None,
         convert: Callable[[Command], Command] = lambda command: command,
         on_group: Callable[[int, int], None] = lambda commands, size_bytes: None,
@@ -204,6 +209,7 @@ class Committer:
         self._timeout_s = timeout_s
         self._delay_s = delay_s
         self._clock = clock or OwnClock()
+        self.pacing = pacing or Pacing()
         self._admit = admit
         self._convert = convert
         self._on_group = on_group
@@ -230,8 +236,6 @@ class Committer:
         self._expected = 0
         self._sweep: asyncio.TimerHandle | None = None
         self._closed = False
-        self.single_queued_s = -math.inf
-        """When the newest single command was queued, on the event loop's clock."""
 
     @property
     def pending_commands(self) -> int:
@@ -265,6 +269,10 @@ class Committer:
     def _submit(self, command: Command, queue: deque[_Pending]) -> asyncio.Future[Outcome]:
         self._check_open()
         self._admit(command)
+        if queue is not self._streamed:
+            self.pacing.note_single(command)
+        if self.pacing.refuses_writes:
+            raise Overloaded("the leader's disk lags behind with its compactions; nothing was written")
         waiting = self.pending_commands + len(self._blocked)
         if waiting >= self._pending_commands_max:
             raise Overloaded(f"{waiting} commands wait for their commit")
@@ -275,6 +283,8 @@ class Committer:
         future = self._enqueue(encoded, getattr(command, "tx", None), queue, key)
         if queue is self._blocked:
             queue[-1].command = command
+        elif queue is self._streamed and isinstance(command, Transact):
+            queue[-1].documents = len(command.operations)
         return future
 
     def _encoded(self, command: Command) -> bytes:
@@ -308,6 +318,7 @@ class Committer:
         Streams use at most half of the queue, so that they never block single writes, and no more than the
         next entries can carry. Beyond that, each stream waits with one command, and they take turns.
         """
+        await self.pacing.wait_for_stores()
         if self._is_blocked(command):
             await self._unlocked.wait()
         waited = False
@@ -332,6 +343,14 @@ class Committer:
             return self._submit(command, self._streamed)
         finally:
             self._wake_next_stream()
+
+    async def commit_step(self, command: Command, *, is_small: bool = False) -> Outcome:
+        """Commit a step of background work in its turn. Small steps need no turn, and share entries.
+
+        Raises as `submit_patiently` and its future do.
+        """
+        async with nullcontext() if is_small else self.pacing.turn():
+            return await (await self.submit_patiently(command))
 
     async def settle(self) -> None:
         """Propose an empty command after everything submitted or in the log so far.
@@ -434,7 +453,24 @@ class Committer:
         if not self._in_flight:
             return True
         room = len(self._in_flight) < self._entries_in_flight_max
+        if self._holds_streams():
+            return room and len(self._ahead) + len(self._single) >= _GROUP_AHEAD_COMMANDS_MIN
         return room and self._are_many(_GROUP_AHEAD_COMMANDS_MIN)
+
+    def _streamed_commands_max(self) -> int:
+        """How many commands of streams the next entry may have, if they fit."""
+        if not self._streamed or not self.pacing.is_yielding:
+            return len(self._streamed)
+        if self._holds_streams():
+            return 0
+        totals = accumulate(item.documents for item in islice(self._streamed, YIELDING_DOCUMENTS_MAX))
+        return max(1, sum(total <= YIELDING_DOCUMENTS_MAX for total in totals))
+
+    def _holds_streams(self) -> bool:
+        """Whether commands of streams must wait for an entry in flight."""
+        if not self._streamed or not self.pacing.is_yielding:
+            return False
+        return any(group[-1].streamed for group in self._in_flight.values())
 
     def _are_many(self, commands: int) -> bool:
         return self.pending_commands >= commands or self._pending_size_bytes >= GROUP_AHEAD_SIZE_BYTES_MIN
@@ -444,8 +480,6 @@ class Committer:
     ) -> asyncio.Future[Any]:
         future: asyncio.Future[Any] = self._loop.create_future()
         now_s = self._loop.time()
-        if queue is self._single and encoded:
-            self.single_queued_s = now_s
         item = _Pending(
             encoded, tx, future, now_s + self._timeout_s, streamed=queue is self._streamed, key=key
         )
@@ -514,7 +548,8 @@ class Committer:
         size_bytes = others_size_bytes = 0
         for queue in self._queues:
             taken, others_size_bytes = 0, size_bytes
-            while queue and (taken == 0 or len(group) < GROUP_COMMANDS_MAX):
+            taken_max = self._streamed_commands_max() if queue is self._streamed else len(queue)
+            while queue and taken < taken_max and (taken == 0 or len(group) < GROUP_COMMANDS_MAX):
                 size_bytes_max = GROUP_SIZE_BYTES_MAX if taken else ENTRY_SIZE_BYTES_MAX
                 if taken and queue is self._streamed:
                     size_bytes_max = min(size_bytes_max, others_size_bytes + self._streamed_part_size_bytes)

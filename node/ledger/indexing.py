@@ -14,6 +14,7 @@ import structlog
 from consensus.errors import ConsensusError
 from node import limits
 from node.ledger.committer import CommitError, Submitter
+from node.ledger.pacing import Pacing
 from storage.commands import BuildIndex
 from storage.store import Store
 
@@ -33,7 +34,8 @@ class Log(Protocol):
 class Indexing:
     """Builds indexes, as a background task."""
 
-    def __init__(self, store: Store, log: Log, submitter: Submitter) -> None:
+    def __init__(self, store: Store, log: Log, submitter: Submitter, pacing: Pacing) -> None:
+        self._pacing = pacing
         self._store = store
         self._log = log
         self._submitter = submitter
@@ -46,8 +48,10 @@ class Indexing:
                 await asyncio.sleep(limits.INDEX_POLL_S)
                 continue
             try:
-                # Ahead of bulk loads, which would block it as long as they last.
-                await asyncio.gather(*[self._submitter.submit_ahead(each) for each in commands])
+                await self._pacing.wait_for_stores()
+                async with self._pacing.turn():
+                    # Ahead of bulk loads, which would block it as long as they last.
+                    await asyncio.gather(*[self._submitter.submit_ahead(each) for each in commands])
                 refused = False
             except (ConsensusError, CommitError) as error:
                 if not refused:
@@ -72,5 +76,5 @@ class Indexing:
             return []
         index, state, table = min(found, key=lambda each: (each[1].number, each[0].number))
         is_costly = index.provable or index.definition.unique
-        count = 1 if is_costly else COMMANDS_PER_ENTRY
+        count = 1 if is_costly else self._pacing.portion(COMMANDS_PER_ENTRY)
         return [BuildIndex(state.name, table.name, index.number, state.row.id)] * count

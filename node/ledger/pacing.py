@@ -1,41 +1,102 @@
-"""Gives small writes priority over the chunks of files.
+"""Gives the single writes of clients priority over background work.
 
-The log is applied in order, so a write waits for every chunk that was proposed before it. While clients send
-single writes, chunks are therefore proposed one at a time, with a pause after each.
+Background work is bulk loads, imports, uploads, index builds and expiry. The log is applied in order, so a
+write waits for all work that was proposed before it. While clients write, that work therefore yields: it
+uses smaller entries, one at a time. Otherwise it runs at full speed.
+
+RocksDB sleeps inside a write when its compactions lag, which would stop the event loop and the heartbeats.
+As that backlog grows, background work waits first. Then single writes are refused, and last the node stops
+applying entries.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 
-from node.ledger.committer import GROUP_SIZE_BYTES_MAX, Committer
-from storage.commands import Command
-from storage.outcomes import Outcome
+from consensus.state_machine import Backlog
+from stele.format.names import OWN_LEDGERS
+from storage.commands import Command, Transact
+from storage.engine import Engine
 
 RECENT_S = 1.0
-"""Chunks are paced for this long after a single write."""
+"""Background work yields for this long after a single write."""
 
-PAUSE_SHARE = 0.5
+YIELDING_DIVISOR = 4
+"""Its commands and batches are then this many times smaller."""
+
+YIELDING_DOCUMENTS_MAX = 128
+"""An entry then has at most so many documents of streams, but at least one command."""
+
+TURN_SHARE = 2 / 3
 PAUSE_S_MAX = 0.05
-"""The pause after a chunk, as a share of the time that its commit took."""
+"""Steps that take turns use this share of the time, and pause for the rest."""
+
+LEVEL_ZERO_FILES_RAISED = 24
+LEVEL_ZERO_FILES_HIGH = 30
+LEVEL_ZERO_FILES_STALLING = 34
+"""Where each backlog begins. RocksDB's own limits are in storage/limits.py."""
+
+BACKLOG_POLL_S = 0.05
+BACKLOG_WAIT_S_MAX = 5.0
+"""A step of background work goes on after this long, so that its client does not give up."""
 
 
-class Pacer:
-    """Commits chunks on the leader. Belongs to one event loop."""
+def backlog_of(engine: Engine) -> Backlog:
+    """How near a store is to blocking a write."""
+    files = engine.level_zero_files
+    if files >= LEVEL_ZERO_FILES_STALLING or engine.are_memtables_full:
+        return Backlog.STALLING
+    if files >= LEVEL_ZERO_FILES_HIGH:
+        return Backlog.HIGH
+    return Backlog.RAISED if files >= LEVEL_ZERO_FILES_RAISED else Backlog.NONE
 
-    def __init__(self, committer: Committer) -> None:
-        self._committer = committer
-        self._turn = asyncio.Lock()
+
+class Pacing:
+    """Decides when background work runs, and in which steps. Belongs to one event loop."""
+
+    def __init__(self, backlog: Callable[[], Backlog] = lambda: Backlog.NONE) -> None:
+        self._backlog = backlog
+        self._clock = asyncio.get_running_loop().time
+        self._yielding_until_s = -math.inf
         self._paused_until_s = 0.0
+        self._turn = asyncio.Lock()
 
-    async def commit(self, command: Command, size_bytes: int) -> Outcome:
-        """Commit a chunk of this size. Raises as `Committer.submit_patiently` and its future do."""
-        committer, clock = self._committer, asyncio.get_running_loop().time
-        if size_bytes <= GROUP_SIZE_BYTES_MAX or clock() > committer.single_queued_s + RECENT_S:
-            return await (await committer.submit_patiently(command))
+    def note_single(self, command: Command) -> None:
+        """Record a command that is not part of a stream."""
+        if isinstance(command, Transact) and command.ledger not in OWN_LEDGERS:
+            self._yielding_until_s = self._clock() + RECENT_S
+
+    @property
+    def is_yielding(self) -> bool:
+        return self._clock() < self._yielding_until_s
+
+    @property
+    def refuses_writes(self) -> bool:
+        """A stall is usually a short wait for a flush, so writes stay queued during a stall."""
+        return self._backlog() is Backlog.HIGH
+
+    def portion(self, full: int) -> int:
+        """The size of the next step, given its size at full speed."""
+        return max(1, full // YIELDING_DIVISOR) if self.is_yielding else full
+
+    async def wait_for_stores(self) -> None:
+        """Wait while compactions lag."""
+        deadline_s = self._clock() + BACKLOG_WAIT_S_MAX
+        while self._backlog() and self._clock() < deadline_s:  # noqa: ASYNC110 (RocksDB has no event)
+            await asyncio.sleep(BACKLOG_POLL_S)
+
+    @asynccontextmanager
+    async def turn(self) -> AsyncIterator[None]:
+        """Enclose the commit of a step. While yielding, steps run one at a time, with a pause after each."""
+        if not self.is_yielding:
+            yield
+            return
         async with self._turn:
-            await asyncio.sleep(self._paused_until_s - clock())
-            started_s = clock()
-            outcome = await (await committer.submit_patiently(command))
-            self._paused_until_s = clock() + min((clock() - started_s) * PAUSE_SHARE, PAUSE_S_MAX)
-            return outcome
+            await asyncio.sleep(self._paused_until_s - self._clock())
+            began_s = self._clock()
+            yield
+            pause_s = (self._clock() - began_s) * (1 / TURN_SHARE - 1)
+            self._paused_until_s = self._clock() + min(pause_s, PAUSE_S_MAX)

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from node import limits
-from node.ledger.pacing import Pacer
+from node.ledger.committer import GROUP_SIZE_BYTES_MAX
 from node.problems import Problem
 from node.service.attachments import Owner, live_part
 from node.service.writer import Stamp, Writer, committed, refusal
@@ -92,7 +92,6 @@ class Uploads:
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
-        self._pacer = Pacer(writer.committer)
         self._digests: dict[tuple[bytes, FileKeys], _Digest] = {}
 
     async def begin(
@@ -156,7 +155,8 @@ class Uploads:
         if upload.files.part(key) is None:
             draft = self._draft(owner, record.principal, [(key, payload)], (upload.still_open,))
             command = await self._writer.prepare(draft, stamp, context=b"")
-            outcome = await self._pacer.commit(command, len(payload))
+            is_small = len(payload) <= GROUP_SIZE_BYTES_MAX
+            outcome = await self._writer.committer.commit_step(command, is_small=is_small)
             if not isinstance(outcome, Refused):
                 await self._hash(upload, HASHED_PER_CHUNK_MAX, {number: content})
                 return

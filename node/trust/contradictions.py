@@ -44,10 +44,13 @@ class Contradictions:
         self._keys = keys
         self._own_name = own_name
         self._known: dict[bytes, list[Contradiction]] = {}
+        self._doubted_sizes: dict[bytes, int] = {}
+        """By ledger: its size when the newest contradiction was found or loaded."""
         for info in store.ledgers():
             found = store.checkpoints.contradictions(info.number, CONTRADICTIONS_PER_LEDGER_MAX)
             if found:
                 self._known[info.id] = found
+                self._doubted_sizes[info.id] = info.size
 
     def found(self, info: LedgerInfo, cosigned: Cosigned, key: VerifierKey) -> None:
         """Record a verified cosignature over another root, and log it as critical."""
@@ -62,6 +65,7 @@ class Contradictions:
         )
         self._store.checkpoints.keep_contradiction(evidence)
         known.append(evidence)
+        self._doubted_sizes[info.id] = info.size
         _log.critical(
             "a replica cosigned a contradicting checkpoint",
             ledger=info.name,
@@ -112,6 +116,17 @@ class Contradictions:
                         "and no majority of replicas has cosigned this node's"
                     )
         return None
+
+    def is_in_doubt(self) -> bool:
+        """Whether a contradiction is open, and no majority has cosigned a block written since.
+
+        Earlier cosignatures prove less: their replica's disk may have gone back in time afterwards.
+        """
+        return bool(self._known) and any(
+            not self.majority_agrees(info, self._doubted_sizes[info.id] + 1, without=each.name)
+            for info in self._store.ledgers()
+            for each in self.open_of(info)
+        )
 
     def majority_agrees(self, info: LedgerInfo, size: int, *, without: str = "") -> bool:
         """Whether a majority of voters has cosigned this node's tree of `size` or later.

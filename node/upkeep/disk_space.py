@@ -75,7 +75,8 @@ class DiskReserveReached(CommitError):
 class DiskSpace:
     """The free space of this node's disk, and of those of other members that are low.
 
-    Low is less than twice the reserve. Belongs to one event loop.
+    Low is less than twice the reserve. `on_check` gets whether this node's disk is low. Belongs to one
+    event loop.
     """
 
     def __init__(
@@ -85,7 +86,10 @@ class DiskSpace:
         reserve_size_bytes: int,
         replica: Voter,
         monotonic_s: Callable[[], float] = time.monotonic,
+        *,
+        on_check: Callable[[bool], None] = lambda is_low: None,
     ) -> None:
+        self._on_check = on_check
         self.reserve_size_bytes = reserve_size_bytes
         self._node_id = node_id
         self._data_dir = data_dir
@@ -160,6 +164,7 @@ class DiskSpace:
             if low.free_size_bytes < 2 * low.reserve_size_bytes:
                 self._told[self._node_id] = self._monotonic_s(), low
                 self._replica.notify(None, encode_notice(low))
+        self._on_check(self._node_id in self._told)
         before, self._refusal = self._refusal, self._why_refused()
         if self._refusal is not None and before is None:
             _log.error("disk space is short; refusing writes as leader", reason=self._refusal)

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import Sequence
 from typing import Literal, Protocol
 
@@ -20,6 +21,7 @@ from consensus.config import ReplicaStatus
 from consensus.errors import ConsensusError
 from node.ledger.committer import CommitError, Committer
 from node.stamps import Stamps
+from node.upkeep.erasure_turns import ErasureTurns
 from storage.clearing import Pending, PendingDeletion, PendingErasure, PendingSummary
 from storage.errors import FilesRemain, RewriteDeferred
 from storage.store import Store
@@ -30,7 +32,7 @@ ERASURE_POLL_S = 0.25
 _log = structlog.get_logger("node.erasing")
 
 REWRITING_SHARE_MAX = 0.2
-"""Rewrite files for at most this share of the time. Erasures that arrive meanwhile share the next pass."""
+"""Rewrite files with at most this share of a processor. Later erasures share the next pass."""
 
 EXPIRED_SHARE_MAX = 0.03
 """The same while only expired contents are pending. No client waits, and a pass may rewrite whole tables."""
@@ -61,7 +63,10 @@ class Log(Protocol):
 class Erasing:
     """Clears pending erasures and deletions, as a background task."""
 
-    def __init__(self, store: Store, log: Log, committer: Committer, stamps: Stamps) -> None:
+    def __init__(
+        self, store: Store, log: Log, committer: Committer, stamps: Stamps, turns: ErasureTurns
+    ) -> None:
+        self._turns = turns
         self._store = store
         self._log = log
         self._committer = committer
@@ -82,6 +87,18 @@ class Erasing:
     def waiting_for(self, index: int) -> Waiting:
         """What this node still has to clear for the erasure in Raft entry `index`."""
         return "log" if self._log.status().first_index <= index else "files"
+
+    def awaited_ids(self, index: int) -> list[str]:
+        """The members for which this node delays that erasure: they lack its entry, or have their turn."""
+        if self.waiting_for(index) == "files":
+            return self._turns.awaited_ids()
+        status = self._log.status()
+        return [
+            each.id
+            for each in status.members
+            # Only the leader knows which entries a member has.
+            if not each.connected or (each.match_index is not None and each.match_index < index)
+        ]
 
     def paused_until_us(self) -> int | None:
         """When the pause after the previous pass ends, since the epoch; None if there is no pause."""
@@ -111,14 +128,19 @@ class Erasing:
         if min(each.raft_index for each in pending) < self._log.status().first_index <= index:
             # Without this moment for the log, the newest would wait for another pass and its pause.
             await asyncio.sleep(ERASURE_POLL_S)
+        if self._ready():
+            async with self._turns.turn():
+                await self._clear_files(self._ready())
+
+    def _ready(self) -> list[Pending]:
+        """The pending work that has left the log."""
         first_index = self._log.status().first_index
-        if ready := [each for each in self._store.clearing.pending() if each.raft_index < first_index]:
-            await self._clear_files(ready)
+        return [each for each in self._store.clearing.pending() if each.raft_index < first_index]
 
     async def _clear_files(self, pending: Sequence[Pending]) -> None:
         # This may take seconds, so it runs on a thread: an election timeout is shorter.
         clearing, loop = self._store.clearing, asyncio.get_running_loop()
-        began_s = loop.time()
+        began_s, used_before_s = loop.time(), _other_threads_time_s()
         # Not `on_thread`: cancelling this task must not wait for a compaction.
         self._rewriting = loop.run_in_executor(None, clearing.rewriting(pending))
         self._rewriting.add_done_callback(_retrieved)
@@ -133,9 +155,11 @@ class Erasing:
             self._awaited_due_s = self._expired_due_s = loop.time() + ERASURE_RETRY_S
             return
         self._retries = 0
-        took_s = loop.time() - began_s
-        self._awaited_due_s = began_s + took_s / REWRITING_SHARE_MAX
-        expired_due_s = began_s + min(took_s / EXPIRED_SHARE_MAX, EXPIRED_PAUSE_S_MAX)
+        # On a busy machine, most of a pass is a wait for the processor, which needs no pause.
+        now_s = loop.time()
+        used_s = min(_other_threads_time_s() - used_before_s, now_s - began_s)
+        self._awaited_due_s = now_s + used_s * (1 / REWRITING_SHARE_MAX - 1)
+        expired_due_s = now_s + min(used_s * (1 / EXPIRED_SHARE_MAX - 1), EXPIRED_PAUSE_S_MAX)
         self._expired_due_s = max(self._awaited_due_s, expired_due_s)
         await self._complete(pending)
 
@@ -156,6 +180,11 @@ class Erasing:
         for each in cleared:
             if isinstance(each, PendingDeletion):
                 _log.info("a deleted ledger was removed from this node's files", ledger=each.ledger)
+
+
+def _other_threads_time_s() -> float:
+    """Processor time of all threads but the event loop's. RocksDB compacts on threads of its own."""
+    return time.process_time() - time.thread_time()
 
 
 def _retrieved(rewriting: asyncio.Future[None]) -> None:

@@ -31,10 +31,18 @@ SLOW_DISK_RETRY_S = 10.0
 class Leadership:
     """Declines and transfers the leadership while this node has a fault, as a background task.
 
-    Each of `faults` returns why this node should not lead, or None.
+    Each of `faults` returns why this node should not lead, or None. While `is_in_doubt` about its journal,
+    the node does not become the leader unless no other node does. It does not hand over: the others may be
+    the ones that are wrong.
     """
 
-    def __init__(self, replica: Replica, *faults: Callable[[], str | None]) -> None:
+    def __init__(
+        self,
+        replica: Replica,
+        *faults: Callable[[], str | None],
+        is_in_doubt: Callable[[], bool] = lambda: False,
+    ) -> None:
+        self._is_in_doubt = is_in_doubt
         self._replica = replica
         self._faults = faults
         self._keep_until_s = -math.inf
@@ -50,6 +58,7 @@ class Leadership:
                 else:
                     _log.info("accepting leadership again")
             self._replica.decline_leadership(declines)
+            self._replica.lead_as_last_resort(self._is_in_doubt())
             declined = declines
             if declines and self._replica.is_leader:
                 await self._hand_over()

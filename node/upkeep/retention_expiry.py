@@ -15,7 +15,6 @@ from consensus.replica import Replica
 from node import limits
 from node.ledger.committer import CommitError, Committer
 from node.ledger.own_ledgers import WRITTEN_BY
-from node.ledger.pacing import RECENT_S
 from node.stamps import Stamps
 from node.upkeep.attachment_cleanup import paced
 from node.upkeep.expiry_batches import BATCH_DOCUMENTS_MAX, ExpiryBatches
@@ -47,10 +46,6 @@ _log = structlog.get_logger("node.expiring")
 
 SEARCHING_SHARE_MAX = 0.2
 """Search without finding anything for at most this share of the time."""
-
-YIELDING_SHARE_MAX = 0.33
-YIELDING_DOCUMENTS_MAX = 24
-"""While clients send single writes, expiry takes this share of the time, in batches of this size."""
 
 
 def check_time(at_us: int, accepted_until_us: int = 0) -> None:
@@ -196,16 +191,15 @@ class RetentionExpiry:
         is_allowed = state.row.takes_erasures and self._pause.may_expire(table.ledger_id)
         if not is_allowed:
             progress.end_run(-math.inf)
-        is_yielding = now_s < self._committer.single_queued_s + RECENT_S
-        count_max = min(progress.batch_size, YIELDING_DOCUMENTS_MAX) if is_yielding else progress.batch_size
+        count_max = min(progress.batch_size, self._committer.pacing.portion(BATCH_DOCUMENTS_MAX))
         age_us, at_us = table.erase_after_days * DAY_US, min(now_us, progress.run_at_us or now_us)
         search = SearchStep(self._store.engine, state, progress.cursor, age_us, at_us)
         found = search.find(count_max if progress.run_at_us else 0, progress.refused)
         if found.is_complete or found.oldest_due_us:
             progress.oldest_due_us = found.oldest_due_us
         if found.documents:
-            await self._erase(table, progress, found.documents)
-            await _rest(began_s, YIELDING_SHARE_MAX if is_yielding else 1.0)
+            async with self._committer.pacing.turn():
+                await self._erase(table, progress, found.documents)
         elif found.oldest_due_us and is_allowed and not progress.run_at_us and now_s >= progress.next_run_s:
             progress.begin_run(now_us)
         elif not found.is_complete:

@@ -12,9 +12,13 @@ from typing import TypeVar
 
 import structlog
 
+from consensus.config import SnapshotProgress
 from consensus.raft.install import replace_log
+from consensus.raft.messages import Installing
 from consensus.raft.snapshot import Snapshot, SnapshotFailed, Taken
+from consensus.replica import Replica
 from node.background import on_thread
+from storage.check.findings import Progress
 from storage.errors import SnapshotInvalid, StorageError, StoreDamaged
 from storage.snapshot.outgoing import SnapshotCancelled, StoreSnapshot, StoreSnapshots
 from storage.snapshot.received import ReceivedSnapshot
@@ -23,6 +27,7 @@ from storage.store import Store
 T = TypeVar("T")
 
 _PROGRESS_INTERVAL_S = 10
+_REPORT_INTERVAL_S = 1
 
 _log = structlog.get_logger("node.snapshots")
 
@@ -82,16 +87,41 @@ class Source:
         await on_thread(self._thread.shutdown)
 
 
-class _LoggedProgress:
-    """Logs the progress of a snapshot's check, if it takes long."""
+def describe(progress: SnapshotProgress) -> str:
+    """What a member is doing, for example "receiving a snapshot: 12 of 80 MiB"."""
+    step, done, total = progress
+    if step:
+        return f"installing a snapshot: step {step}" + (f", {done:,} of {total:,}" if total else "")
+    return (
+        f"receiving a snapshot: {done >> 20:,} of {total >> 20:,} MiB" if total else "waiting for a snapshot"
+    )
 
-    def __init__(self) -> None:
+
+class Installation:
+    """Reports the progress of an installation to the leader and the log.
+
+    Only the log names the steps, because their names include those of ledgers.
+    """
+
+    def __init__(self, snapshot: Snapshot) -> None:
+        self._index = snapshot.index
+        self._part = ""
+        self._progress = SnapshotProgress(1, 0, 0)
         self._logged_s = time.monotonic()
 
-    def __call__(self, what: str, done: int, total: int) -> None:
+    def advanced(self, part: str, done: int, total: int) -> None:
+        """Called on the thread that installs."""
+        self._progress = SnapshotProgress(self._progress.step + (part != self._part), done, total)
+        self._part = part
         if time.monotonic() - self._logged_s >= _PROGRESS_INTERVAL_S:
             self._logged_s = time.monotonic()
-            _log.info("checking the snapshot", part=what, done=done, total=total)
+            _log.info("checking the snapshot", part=part, done=done, total=total)
+
+    async def report(self, replica: Replica) -> None:
+        """Ask the leader to keep its log for this node, as a background task."""
+        while True:
+            replica.report_installing(Installing(self._index, *self._progress))
+            await asyncio.sleep(_REPORT_INTERVAL_S)
 
 
 class Sink:
@@ -177,14 +207,14 @@ class Sink:
         """Discard the verified snapshot, which is no longer needed. Raises OSError."""
         self._thread.submit(self._forget).result()
 
-    def install(self, snapshot: Snapshot, store: Store) -> None:
+    def install(self, snapshot: Snapshot, store: Store, progress: Progress) -> None:
         """Make the verified snapshot the database that the next start opens.
 
         The replica must have stopped. Raises ConsensusError, StorageError and OSError.
         """
         own_rows = store.raft_rows
         own = partial(replace_log, own=own_rows, snapshot=snapshot)
-        self._thread.submit(self._received.complete, store, own, progress=_LoggedProgress()).result()
+        self._thread.submit(self._received.complete, store, own, progress=progress).result()
 
     async def close(self) -> None:
         """Stop receiving. A partial snapshot is kept, and continued after the next start."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
 import signal
 from collections.abc import Iterator
@@ -200,3 +201,44 @@ def test_kill_9_at_every_step_of_an_installation(members: Members, monkeypatch: 
     members.stop_everything()
     for node_id in members.http:
         assert fsck.check(members.root / node_id).findings == []
+
+
+def erase(members: Members, leader: str, key: str) -> str:
+    """Returns the path of the erasure."""
+    body = json.dumps({"table": "cars", "key": key, "versions": "all", "reason": "asked"}).encode()
+    status, erasure = members.ask(leader, "POST", f"/v1/ledgers/{LEDGER}/erasures", body)
+    assert status == 202, erasure
+    return f"/v1/ledgers/{LEDGER}/erasures/{erasure['seq']}"
+
+
+def test_erasures_wait_for_a_node_and_one_slow_installation_is_enough(members: Members) -> None:
+    leader = members.leader()
+    members.create(leader)
+    members.load(leader, "first", 0.01)
+    down, up = others(leader)
+    members.until_caught_up(down, leader)
+    members.kill(down)
+    erasure = erase(members, leader, "first-0")
+
+    def waits() -> dict[str, Any]:
+        replicas = members.ask(leader, "GET", erasure)[1]["replicas"]
+        return {each["id"]: (each.get("waiting_for"), each.get("awaited_members")) for each in replicas}
+
+    def progress(at: str) -> str:
+        seen = {each["id"]: each for each in members.ask(at, "GET", "/v1/cluster")[1]["members"]}
+        return seen[down].get("snapshot_progress", "")
+
+    expected = {leader: ("log", [down]), up: ("log", [down]), down: ("answer", None)}
+    eventually(lambda: waits() == expected, "the erasure names the absent node")
+    outgrow(members, down, leader)
+    members.start(down, module="tests.cluster.slowly_installing_node")
+    eventually(lambda: "1,234 of 5,000" in progress(leader), "the leader shows the installation")
+    assert "secret" not in progress(leader)
+    erasure = erase(members, leader, "first-1")
+    members.load(leader, "meanwhile", 10)
+    assert members.ask(leader, "POST", "/v1/cluster/transfer", json.dumps({"target": up}).encode())[0] == 200
+    eventually(lambda: "1,234 of 5,000" in progress(up), "the new leader shows the installation")
+    os.kill(members.pid(down), signal.SIGUSR1)
+    members.until_caught_up(down, up)
+    assert members.log(down).count('"snapshot received"') == 1
+    eventually(lambda: members.ask(up, "GET", erasure)[1]["complete"], "the erasure is complete")

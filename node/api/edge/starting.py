@@ -26,8 +26,8 @@ START_TIMEOUT_S = 60.0
 class Opening:
     """Reports the progress of a start."""
 
-    def __init__(self) -> None:
-        self._doing = "opening its store"
+    def __init__(self, doing: str = "opening its store") -> None:
+        self._doing = doing
         self._logged_s = 0.0
 
     def converted(self, rows: int, rows_max: int) -> None:

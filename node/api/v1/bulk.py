@@ -165,7 +165,8 @@ class _Load:
         self._table_ids: dict[str, str] = {}
         """Table ids as of the first line for each table. The load does not continue in another table that
         takes the name."""
-        self._chunk = Chunk()
+        self._new_chunk = partial(Chunk, self._writer.committer.pacing.portion)
+        self._chunk = self._new_chunk()
         self._last_tx = b""
         self._last_commit: asyncio.Future[Outcome] | None = None
         self._queue: asyncio.Queue[tuple[Chunk, asyncio.Future[Outcome] | Problem | None] | None] = (
@@ -308,7 +309,7 @@ class _Load:
 
     async def _flush(self) -> None:
         """Submit the current chunk, and wait while too many are in flight."""
-        chunk, self._chunk = self._chunk, Chunk()
+        chunk, self._chunk = self._chunk, self._new_chunk()
         self._known_tables.clear()
         if not chunk.lines:
             return

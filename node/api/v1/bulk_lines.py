@@ -259,7 +259,11 @@ _line_of = attrgetter("line")
 class Chunk:
     """The lines of one transaction, and the refused lines between them."""
 
-    def __init__(self) -> None:
+    def __init__(self, portion: Callable[[int], int] = lambda full: full) -> None:
+        """`portion` reduces the limits of this chunk (node/ledger/pacing.py)."""
+        self._lines_max = portion(BULK_CHUNK_LINES_MAX)
+        self._size_bytes_max = portion(limits.BULK_CHUNK_SIZE_BYTES_MAX)
+        self._signatures_max = portion(BULK_CHUNK_SIGNATURES_MAX)
         self.operations: list[Operation] = []
         self.signed: list[SignedOperation] = []
         """The signatures of all operations, or empty: a chunk has signed lines, or others."""
@@ -299,11 +303,11 @@ class Chunk:
         `line` is the number of the first one. Returns how many were added: at least one, unless the chunk was
         full.
         """
-        room = BULK_CHUNK_LINES_MAX - self.lines
+        room = self._lines_max - self.lines
         taken = operations[:room]
         self.full = len(taken) == room
         size_bytes = self._size_bytes + sum(map(len, chain(map(_payload_of, taken), map(_key_of, taken))))
-        if size_bytes >= limits.BULK_CHUNK_SIZE_BYTES_MAX:
+        if size_bytes >= self._size_bytes_max:
             taken = self._until_full(taken)
             self.full = True
         self._size_bytes = size_bytes
@@ -327,20 +331,20 @@ class Chunk:
         self.take(number, [line.operation])
         self.signed.append(line.signed)
         self._signatures += len(line.signed.signed.signatures)
-        self.full = self.full or self._signatures >= BULK_CHUNK_SIGNATURES_MAX
+        self.full = self.full or self._signatures >= self._signatures_max
 
     def _until_full(self, operations: Sequence[Operation]) -> Sequence[Operation]:
         """The operations up to the one that fills the chunk."""
         size_bytes = self._size_bytes
         for count, operation in enumerate(operations, 1):
             size_bytes += len(operation.payload) + len(operation.key)
-            if size_bytes >= limits.BULK_CHUNK_SIZE_BYTES_MAX:
+            if size_bytes >= self._size_bytes_max:
                 return operations[:count]
         return operations
 
     def refuse(self, line: int, problem: Problem) -> None:
         self._refused.append((line, problem))
-        self.full = self.full or self.lines >= BULK_CHUNK_LINES_MAX
+        self.full = self.full or self.lines >= self._lines_max
 
     def acknowledge(self, outcome: Committed) -> tuple[bytes, int, int]:
         """Acknowledge a committed chunk: (NDJSON, lines accepted, lines refused)."""

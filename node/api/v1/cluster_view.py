@@ -10,6 +10,7 @@ from consensus.config import MemberStatus, ReplicaStatus, Role
 from consensus.membership import Member, Membership
 from consensus.zones import zone_loss, zone_majorities
 from node.config import address
+from node.upkeep.snapshots import describe
 from stele.wire import cluster as wire
 
 MEMBER_SILENCE_S_MAX = 3.0
@@ -118,6 +119,7 @@ def _member(
         caught_up=(own or seen.caught_up) if leads else None,
         last_heard_s=None if own or seen.last_heard_s is None else round(seen.last_heard_s, 3),
         snapshotting=seen.snapshotting if leads else None,
+        snapshot_progress=None if seen.snapshot_progress is None else describe(seen.snapshot_progress),
     )
 
 
@@ -175,6 +177,8 @@ def _warnings(status: ReplicaStatus) -> Iterator[tuple[str, str]]:
 def _describe_fault(status: ReplicaStatus, member: MemberStatus) -> str:
     if member.forgotten:
         return "lacks entries that it acknowledged: its disk may be an old copy"
+    if (progress := member.snapshot_progress) is not None and (progress.step or _is_responsive(member)):
+        return f"is {describe(progress)}"
     if _is_responsive(member):
         return f"is {status.last_index - (member.match_index or 0)} entries behind"
     if member.last_heard_s is None:

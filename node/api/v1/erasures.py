@@ -23,7 +23,7 @@ from node.problems import Problem
 from node.service.views import Views
 from node.service.writer import Writer, committed, refusal
 from node.upkeep.attachment_cleanup import paced
-from node.upkeep.erasing import Erasing, Waiting
+from node.upkeep.erasing import Erasing
 from stele.format.block import parse_header
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key, table_name
@@ -107,20 +107,24 @@ class Progress:
             return ErasureReplica(id=node_id, complete=False, waiting_for="block")
         found = self._erasure(ledger, seq)
         if not found.completed_at:
-            return self._clearing(self.erasing.waiting_for(found.raft_index))
+            return self._clearing(found.raft_index)
         files_at = await self._files_cleared_at(ledger, seq)
         if files_at is None:
-            return self._clearing("files")
+            return self._clearing(found.raft_index)
         if unused_databases(self.config.data_dir):
             return ErasureReplica(id=node_id, complete=False, waiting_for="copies")
         completed_at = datetime_of(max(found.completed_at, files_at))
         return ErasureReplica(id=node_id, complete=True, completed_at=completed_at)
 
-    def _clearing(self, waiting_for: Waiting) -> ErasureReplica:
+    def _clearing(self, raft_index: int) -> ErasureReplica:
         until_us = self.erasing.paused_until_us()
         paused_until = None if until_us is None else datetime_of(until_us)
         return ErasureReplica(
-            id=self.config.node_id, complete=False, waiting_for=waiting_for, paused_until=paused_until
+            id=self.config.node_id,
+            complete=False,
+            waiting_for=self.erasing.waiting_for(raft_index),
+            paused_until=paused_until,
+            awaited_members=tuple(self.erasing.awaited_ids(raft_index)) or None,
         )
 
     async def _files_cleared_at(self, ledger: str, seq: int) -> int | None:

@@ -109,16 +109,16 @@ async def import_blocks(
         """Commit the pending blocks; return the number of the last one."""
         await gate.check(call)
         nonce = writer.stamps.salt() if finish else b""
-        return committed(await writer.submit(Import(ledger, tuple(pending), finish, b"", nonce, index))).seq
+        command = Import(ledger, tuple(pending), finish, b"", nonce, index)
+        return committed(await writer.submit_step(command)).seq
 
     for number, line, parsed, header in lines:
         block, last_seq = await _block(call, bodies, parsed, number), header.seq
         if header.kind == "genesis":
             await _check_id(writer, ledger, header.ledger)
         size_bytes, rows = size_bytes + len(line), rows + 1 + len(block.revisions)
-        is_full = size_bytes > limits.COMMAND_SIZE_BYTES_MAX // 2 or rows > OPERATIONS_PER_TRANSACTION_MAX
         # An erasure is committed alone, because `apply` bounds the revisions that an entry may look up.
-        if pending and (is_full or header.kind == "erasure"):
+        if pending and (exceeds_step(writer, size_bytes, rows) or header.kind == "erasure"):
             seq = await commit()
             pending, size_bytes, rows = [], len(line), 1 + len(block.revisions)
         pending.append(block)
@@ -137,6 +137,14 @@ async def import_blocks(
             await pause.pause_import(ledger, call.principal.name)
         seq = await commit(finish=True)
     return answer_struct(Imported(size=seq + 1))
+
+
+def exceeds_step(writer: Writer, size_bytes: int, rows: int) -> bool:
+    """Whether blocks of this size are too many for one command of an import."""
+    portion = writer.committer.pacing.portion
+    return size_bytes > portion(limits.COMMAND_SIZE_BYTES_MAX // 2) or rows > portion(
+        OPERATIONS_PER_TRANSACTION_MAX
+    )
 
 
 def _parsed(body: bytes) -> list[_Parsed]:

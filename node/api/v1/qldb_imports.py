@@ -17,6 +17,7 @@ from node.api.edge.gate import Gate
 from node.api.edge.parameters import Query
 from node.api.edge.preconditions import import_named
 from node.api.edge.route import IMPORT, NDJSON, Call, Content, Routes
+from node.api.v1.imports import exceeds_step
 from node.ledger.committer import CommandTooLarge
 from node.problems import Problem
 from node.service.writer import Writer
@@ -38,7 +39,7 @@ from storage.commands import (
     Replay,
     ReplayedTransaction,
 )
-from storage.limits import IMPORTED_TIME_US_MAX, OPERATIONS_PER_TRANSACTION_MAX
+from storage.limits import IMPORTED_TIME_US_MAX
 from storage.outcomes import Committed
 
 ROUTES = Routes("ledgers", "/v1/ledgers")
@@ -217,7 +218,7 @@ class _Importing:
     async def _submit(self, command: Command) -> None:
         """Raises Problem, also when the sender has lost its permission."""
         await self._gate.check(self._call)
-        await self._writer.submit(command)
+        await self._writer.submit_step(command)
 
     async def begin(self, first_at_us: int) -> None:
         """Create the ledger unless it exists. Raises Problem.
@@ -314,9 +315,8 @@ class _Importing:
             raise Problem("import-refused", f"block {self.next}: {error}") from error
         size_bytes = len(information) + sum(len(each.payload) for each in operations)
         rows = 1 + len(operations)
-        if self._pending and (
-            self._pending_size_bytes + size_bytes > limits.COMMAND_SIZE_BYTES_MAX // 2
-            or self._pending_rows + rows > OPERATIONS_PER_TRANSACTION_MAX
+        if self._pending and exceeds_step(
+            self._writer, self._pending_size_bytes + size_bytes, self._pending_rows + rows
         ):
             await self.commit()
         self._pending.append(ReplayedTransaction(tx, line.at, information, operations))

@@ -165,7 +165,12 @@ def _state(erasure: Erasure) -> str:
 def _waits(replica: ErasureReplica) -> str:
     if replica.paused_until is not None:
         return f"pauses after its previous pass until {replica.paused_until.isoformat(timespec='seconds')}"
+    awaited = " and ".join(replica.awaited_members or ())
     match replica.waiting_for:
+        case "log" if awaited:
+            return f"keeps it in its log for {awaited} to catch up (see the setting erasure_wait_s)"
+        case "files" if awaited:
+            return f"clears its files after {awaited}"
         case "block":
             return "has not received it yet"
         case "answer":

@@ -155,6 +155,8 @@ def _member_at_leader(client: BlockingClient, member_id: str) -> MemberStatus | 
 
 
 def _state_of(member: MemberStatus) -> str:
+    if member.connected and member.snapshot_progress is not None:
+        return f"it is {member.snapshot_progress}"
     if not member.connected:
         return "not connected (is it running, with join = true and a certificate of its own?)"
     if member.snapshotting:

@@ -51,6 +51,9 @@ class MemberStatus(Response, frozen=True, kw_only=True):
     snapshotting: Omitted[Annotated[bool | None, Meta(description="Whether it is receiving a snapshot.")]] = (
         None
     )
+    snapshot_progress: Omitted[
+        Annotated[str | None, Meta(description="How far it is with a snapshot, for people to read.")]
+    ] = None
 
 
 class ZoneStatus(Response, frozen=True):

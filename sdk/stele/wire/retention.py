@@ -52,6 +52,7 @@ class ErasureReplica(Response, frozen=True):
     `waiting_for` says what is pending: the block, clearing the Raft log, clearing the files, deleting copies
     of the database that an operator has left (the node's alarms name them), or an answer.
     `paused_until` is when the node resumes clearing, if it pauses after its previous pass.
+    `awaited_members` are the members for which the node keeps its log, or which clear their files first.
     """
 
     id: str
@@ -59,6 +60,7 @@ class ErasureReplica(Response, frozen=True):
     completed_at: Omitted[Time | None] = None
     waiting_for: Omitted[Annotated[str, one_of("block", "log", "files", "copies", "answer")] | None] = None
     paused_until: Omitted[Time | None] = None
+    awaited_members: Omitted[tuple[str, ...] | None] = None
 
 
 class Erasure(Response, frozen=True):

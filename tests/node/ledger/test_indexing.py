@@ -10,6 +10,7 @@ import pytest
 
 from consensus.errors import NotLeader
 from node.ledger.indexing import Indexing
+from node.ledger.pacing import Pacing
 from storage import limits
 from storage.commands import Command
 from storage.outcomes import Outcome
@@ -55,7 +56,7 @@ async def test_the_leader_builds_every_index(driver: Driver) -> None:
     for name, field in (("by_n", "n"), ("by_m", "m")):
         committed(driver.one(driver.create_index("cars", name, field)))
     cluster = Cluster(driver)
-    building = asyncio.create_task(Indexing(driver.store, cluster, cluster).run())
+    building = asyncio.create_task(Indexing(driver.store, cluster, cluster, Pacing()).run())
     await asyncio.sleep(0)
     assert cluster.submitted == 0
     cluster.is_leader = True

@@ -233,6 +233,7 @@ def test_a_replica_that_shows_another_history_raises_an_alarm_that_stays(world: 
     node.open()
     contradictions = node.cosigning.contradictions
     assert "no majority" in (contradictions.outvoted() or "")
+    assert contradictions.is_in_doubt()
     (evidence,) = node.store.checkpoints.contradictions(node.info.number, 10)
     assert (evidence.name, evidence.root) == ("demo/n2", b"x" * 32)
     # A majority, without the one that contradicts, settles it for this node; the alarm stays.
@@ -255,6 +256,11 @@ def test_a_contradiction_at_a_size_without_a_seal_counts_too(world: World) -> No
     assert len(world["n0"].cosigning.contradictions.alarms()) == 1
     # A majority has cosigned a later tree, which commits to this one.
     assert world["n0"].cosigning.contradictions.outvoted() is None
+    # Those replicas may have gone back in time since, so only a new block lets this node lead.
+    assert [world[each].cosigning.contradictions.is_in_doubt() for each in ("n0", "n1")] == [True, False]
+    world.write()
+    world.turn()
+    assert not world["n0"].cosigning.contradictions.is_in_doubt()
 
 
 def test_a_replica_whose_own_key_signed_something_else_signs_no_more(world: World) -> None:

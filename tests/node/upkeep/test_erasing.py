@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import time
+from contextlib import asynccontextmanager, nullcontext
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -10,6 +12,7 @@ import pytest
 
 from node.upkeep import erasing
 from storage import rows
+from storage.clearing import PendingIndex
 from tests.storage.driver import LEDGER, Driver
 
 
@@ -21,7 +24,7 @@ async def test_expired_contents_wait_for_a_later_pass_and_a_request_does_not(tmp
     driver.create("cars")
     pending = driver.store.machine.ledgers[LEDGER].erasures
     log = Mock(is_leader=False, status=lambda: SimpleNamespace(first_index=10))
-    task = erasing.Erasing(driver.store, log, Mock(), Mock(now_us=lambda: 1))
+    task = erasing.Erasing(driver.store, log, Mock(), Mock(now_us=lambda: 1), Mock(turn=nullcontext))
     running = asyncio.create_task(task.run())
 
     async def cleared() -> None:
@@ -43,3 +46,26 @@ async def test_expired_contents_wait_for_a_later_pass_and_a_request_does_not(tmp
     running.cancel()
     await task.close()
     driver.store.close()
+
+
+async def test_a_pass_runs_in_its_turn_and_its_waiting_earns_no_pause(monkeypatch):
+    events, completed = [], asyncio.Event()
+
+    @asynccontextmanager
+    async def turn():
+        events.append("turn")
+        yield
+        completed.set()
+
+    def rewrite():
+        events.append("rewrite")
+        time.sleep(0.05)
+
+    monkeypatch.setattr(erasing, "_other_threads_time_s", lambda: 7.0)
+    clearing = Mock(pending=lambda: [PendingIndex(1, 1, 1)], rewriting=lambda _: rewrite, is_awaited=False)
+    log = Mock(is_leader=False, status=lambda: SimpleNamespace(first_index=10))
+    task = erasing.Erasing(Mock(clearing=clearing), log, Mock(), Mock(now_us=lambda: 1), Mock(turn=turn))
+    running = asyncio.create_task(task.run())
+    await completed.wait()
+    running.cancel()
+    assert (events, task.paused_until_us()) == (["turn", "rewrite"], None)

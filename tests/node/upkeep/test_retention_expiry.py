@@ -20,7 +20,7 @@ TABLE = "/v1/ledgers/l/tables/cars"
 def _short_pauses(monkeypatch):
     monkeypatch.setattr("node.upkeep.retention_expiry.EXPIRY_POLL_S", 0.02)
     monkeypatch.setattr("node.upkeep.retention_expiry.CURSORS_SAVED_S", 0.0)
-    monkeypatch.setattr("node.upkeep.retention_expiry.RECENT_S", 0.0)
+    monkeypatch.setattr("node.ledger.pacing.RECENT_S", 0.0)
 
 
 def create_table(node):
@@ -89,8 +89,8 @@ def test_documents_expire_in_batches_oldest_first(node, age, entries):
 
 
 def test_batches_are_small_and_go_last_while_clients_write(node, age, entries, monkeypatch):
-    monkeypatch.setattr("node.upkeep.retention_expiry.RECENT_S", 3_600.0)
-    load(node, [f"k{number}" for number in range(48)])
+    monkeypatch.setattr("node.ledger.pacing.Pacing.is_yielding", True)
+    load(node, [f"k{number}" for number in range(40)])
     services = node.node.services
     submit_patiently, writes = services.committer.submit_patiently, []
 
@@ -104,7 +104,7 @@ def test_batches_are_small_and_go_last_while_clients_write(node, age, entries, m
     age()
     until_expired(node)
     kinds = [[type(each) for each in entry if isinstance(each, Transact | Erase)] for entry in entries]
-    assert kinds == [[Transact] * 24 + [Erase] * 24] * 2
+    assert kinds == [[Transact] * 20 + [Erase] * 20] * 2
 
 
 def test_parts_stay_in_order_and_a_full_entry_loses_no_document(node, age, entries, monkeypatch):

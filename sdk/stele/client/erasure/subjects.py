@@ -552,4 +552,5 @@ def _fingerprint(selection: Selection, salt: str) -> str:
 def _delay_of(replica: ErasureReplica) -> str:
     until = replica.paused_until
     pause = "" if until is None else f", after a pause until {until.isoformat(timespec='seconds')}"
-    return f"{replica.id} (waiting for: {replica.waiting_for}{pause})"
+    members = f", after {' and '.join(replica.awaited_members)}" if replica.awaited_members else ""
+    return f"{replica.id} (waiting for: {replica.waiting_for}{members}{pause})"
