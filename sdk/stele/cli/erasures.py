@@ -21,6 +21,7 @@ VERSIONS_MAX = 1_000
 """The server's limit for one request (docs/reference/limits.md)."""
 
 REPLICA_COLUMNS = ("id", "complete", "completed_at", "waiting_for")
+DELAY_COLUMNS = ("paused_until", "awaited_members")
 
 AllVersions = Annotated[bool, Parameter(name="--all", negative="")]
 WaitS = Annotated[float, Parameter(name="--wait-s")]
@@ -193,8 +194,8 @@ def _print(erasure: Erasure, output: Output) -> None:
         return
     if output.format == "table":
         printer.item({name: value for name, value in members.items() if name != "replicas"})
-    shows_pause = output.format == "table" and any(each.paused_until for each in erasure.replicas)
-    printer.items(replicas, (*REPLICA_COLUMNS, "paused_until") if shows_pause else REPLICA_COLUMNS)
+    delays = [name for name in DELAY_COLUMNS if any(getattr(each, name) for each in erasure.replicas)]
+    printer.items(replicas, (*REPLICA_COLUMNS, *delays) if output.format == "table" else REPLICA_COLUMNS)
 
 
 moved(__name__)
