@@ -45,6 +45,8 @@ from bench import (
 )
 from bench.connection import BenchmarkError
 from bench.large_ledger import run as large_ledger
+from bench.maintenance import run as maintenance
+from bench.maintenance.session import Plan as MaintenancePlan
 from bench.peer import Peer
 from bench.stele import NODES, Stele
 from chaos.lab import builds
@@ -56,6 +58,7 @@ app = App(name="python -m bench", help=__doc__, version_flags=())
 
 Seconds = Annotated[float, Parameter(validator=validators.Number(gt=0, lte=limits.SECONDS_A_MEASUREMENT_MAX))]
 Documents = Annotated[int, Parameter(validator=validators.Number(gte=1, lte=limits.DOCUMENTS_MAX))]
+Rate = Annotated[float, Parameter(validator=validators.Number(gte=1, lte=limits.MAINTENANCE_RATE_PER_S_MAX))]
 Repeats = Annotated[int, Parameter(validator=validators.Number(gte=1, lte=10_000))]
 
 
@@ -221,6 +224,46 @@ def large_ledger_command(
         raise BenchmarkError(f"--events must be at least {limits.LARGE_LEDGER_EVENTS_MIN}")
     plan = large_ledger.Plan(events, large_ledger.chosen(only), against, expiry_s)
     _with_folder(lambda folder: large_ledger.run(plan, folder, _show), data)
+
+
+@app.command(name="maintenance")
+def maintenance_command(
+    *,
+    documents: Documents = limits.MAINTENANCE_DOCUMENTS,
+    only: str = "",
+    commit: str | None = None,
+    rate_per_s: Rate | None = None,
+    seconds: Seconds = limits.MAINTENANCE_SECONDS,
+    away_s: Seconds = limits.MAINTENANCE_AWAY_S,
+    log_retained_mib: Annotated[
+        int, Parameter(validator=validators.Number(gte=1, lte=1024))
+    ] = limits.MAINTENANCE_LOG_RETAINED_MIB,
+    wait_s: Annotated[float, Parameter(validator=validators.Number(gt=0))] | None = None,
+    data: Path | None = None,
+) -> None:
+    """Measure a steady writer during maintenance on three full nodes, and how soon a member returns.
+
+    The rows are quiet, backup, erasure, restart, member, away, snapshot, index, load and expiry.
+    In away, a follower returns after erasures. In snapshot, the leader also lacks the follower's entries.
+
+    Parameters
+    ----------
+    documents: number of documents that the cluster gets first
+    only: rows, separated by commas; the rows that their ratios need are added
+    commit: measure the nodes of this commit
+    rate_per_s: the writer's puts a second; by default a tenth of the cluster's rate
+    seconds: duration of quiet and load; index and expiry take at most twice as long
+    away_s: duration of the follower's absence
+    log_retained_mib: the nodes' setting in the row snapshot
+    wait_s: longest wait for a member or an erasure; by default 300, and more above a million documents
+    data: folder that keeps the filled stores for later runs, and the nodes' logs
+    """
+    if documents < limits.MAINTENANCE_DOCUMENTS_MIN:
+        raise BenchmarkError(f"--documents must be at least {limits.MAINTENANCE_DOCUMENTS_MIN}")
+    wait_s = wait_s or limits.MAINTENANCE_WAIT_S * max(1, documents / 1e6)
+    phases = maintenance.chosen(only)
+    plan = MaintenancePlan(documents, phases, commit, rate_per_s, seconds, away_s, log_retained_mib, wait_s)
+    _with_folder(lambda folder: uvloop.run(maintenance.run(plan, folder.resolve(), _show)), data)
 
 
 def _keep_replaced(name: str, steps: str) -> None:

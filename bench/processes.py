@@ -86,6 +86,11 @@ def memory_bytes(pid: int) -> tuple[int, int]:
     return now, highest
 
 
+def reset_highest_memory(pid: int) -> None:
+    """Let the maximum resident memory begin again at the current value (clear_refs in proc(5))."""
+    Path(f"/proc/{pid}/clear_refs").write_text("5")
+
+
 def disk_written_bytes(pid: int) -> int:
     """Bytes that a process has written to disks (write_bytes in proc(5)); 0 on file systems in memory."""
     fields = dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())

@@ -98,7 +98,7 @@ async def _replace(
         async with new.client() as client:
             ledger = client.ledger(LEDGER)
             await queries.run(ledger, queries.QUERIES["newest"], answers, system, consistency="snapshot")
-        source = "a snapshot" if "installing a snapshot" in new.log.read_text() else "the log"
+        source = "a snapshot" if new.snapshots() else "the log"
         figures.add(system, _REPLACE, during.elapsed_s, f"from {source}; no put failed")
 
 

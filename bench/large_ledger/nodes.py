@@ -39,10 +39,18 @@ class Code(NamedTuple):
 class Node:
     """A node on loopback, whose `folder` has or gets its data. Leaving the context kills it."""
 
-    def __init__(self, code: Code, folder: Path, log_key_file: Path, node_id: str = "n0") -> None:
+    def __init__(
+        self,
+        code: Code,
+        folder: Path,
+        log_key_file: Path,
+        node_id: str = "n0",
+        ports: tuple[int, int] = (0, 0),
+    ) -> None:
+        """`ports` are for HTTP and replication; 0 takes a free port."""
         self.code, self.folder, self.log_key_file, self.id = code, folder, log_key_file, node_id
         self.data, self.log = folder / "data", folder / "node.log"
-        self._ports = [_reserved_port(), _reserved_port()]
+        self._ports = [_reserved_port(each) for each in ports]
         self.http, self.raft = (Address(_HOST, each.getsockname()[1]) for each in self._ports)
         self._process: subprocess.Popen[bytes] | None = None
         self._memory_bytes = 0
@@ -63,6 +71,10 @@ class Node:
         return f"{self.id},zone-{self.id},{_HOST}:{self.raft.port},{self.http.url}"
 
     @property
+    def is_running(self) -> bool:
+        return self._process is not None and self._process.poll() is None
+
+    @property
     def pid(self) -> int:
         if self._process is None or self._process.poll() is not None:
             raise BenchmarkError(f"node {self.id} does not run: {self.log.read_text()[-1000:]}")
@@ -70,6 +82,15 @@ class Node:
 
     async def start(self, *, clock: Mapping[str, str] | None = None, **settings: object) -> None:
         """Wait until the node serves. With the environment of a `clock`, it also expires contents at once."""
+        self.launch(clock=clock, **settings)
+        deadline_s = monotonic() + limits.LARGE_LEDGER_WAIT_S
+        while not await self.is_ready(joins="join" in settings):
+            if monotonic() > deadline_s:
+                raise BenchmarkError(f"node {self.id} did not start: {self.log.read_text()[-1000:]}")
+            await asyncio.sleep(0.05)
+
+    def launch(self, *, clock: Mapping[str, str] | None = None, **settings: object) -> None:
+        """Like `start`, without waiting."""
         settings = {
             "node_id": self.id,
             "data_dir": str(self.data),
@@ -86,18 +107,13 @@ class Node:
         self._process = processes.start(
             command, self.log, environment=self._environment() | {**(clock or {})}
         )
-        deadline_s = monotonic() + limits.LARGE_LEDGER_WAIT_S
-        while not await self._has_started(joins="join" in settings):
-            if monotonic() > deadline_s:
-                raise BenchmarkError(f"node {self.id} did not start: {self.log.read_text()[-1000:]}")
-            await asyncio.sleep(0.05)
 
-    async def _has_started(self, *, joins: bool) -> bool:
-        """A node that joins is not ready until it is added. Raises BenchmarkError if the node has ended."""
+    async def is_ready(self, *, joins: bool = False) -> bool:
+        """A node that `joins` need only respond. Raises BenchmarkError if the node has ended."""
         self.memory_bytes()
         try:
             status, _ = await ask(self.http, request("GET", "/readyz"))
-        except ConnectionError:
+        except (ConnectionError, TimeoutError, BenchmarkError):
             return False
         return joins or status == 200
 
@@ -163,6 +179,19 @@ class Node:
             self._memory_bytes = max(self._memory_bytes, processes.memory_bytes(self.pid)[1])
         return self._memory_bytes
 
+    def reset_memory(self) -> None:
+        """Forget the highest resident memory of the node and its workers."""
+        self._memory_bytes = 0
+        if self.is_running:
+            processes.reset_highest_memory(self.pid)
+            for worker in processes.children(self.pid):
+                with suppress(OSError):  # It has just ended.
+                    processes.reset_highest_memory(worker)
+
+    def snapshots(self) -> int:
+        """The number of snapshots that the node has begun to install, over all its starts."""
+        return self.log.read_text().count("installing a snapshot")
+
     def worker_memory_bytes(self) -> int:
         """The highest resident memory of any running worker."""
         highest = 0
@@ -183,9 +212,9 @@ class Node:
             rested_s = rested_s + limits.REST_PERIOD_S if cores <= limits.LARGE_LEDGER_REST_CORES_MAX else 0.0
 
 
-def _reserved_port() -> socket.socket:
+def _reserved_port(port: int) -> socket.socket:
     """A socket that does not listen. The node can bind its port, but the kernel does not assign it again."""
     reserved = socket.socket()
     reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    reserved.bind((_HOST, 0))
+    reserved.bind((_HOST, port))
     return reserved

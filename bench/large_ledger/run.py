@@ -53,10 +53,9 @@ def run(plan: Plan, folder: Path, report: Callable[[str], None]) -> None:
     kept.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory(prefix="scratch-", dir=kept) as name:
         scratch = Path(name)
-        stores = [Store(Code(THIS, builds.python_path(builds.checkout(_ROOT))), kept / THIS, scratch)]
+        stores = [Store(*code_of(None, kept, scratch), scratch)]
         if plan.against is not None:
-            code = Code(plan.against, builds.python_path(builds.of_commit(plan.against, scratch / "build")))
-            stores.append(Store(code, kept / _commit_id(plan.against), scratch))
+            stores.append(Store(*code_of(plan.against, kept, scratch), scratch))
         answers = _answers(plan.events, kept / "answers.json", scratch)
         for store in stores:
             uvloop.run(_measure_stele(store, plan, answers, figures))
@@ -66,12 +65,20 @@ def run(plan: Plan, folder: Path, report: Callable[[str], None]) -> None:
         raise BenchmarkError(f"these cases have failed: {'; '.join(figures.failures)}")
 
 
+def code_of(commit: str | None, kept: Path, scratch: Path) -> tuple[Code, Path]:
+    """The code of a commit or of this checkout, and the folder in `kept` for its stores."""
+    if commit is None:
+        return Code(THIS, builds.python_path(builds.checkout(_ROOT))), kept / THIS
+    build = builds.of_commit(commit, scratch / "build")
+    return Code(commit, builds.python_path(build)), kept / _commit_id(commit)
+
+
 def _commit_id(commit: str) -> str:
     """A name such as HEAD may mean another commit in the next run."""
     command = ["git", "-C", str(_ROOT), "rev-parse", "--verify", "--end-of-options", f"{commit}^{{commit}}"]
     found = subprocess.run(command, capture_output=True, text=True, check=False)
     if found.returncode:
-        raise BenchmarkError(f"--against {commit} is not a commit")
+        raise BenchmarkError(f"{commit} is not a commit")
     return found.stdout[:12]
 
 

@@ -24,7 +24,7 @@ from bench.large_ledger.nodes import Code, Node
 from stele.client import Ledger
 from stele.key_files.private_keys import encode_private_key
 
-_LOG_KEY, _LOAD = "log-key.pem", "load.json"
+LOG_KEY, _LOAD = "log-key.pem", "load.json"
 
 
 class Load(msgspec.Struct):
@@ -90,7 +90,7 @@ class Store:
         """A running node on a copy. Hard links would not do: a node clears no erasure from shared files."""
         with (
             tempfile.TemporaryDirectory(dir=self.scratch) as folder,
-            Node(self.code, Path(folder), self.folder / _LOG_KEY) as node,
+            Node(self.code, Path(folder), self.folder / LOG_KEY) as node,
         ):
             shutil.copytree(self.folder / "data", node.data)
             sync(node.data)
@@ -99,7 +99,7 @@ class Store:
 
 
 def new_log_key(folder: Path) -> Path:
-    file = folder / _LOG_KEY
+    file = folder / LOG_KEY
     file.touch(0o600)
     file.write_bytes(encode_private_key(Ed25519PrivateKey.generate()))
     return file

@@ -1,0 +1,1 @@
+"""What a steady writer notices of maintenance, and how soon a member comes back."""
