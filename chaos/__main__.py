@@ -17,6 +17,7 @@ from cyclopts import App, Parameter, validators
 
 from chaos import limits, region, report
 from chaos.calls import seeds as call_seeds
+from chaos.folder import read_settings
 from chaos.lab import image, namespaces
 from chaos.lifecycle import seeds as lifecycles
 from chaos.lifecycle.outcome import Outcome
@@ -94,6 +95,9 @@ def run_lab(
     zones: Annotated[int, Parameter(validator=validators.Number(gte=1, lte=limits.ZONES_MAX))] = 3,
     clients: Annotated[int, Parameter(validator=validators.Number(gte=1, lte=limits.CLIENTS_MAX))] = 12,
     operations: Annotated[int, Parameter(validator=validators.Number(gte=1))] = limits.OPERATIONS_MAX,
+    documents: Annotated[
+        int, Parameter(validator=validators.Number(gte=0, lte=limits.FILL_DOCUMENTS_MAX))
+    ] = 0,
     scenario: str | None = None,
     trial: Annotated[tuple[str, ...], Parameter(negative="")] = (),
     network: Literal["auto", "namespaces", "proxies"] = "auto",
@@ -115,6 +119,7 @@ def run_lab(
     zones: number of availability zones
     clients: number of concurrent clients
     operations: slow clients down to about this total, and shorten bulk trials alike; for quicker checks
+    documents: fill the ledger with this many documents before the faults begin; not with region-lost
     scenario: a TOML file, or the name of one in chaos/schedules, with the faults, their times and all sizes;
         or region-lost, which continues from a standby
     trial: run only this trial beside the clients, such as files; may be repeated
@@ -129,8 +134,9 @@ def run_lab(
     if not known.keys() >= set(trial):
         print(f"--trial must be one of {', '.join(known)}", file=sys.stderr)
         return 2
-    if commit is not None and scenario == REGION_LOST:
-        print(f"--commit cannot be combined with the scenario {REGION_LOST}", file=sys.stderr)
+    if (commit is not None or documents) and scenario == REGION_LOST:
+        option = "--documents" if documents else "--commit"
+        print(f"{option} cannot be combined with the scenario {REGION_LOST}", file=sys.stderr)
         return 2
     trials = tuple(each for name, each in known.items() if name in trial) or TRIALS
     try:
@@ -146,7 +152,13 @@ def run_lab(
     print(f"seed {chosen}, everything in {folder}", flush=True)
     sizes = minutes * 60, nodes, zones, clients
     plan = Plan(folder.resolve(), chosen, *sizes, images=images, upgrade_to=upgrade_to, commit=commit)
-    plan = replace(plan, zone_latency_s=zone_latency_ms / 1_000, operations_max=operations, trials=trials)
+    plan = replace(
+        plan,
+        zone_latency_s=zone_latency_ms / 1_000,
+        operations_max=operations,
+        trials=trials,
+        documents=documents,
+    )
     if scenario == REGION_LOST:
         outcome = asyncio.run(region.run(plan, partial(print, flush=True)))
         print(outcome)
@@ -306,8 +318,12 @@ def shrink_run(
     except (OSError, msgspec.MsgspecError, ScheduleInvalid) as error:
         print(f"{folder}: {error}", file=sys.stderr)
         return 2
-    print("no try broke a promise" if found is None else f"python -m chaos run --scenario {found}")
-    return 0 if found is not None else 1
+    if found is None:
+        print("no try broke a promise")
+        return 1
+    documents = read_settings(folder).documents
+    print(f"python -m chaos run --scenario {found}" + (f" --documents {documents}" if documents else ""))
+    return 0
 
 
 @app.command(name="report")

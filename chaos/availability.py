@@ -9,6 +9,9 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
+import msgspec
+
+from chaos import limits
 from chaos.faults.fault import Happened
 from chaos.history import Operation
 
@@ -24,6 +27,30 @@ class Gap(NamedTuple):
     @property
     def seconds(self) -> float:
         return (self.ended_ns - self.began_ns) / _NS_PER_S
+
+
+class ActiveFault(msgspec.Struct, frozen=True):
+    """A fault during a pause. Times count from the start of the load."""
+
+    kind: str
+    targets: tuple[str, ...]
+    began_s: float
+    healed_s: float
+
+    def __str__(self) -> str:
+        return f"{self.kind} of {', '.join(self.targets)} from {self.began_s:.1f} to {self.healed_s:.1f} s"
+
+
+class Pause(msgspec.Struct, frozen=True):
+    """A long gap. `began_s` counts from the start of the load."""
+
+    began_s: float
+    seconds: float
+    faults: tuple[ActiveFault, ...]
+
+    def __str__(self) -> str:
+        faults = "; ".join(map(str, self.faults)) or "no fault"
+        return f"{self.seconds:.1f} s from {self.began_s:.1f} s on: {faults}"
 
 
 class WriteTimes:
@@ -73,6 +100,23 @@ def recovery_by_fault(gaps: Sequence[Gap], faults: Iterable[Happened]) -> dict[s
         stood = gap is not None and gap.began_ns <= fault.healed_ns
         found[fault.kind].append((gap.ended_ns - fault.healed_ns) / _NS_PER_S if gap and stood else 0.0)
     return dict(found)
+
+
+def long_pauses(gaps: Iterable[Gap], faults: Sequence[Happened], began_ns: int) -> list[Pause]:
+    """Each gap over LONG_PAUSE_S, with the faults that overlap the gap."""
+
+    def since_s(at_ns: int) -> float:
+        return (at_ns - began_ns) / _NS_PER_S
+
+    def during(gap: Gap) -> tuple[ActiveFault, ...]:
+        return tuple(
+            ActiveFault(each.kind, each.targets, since_s(each.began_ns), since_s(each.healed_ns))
+            for each in faults
+            if each.began_ns < gap.ended_ns and gap.began_ns < each.healed_ns
+        )
+
+    long_gaps = (gap for gap in gaps if gap.seconds > limits.LONG_PAUSE_S)
+    return [Pause(since_s(gap.began_ns), gap.seconds, during(gap)) for gap in long_gaps]
 
 
 def _from(gaps: Sequence[Gap], at_ns: int) -> Iterable[Gap]:

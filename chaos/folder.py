@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from chaos.availability import Pause
 from chaos.checkers.anomaly import Anomaly
 from chaos.faults.fault import Happened
 from chaos.history import Operation, read_history
@@ -41,6 +42,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     network: str
     zone_latency_s: float = 0.0
     scenario: str = ""
+    documents: int = 0
+    """The documents in the ledger before the load."""
     operations_per_second_max: float | None = None
     """Rate limit of the closed loops, so that all operations can be checked; None: no limit."""
 
@@ -68,6 +71,8 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     """By kind of fault: the longest time without an acknowledged write at each occurrence."""
     recovery_s: dict[str, list[float]] = {}
     """By kind of fault: the seconds from each healing until writes resumed."""
+    pauses: list[Pause] = []
+    """Each long time without an acknowledged write, with its faults."""
     judged: dict[str, int] = {}
     """How much each checker had to judge: a checker that saw nothing proves nothing."""
     broken: list[Broken]

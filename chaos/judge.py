@@ -8,7 +8,7 @@ from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
-from chaos import folder, limits, rounds
+from chaos import filling, folder, limits, rounds
 from chaos.checkers import bank, checkpoints, cycles, ledger, lists, past, registers, repeats
 from chaos.checkers.anomaly import Anomaly, not_judged, verdict
 from chaos.checkers.journal import Journal
@@ -29,6 +29,7 @@ class Collected(NamedTuple):
 
     exports: Mapping[str, Path]
     verifier_key: str
+    filled_documents: int = 0
 
 
 class Judgement(NamedTuple):
@@ -46,7 +47,7 @@ def judge(
     progress: Callable[[str], None],
 ) -> Judgement:
     """Runs all checks that need the journal. `place` is the folder of the run."""
-    exports, verifier_key = collected
+    exports, verifier_key, filled_documents = collected
     reference = next(iter(exports.values()))
     history = place / folder.HISTORY
     judged = Counter({"exports": len(exports), "checkpoints": len(held)})
@@ -54,6 +55,10 @@ def judge(
     found = verdict("the journals", lambda: check_exports(exports, verifier_key))
     found += verdict("checkpoints", lambda: checkpoints.check(held, refuted, _blocks(reference)))
     found += verdict("the order of writes", lambda: ledger.check_order(read_history(history)))
+    if filled_documents:
+        filled = revisions_of(reference, filling.TABLE)
+        found += verdict("the filled documents", lambda: filling.check(filled, filled_documents))
+        judged["filled documents"] = filled_documents
     try:
         for number, operations, journal in rounds.together(
             rounds.of_history(lambda: read_history(history)),

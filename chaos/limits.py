@@ -65,6 +65,13 @@ LOAD_PAUSE_S = 5.0
 LOAD_TIMEOUT_S = 20.0
 """Lines of a bulk load, the pause after it, and the time after which it is given up."""
 
+FILL_DOCUMENTS_MAX = 5_000_000
+"""A disk image must hold a store, an older copy of the store and a snapshot at once."""
+FILL_STREAM_DOCUMENTS = 100_000
+
+LONG_PAUSE_S = 5.0
+"""The verdict lists each longer time without an acknowledged write."""
+
 LIST_ELEMENTS_MAX = 40
 """At this length, clients begin a new list, because each append rewrites the whole list."""
 

@@ -16,8 +16,8 @@ from typing import Any
 import aiohttp
 import msgspec
 
-from chaos import folder, limits, quiet, report
-from chaos.availability import longest_by_fault, recovery_by_fault
+from chaos import filling, folder, limits, quiet, report
+from chaos.availability import long_pauses, longest_by_fault, recovery_by_fault
 from chaos.checkers import leaks, times
 from chaos.checkers.anomaly import Anomaly, not_judged, verdict
 from chaos.checkers.replicas import check_disks, check_erased
@@ -111,6 +111,8 @@ class Plan:
     environment: Mapping[str, str] = field(default_factory=dict)
     """Further environment variables of every node; tests use them to plant bugs."""
     trials: tuple[type[Trial], ...] = TRIALS
+    documents: int = 0
+    """The ledger gets this many documents before the load and the faults begin."""
 
 
 def planned(plan: Plan, schedule: Schedule) -> Plan:
@@ -159,6 +161,7 @@ class Run:
             faults=dict(Counter(fault.kind for fault in self.faults)),
             unavailable_s=longest_by_fault(gaps, self.faults),
             recovery_s=recovery_by_fault(gaps, self.faults),
+            pauses=long_pauses(gaps, self.faults, self.began_ns),
             judged=dict(self.judged),
             broken=folder.broken(self.anomalies),
         )
@@ -201,6 +204,7 @@ def _settings(plan: Plan) -> folder.Settings:
         network="namespaces" if namespaces.inside() else "proxies",
         zone_latency_s=plan.zone_latency_s,
         scenario="" if plan.schedule is None else plan.schedule.name,
+        documents=plan.documents,
         operations_per_second_max=_pace(plan),
     )
 
@@ -301,6 +305,10 @@ class Laboratory:
             for path in (LEDGER, f"{LEDGER}/tables/{TABLE}"):
                 await self._create(session, path)
         self.result.held_before = await quiet.held_at_rest(self._cluster.nodes.values())
+        # The baseline comes first, so that it includes neither the fill's compactions nor its leaks.
+        if self._plan.documents:
+            await filling.fill(self._cluster.endpoints, self._plan.documents, self._progress)
+            await self._cluster.until_whole()
 
     async def _create(self, session: aiohttp.ClientSession, path: str) -> None:
         async with asyncio.timeout(limits.READY_TIMEOUT_S):
@@ -446,7 +454,7 @@ class Laboratory:
         await self._cluster.until_ready(list(self._cluster.nodes))
         await until_equal(self._cluster, LEDGER)
         exports = await fetch(self._cluster.nodes.values(), LEDGER, self._plan.folder)
-        return Collected(exports, await self._verifier_key())
+        return Collected(exports, await self._verifier_key(), self._plan.documents)
 
     async def judge_trials(self) -> None:
         """Judges the trials, while the nodes still run."""

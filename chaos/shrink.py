@@ -39,7 +39,7 @@ def shrink(folder: Path, tries: int, progress: Callable[[str], None]) -> Path | 
         file = place.with_suffix(".toml")
         file.write_text(toml(schedule), encoding="utf-8")
         progress(f"try {count} of at most {tries}: {len(steps)} faults, {schedule.seconds:.0f} s")
-        broke = _run(file, run.settings.seed, place)
+        broke = _run(file, run.settings, place)
         if broke:
             shrunk.write_text(toml(schedule), encoding="utf-8")
         progress("  a promise was broken" if broke else "  no promise was broken")
@@ -117,10 +117,10 @@ def _with(schedule: Schedule, steps: Sequence[Step]) -> Schedule:
     return msgspec.structs.replace(schedule, faults=tuple(steps), seconds=seconds)
 
 
-def _run(scenario: Path, seed: int, out: Path) -> bool:
+def _run(scenario: Path, settings: folders.Settings, out: Path) -> bool:
     """Runs one try in a process and a network of its own; returns whether a promise was broken."""
     command = [sys.executable, "-m", "chaos", "run", "--scenario", str(scenario)]
-    command += ["--seed", str(seed), "--out", str(out)]
+    command += ["--seed", str(settings.seed), "--documents", str(settings.documents), "--out", str(out)]
     with out.with_suffix(".log").open("wb") as log:
         ended = subprocess.run(command, stdout=log, stderr=log, env=os.environ, check=False)  # noqa: S603
     # Status 1 alone does not mean that a promise was broken: Python uses it for exceptions, too.

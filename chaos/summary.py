@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from chaos import limits
 from chaos.history import Outcome
 from chaos.run import Run
 
@@ -25,6 +26,8 @@ def summary(result: Run) -> str:
             f"  {fault}: {len(found)} times, longest {max(found):.2f} s, "
             f"at most {recovered:.2f} s of it after the fault had ended"
         )
+    lines.append(f"pauses of writes over {limits.LONG_PAUSE_S:g} s: {len(verdict.pauses)}")
+    lines += [f"  {pause}" for pause in verdict.pauses]
     lines.append("judged: " + ", ".join(f"{count:,} {what}" for what, count in verdict.judged.items()))
     if not result.anomalies:
         lines.append("no promise was broken")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from chaos.availability import WriteTimes, longest_by_fault, recovery_by_fault
+from chaos.availability import WriteTimes, long_pauses, longest_by_fault, recovery_by_fault
 from chaos.faults.fault import Happened
 from chaos.history import Operation, Outcome, Write
 
@@ -52,3 +52,13 @@ def test_recovery_is_what_stood_still_after_healing() -> None:
         "kill": [1.0, 0.0],
         "pause": [0.0],
     }
+
+
+def test_each_long_pause_is_listed_with_the_faults_that_overlap_it() -> None:
+    history = [write(101), write(106), write(112), write(120)]
+    faults = [fault("pause", 102, 105), fault("kill", 105, 107), fault("skew", 110, 111)]
+    found = long_pauses(WriteTimes(history).gaps(), faults, began_ns=100 * 10**9)
+    assert list(map(str, found)) == [
+        "6.0 s from 6.0 s on: kill of n0 from 5.0 to 7.0 s; skew of n0 from 10.0 to 11.0 s",
+        "8.0 s from 12.0 s on: no fault",
+    ]
