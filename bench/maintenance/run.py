@@ -11,6 +11,7 @@ from bench.maintenance import members, upkeep
 from bench.maintenance.cluster import Cluster, copied, fill
 from bench.maintenance.figures import HEAD, Row
 from bench.maintenance.session import Plan, Session
+from chaos.lab import builds
 from stele.client import SteleError
 
 PHASES: dict[str, Callable[[Session, Cluster, Row], Awaitable[None]]] = {
@@ -46,6 +47,8 @@ async def run(plan: Plan, folder: Path, report: Callable[[str], None]) -> None:
     with tempfile.TemporaryDirectory(prefix="scratch-", dir=sized) as name:
         scratch = Path(name)
         code, kept = code_of(plan.commit, sized, scratch)
+        # Without bytecode, a slow plain restart would flatter the ratio of a returning follower.
+        builds.compile_packages(code.python_path)
         if not kept.exists():
             report(f"filling {kept}")
             await fill(code, plan.documents, kept, scratch, plan.wait_s)

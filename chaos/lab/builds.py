@@ -46,6 +46,14 @@ def _compiled(folder: Path) -> Sequence[Path]:
     return [folder]
 
 
+def compile_packages(search_path: str) -> None:
+    """Compiles the product's packages on a PYTHONPATH to bytecode, as an installation does."""
+    for folder in search_path.split(os.pathsep):
+        for name in _PACKAGES:
+            if (package := Path(folder, name)).is_dir():
+                _compiled(package)
+
+
 def checkout(folder: Path) -> Sequence[Path]:
     """The packages of a clone of the repository. Raises FileNotFoundError when `folder` is not one."""
     if not (folder / "node" / "__init__.py").exists() or not (folder / "sdk" / "stele").exists():
