@@ -190,7 +190,7 @@ class Node:
 
     def snapshots(self) -> int:
         """The number of snapshots that the node has begun to install, over all its starts."""
-        return self.log.read_text().count("installing a snapshot")
+        return self.log.read_text().count('"event": "installing a snapshot"')
 
     def worker_memory_bytes(self) -> int:
         """The highest resident memory of any running worker."""

@@ -69,6 +69,7 @@ async def away_beyond_log(session: Session, cluster: Cluster, row: Row) -> None:
         return await metric(leader, "stele_raft_first_index") > last_index + 1
 
     await until(is_outgrown, "the leader to compact its log", cluster.wait_s)
+    row.notes.append(f"missed a load of {await cluster.documents(LOADED):,} documents")
     await _return(session, cluster, row, follower, session.new_member_s, "a new member's time")
     if follower.snapshots() == before:
         raise BenchmarkError(f"the log of {follower.id} shows no snapshot")
