@@ -44,6 +44,11 @@ def load_ledgers(disk: Disk, write_back: WriteBack) -> dict[str, LedgerState]:
     return _for_each_ledger(disk, lambda name, row: _load(disk, name, row, write_back))
 
 
+def load_without_maps(disk: Disk) -> dict[str, LedgerState]:
+    """Every ledger with an empty state map, for a caller that computes the maps. Raises as above."""
+    return _for_each_ledger(disk, lambda name, row: _load(disk, name, row, None))
+
+
 def load_journals(disk: Disk) -> dict[str, tuple[int, JournalTree]]:
     """The number and the journal of every ledger, without the work of its state map. Raises as above."""
     return _for_each_ledger(disk, lambda name, row: (row.number, _load_journal(disk, name, row.number)[0]))
@@ -82,12 +87,11 @@ def _load_journal(disk: Disk, name: str, number: int) -> tuple[JournalTree, rows
     return tree, end
 
 
-def _load(disk: Disk, name: str, row: rows.LedgerRow, write_back: WriteBack) -> LedgerState:
+def _load(disk: Disk, name: str, row: rows.LedgerRow, write_back: WriteBack | None) -> LedgerState:
     number = row.number
     tree, end = _load_journal(disk, name, number)
     last_header = stored_block(disk, number, end.size - 1).header
-    saved = None if end.sealed is None else saved_tree.read(disk, number, end.sealed)
-    state_map = StateMap(disk, number, write_back, saved)
+    state_map = StateMap(disk, number, WriteBack())
     state = LedgerState(name, row, tree, state_map, end.head, parse_header(last_header).at_us)
     state.refusals_from = end.refusals_from
     state.refusals_to = end.refusals_to
@@ -97,7 +101,10 @@ def _load(disk: Disk, name: str, row: rows.LedgerRow, write_back: WriteBack) -> 
     state.replayed = end.replayed
     state.sealed = end.sealed
     state.unsealed_from = end.size
-    load_map(disk, state)
+    if write_back is not None:
+        saved = None if end.sealed is None else saved_tree.read(disk, number, end.sealed)
+        state.map = StateMap(disk, number, write_back, saved)
+        load_map(disk, state)
     _load_tables(disk, state)
     state.written_at = find_written_at_us(disk, state) if end.written_at is None else end.written_at
     _load_dropped_indexes(disk, state)

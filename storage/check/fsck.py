@@ -46,6 +46,7 @@ __all__ = [
     "check_ledger",
     "check_store",
     "is_store",
+    "ranges_without",
 ]
 
 _BUCKETS_IN_MEMORY_SIZE_BYTES_MAX = 32 << 20
@@ -157,7 +158,8 @@ def check_store(engine: Engine, report: FsckReport, progress: Progress, unchecke
     _check_counters(engine, report, numbers)
     _check_deletions(engine, report, numbers)
     _check_deleted_ids(engine, report)
-    _check_strays(_rows_without(engine, skipped), report, numbers)
+    # The files of the skipped rows may be damaged.
+    _check_strays((row for each in ranges_without(skipped) for row in engine.scan(*each)), report, numbers)
 
 
 def _check_ledger(
@@ -182,7 +184,7 @@ def _check_ledger(
 
 
 def check_ledger(blocks: JournalCheck, progress: Progress) -> None:
-    """Run all passes over a ledger; the first one begins where `blocks` is. Raises StorageFailed."""
+    """Run all passes over a whole ledger. Raises StorageFailed."""
     engine, report, name, row = blocks.engine, blocks.report, blocks.name, blocks.row
     journal = check_journal(blocks, progress)
     check_revisions(engine, report, progress, name, row.number, journal)
@@ -229,13 +231,14 @@ def _check_deleted_ids(engine: Engine, report: FsckReport) -> None:
             report.add(f"deleted ledgers {name!r}", f"{len(ids)} bytes are not a list of ids")
 
 
-def _rows_without(engine: Engine, prefixes: list[bytes]) -> Iterator[tuple[bytes, bytes]]:
-    """All rows, without reading those with these prefixes: their files may be damaged."""
+def ranges_without(prefixes: list[bytes]) -> Iterator[tuple[bytes, bytes]]:
+    """The ranges of all keys that have none of these prefixes."""
     start, end = keys.EVERYTHING
     for prefix in sorted(prefixes):
-        yield from engine.scan(start, prefix)
-        start = keys.end_of(prefix)
-    yield from engine.scan(start, end)
+        if start < prefix:
+            yield start, prefix
+        start = max(start, keys.end_of(prefix))
+    yield start, end
 
 
 def _check_strays(found: Iterator[tuple[bytes, bytes]], report: FsckReport, numbers: set[int]) -> None:

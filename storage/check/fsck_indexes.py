@@ -13,7 +13,7 @@ from stele.rules.errors import RuleBroken
 from storage import keys, rows
 from storage.apply.index_writes import entries_of
 from storage.check.findings import FsckReport, Progress
-from storage.check.fsck_trees import check_trees
+from storage.check.fsck_trees import NO_INDEXES, SoundIndexes, check_trees
 from storage.engine import Engine
 from storage.errors import InvariantBroken, StorageFailed
 from storage.index import change_log
@@ -25,21 +25,26 @@ PROGRESS_EVERY_DOCUMENTS = 4_096
 
 
 def check_indexes(
-    engine: Engine, report: FsckReport, progress: Progress, name: str, ledger: rows.LedgerRow
+    engine: Engine,
+    report: FsckReport,
+    progress: Progress,
+    name: str,
+    ledger: rows.LedgerRow,
+    sound: SoundIndexes = NO_INDEXES,
 ) -> None:
     """Compares every index of a ledger with its table, which earlier passes have checked."""
     known: dict[tuple[int, int], Index] = {}
-    tables = list(_tables(engine, ledger))
+    tables = list(indexed_tables(engine, ledger))
     for table in tables:
         for index in table.indexes.values():
             known[table.number, index.number] = index
             _load_progress(engine, report, name, index)
-        _Table(engine, report, progress, name, table).check()
-    check_trees(engine, report, progress, name, ledger, tables)
+        _Table(engine, report, progress, name, table).check(sound)
+    check_trees(engine, report, progress, name, ledger, tables, sound)
     _check_strays(engine, report, name, ledger.number, known)
 
 
-def _tables(engine: Engine, ledger: rows.LedgerRow) -> Iterator[TableState]:
+def indexed_tables(engine: Engine, ledger: rows.LedgerRow) -> Iterator[TableState]:
     """Tables with indexes, and system tables, which may have their roots."""
     prefix = keys.current_of_table(ledger.number, CATALOGUE_NUMBER)
     for key, value in engine.scan(prefix, keys.end_of(prefix)):
@@ -79,8 +84,8 @@ class _Table:
     _name: str
     _table: TableState
 
-    def check(self) -> None:
-        indexes = list(self._table.indexes.values())
+    def check(self, sound: SoundIndexes) -> None:
+        indexes = [each for each in self._table.indexes.values() if each.prefix not in sound]
         ready = [each for each in indexes if each.progress.state == "ready"]
         if ready and self._are_sound(ready):
             indexes, ready = [each for each in indexes if each not in ready], []

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+from collections import Counter
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -42,6 +43,9 @@ class CheckedJournal:
 
     erased: dict[tuple[str, str], dict[int, int]] = field(default_factory=dict)
     """Erased revisions whose erasure is not reached yet: (table id, key) -> version -> its block."""
+
+    erased_earlier: Counter[int] = field(default_factory=Counter)
+    """By erasure block: how many revisions it has erased in the blocks that the check skips."""
 
     erasures: dict[int, tuple[int, str]] = field(default_factory=dict)
     """Erasure blocks, with the number of the table and the key of the document that they name."""
@@ -207,8 +211,11 @@ class JournalCheck:
         for version in named:
             del rows_erased[version]
         wanted = sum(last - first + 1 for first, last in erasure.versions)
-        if len(named) != wanted:
-            self.report.add(where, f"it erased {wanted} revisions, but the content of {len(named)} is gone")
+        if not rows_erased:
+            self.result.erased.pop((erasure.table, erasure.key), None)
+        gone = len(named) + self.result.erased_earlier.pop(seq, 0)
+        if gone != wanted:
+            self.report.add(where, f"it erased {wanted} revisions, but the content of {gone} is gone")
 
     def check_erased(self) -> None:
         """Checks, at the end, that nothing else is erased, except by blocks that an import still awaits."""
@@ -322,14 +329,14 @@ def check_journal(blocks: JournalCheck, progress: Progress) -> CheckedJournal:
     if result.tree.size:
         report.last_blocks[name] = end.size - 1, end.head.hex()
         report.roots[name] = result.tree.root(result.tree.size).hex()
-    _check_genesis(report, name, row, engine)
+    check_genesis(report, name, row, engine)
     _count_rows(engine, report, name, row.number, b"B", end.size, "blocks")
     _count_rows(engine, report, name, row.number, b"T", result.tiles, "tiles")
     _count_rows(engine, report, name, row.number, b"Z", result.seals, "seals")
     return result
 
 
-def _check_genesis(report: FsckReport, name: str, row: rows.LedgerRow, engine: Engine) -> None:
+def check_genesis(report: FsckReport, name: str, row: rows.LedgerRow, engine: Engine) -> None:
     stored = engine.get(keys.block(row.number, 0))
     where = f"ledger {name!r}"
     try:

@@ -22,16 +22,34 @@ def check_records(
     engine: Engine, report: FsckReport, name: str, number: int, journal: CheckedJournal
 ) -> None:
     """Checks the rows that the journal does not contain but determines."""
-    _check_use(engine, report, name, number, journal)
-    _check_first_answers(engine, report, name, number)
-    _check_line_runs(engine, report, name, number)
+    prefix = keys.of_ledger(b"I", number)
+    for key, value in engine.scan(prefix, keys.end_of(prefix)):
+        check_first_answer(engine, report, name, key, value)
     _check_transactions(engine, report, name, number, journal)
+    _check_checkpoints(engine, report, name, number, journal)
+    _check_cosignatures(engine, report, name, number)
+    check_sent_records(engine, report, name, number, journal)
+
+
+def check_sent_records(
+    engine: Engine,
+    report: FsckReport,
+    name: str,
+    number: int,
+    journal: CheckedJournal,
+    own: Engine | None = None,
+    first_seq: int = 0,
+) -> None:
+    """Checks the records that a node takes from a snapshot, except the first answers.
+
+    `own` is that node's database, which has the blocks before `first_seq`.
+    """
+    _check_use(engine, report, name, number, journal)
+    _check_line_runs(engine, report, name, number, own)
     _check_ring(engine, report, name, number)
     _check_decodes(engine, report, name, number, b"F", "transaction without a block", rows.decode_unwritten)
     _check_decodes(engine, report, name, number, b"A", "request for approvals", decode_request)
-    _check_checkpoints(engine, report, name, number, journal)
-    _check_cosignatures(engine, report, name, number)
-    _check_erasures(engine, report, name, number, journal)
+    _check_erasures(engine, report, name, number, journal, first_seq)
 
 
 def _check_use(engine: Engine, report: FsckReport, name: str, number: int, journal: CheckedJournal) -> None:
@@ -45,21 +63,22 @@ def _check_use(engine: Engine, report: FsckReport, name: str, number: int, journ
             report.add(f"ledger {name!r} use of table {table}", "no block has written to that table")
 
 
-def _check_first_answers(engine: Engine, report: FsckReport, name: str, number: int) -> None:
-    prefix = keys.of_ledger(b"I", number)
-    for key, value in engine.scan(prefix, keys.end_of(prefix)):
-        where = f"ledger {name!r} first answer {key[len(prefix) :].hex()}"
-        try:
-            answer = rows.decode_first_answer(value)
-        except msgspec.MsgspecError as error:
-            report.add(where, f"the row is unreadable: {error}")
-            continue
-        report.compare(where, value, rows.encode(answer))
-        if answer.seq is not None:
-            _check_made_by(engine, report, number, where, key[len(prefix) :], answer.seq)
+def check_first_answer(engine: Engine, report: FsckReport, name: str, key: bytes, value: bytes) -> None:
+    """Checks a row of kind I."""
+    number = keys.ledger_of(key)
+    key_hash = key.removeprefix(keys.of_ledger(b"I", number))
+    where = f"ledger {name!r} first answer {key_hash.hex()}"
+    try:
+        answer = rows.decode_first_answer(value)
+    except msgspec.MsgspecError as error:
+        report.add(where, f"the row is unreadable: {error}")
+        return
+    report.compare(where, value, rows.encode(answer))
+    if answer.seq is not None:
+        _check_made_by(engine, report, number, where, key_hash, answer.seq)
 
 
-def _check_line_runs(engine: Engine, report: FsckReport, name: str, number: int) -> None:
+def _check_line_runs(engine: Engine, report: FsckReport, name: str, number: int, own: Engine | None) -> None:
     """Each run of committed lines names revisions of a block that its stream made, and no line is in two."""
     prefix = keys.of_ledger(b"N", number)
     free_from = b"", 0
@@ -74,6 +93,8 @@ def _check_line_runs(engine: Engine, report: FsckReport, name: str, number: int)
         if free_from[0] == key_hash and run.first_line < free_from[1]:
             report.add(where, "the line is also in the previous run")
         free_from = key_hash, run.first_line + run.line_count
+        if own is not None and own.get(key) == value:
+            continue
         block = _check_made_by(engine, report, number, where, key_hash, run.seq)
         if block is not None and run.leaf_index + run.line_count > len(block.leaves):
             report.add(where, f"it names more revisions than block {run.seq} has")
@@ -183,12 +204,13 @@ def _check_cosignatures(engine: Engine, report: FsckReport, name: str, number: i
 
 
 def _check_erasures(
-    engine: Engine, report: FsckReport, name: str, number: int, journal: CheckedJournal
+    engine: Engine, report: FsckReport, name: str, number: int, journal: CheckedJournal, first_seq: int
 ) -> None:
     """Every erasure block must have a row that says what to clear. The progress is the node's own."""
     prefix = keys.of_ledger(b"E", number)
     stored: dict[int, tuple[int, str]] = {}
-    for key, value in engine.scan(prefix, keys.end_of(prefix)):
+    start = keys.erasure(number, first_seq) if first_seq else prefix
+    for key, value in engine.scan(start, keys.end_of(prefix)):
         seq = int.from_bytes(key[len(prefix) :], "big")
         try:
             row = rows.decode_erasure(value)

@@ -7,7 +7,8 @@ since the newest seal are kept in memory. Findings name no node, because its pat
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 
 import msgspec
@@ -29,7 +30,7 @@ from storage.ledger_state import TableState, stored_block
 
 _PROGRESS_EVERY_NODES = 256
 _PUT = rows.OP_NUMBERS["put"]
-_DAMAGE = (
+DAMAGE = (
     InvariantBroken,
     RuleBroken,
     FormatError,
@@ -43,6 +44,21 @@ _Entry = tuple[bytes, int, bytes]
 """Key, amount and tag."""
 
 
+@dataclass
+class KnownNodes:
+    """Nodes that match the documents as of the newest seal, of which `erased` were erased."""
+
+    erased: int
+    newer_keys: list[str]
+    """The documents that were written after that seal."""
+
+
+SoundIndexes = Mapping[bytes, KnownNodes | None]
+"""By prefix: the indexes whose entries, and nodes if they have any, the caller has computed itself."""
+
+NO_INDEXES: SoundIndexes = {}
+
+
 def check_trees(
     disk: Disk,
     report: FsckReport,
@@ -50,6 +66,7 @@ def check_trees(
     name: str,
     ledger: rows.LedgerRow,
     tables: Sequence[TableState],
+    sound: SoundIndexes = NO_INDEXES,
 ) -> None:
     """Check the provable indexes of a ledger. `tables` must include the roots table."""
     try:
@@ -64,8 +81,8 @@ def check_trees(
             what = f"tree of index {index.definition.name!r} of {table.id!r}"
             check = _TreeCheck(disk, table, index, index.provable, end, partial(progress, f"{name}: {what}"))
             try:
-                fault = next(check.faults(roots), None)
-            except _DAMAGE as error:
+                fault = next(check.faults(roots, sound.get(index.prefix)), None)
+            except DAMAGE as error:
                 fault = f"a row of it or of its table is damaged ({type(error).__name__})"
             if fault is not None:
                 report.add(f"ledger {name!r} {what}", fault)
@@ -96,6 +113,38 @@ def _rows_under(disk: Disk, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
     return ((key[len(prefix) :], row) for key, row in disk.scan(prefix, keys.end_of(prefix)))
 
 
+class TreeEntries:
+    """Computes the entries of documents in a provable index. Raises `DAMAGE`."""
+
+    def __init__(self, disk: Disk, table: TableState, index: Index) -> None:
+        self._disk = disk
+        self._table = table
+        self._index = index
+        self._leaves = Leaves(table.id, partial(stored_block, disk, index.ledger))
+
+    def as_of(self, key: str, seal_seq: int) -> tuple[int | None, _Entry | None]:
+        """The operation of a document's newest revision before a seal, and its entry."""
+        stem = self._table.revisions_prefix + key.encode() + b"\0"
+        found = self._disk.cursor(keys.end_of(stem)).seek(stem + keys.revision_suffix(seal_seq, 0))
+        if found is None:
+            return None, None
+        revision = rows.decode_revision(found[1])
+        return revision.current_op, self._entry(key, keys.place_of(found[0][len(stem) :])[0], revision)
+
+    def current(self, key: str) -> _Entry | None:
+        encoded = key.encode()
+        current = rows.decode_current(self._disk.get(self._table.current_prefix + encoded) or b"")
+        place = keys.revision_suffix(current.seq, current.leaf_index)
+        row = self._disk.get(self._table.revisions_prefix + encoded + b"\0" + place)
+        return self._entry(key, current.seq, rows.decode_revision(row or b""))
+
+    def _entry(self, key: str, seq: int, revision: rows.RevisionRow) -> _Entry | None:
+        if revision.current_op != _PUT or self._index.provable is None:
+            return None
+        place, amount = self._index.provable.entry(key, Document(revision.payload))
+        return place, amount, self._leaves.tag(key, seq, revision, self._index.number)
+
+
 class _TreeCheck:
     """One tree. Its nodes are as of the newest seal if that has its root, and otherwise as of now."""
 
@@ -114,15 +163,15 @@ class _TreeCheck:
         self._provable = provable
         self._end = end
         self._progress = progress
-        self._leaves = Leaves(table.id, partial(stored_block, disk, index.ledger))
+        self._entries = TreeEntries(disk, table, index)
         self._nodes_seq = end.size
         self._changed: dict[str, _Entry | None] = {}
         """The documents that are newer than the nodes, each with its entry in these."""
         self._documents = self._found = self._erased_now = self._erased_in_nodes = 0
         self._known_rows = 0
 
-    def faults(self, roots: dict[tuple[str | None, str], bytes]) -> Iterator[str]:
-        """What is wrong. Removes the document of a published root from `roots`. Raises `_DAMAGE`."""
+    def faults(self, roots: dict[tuple[str | None, str], bytes], known: KnownNodes | None) -> Iterator[str]:
+        """What is wrong. Removes the document of a published root from `roots`. Raises `DAMAGE`."""
         index, prefix = self._index, self._index.tree_prefix
         row = self._disk.get(prefix + HEAD) if index.is_kept else None
         head, self._known_rows = (Head(), 0) if row is None else (decode_head(row), 1)
@@ -133,17 +182,36 @@ class _TreeCheck:
                 yield "it is marked as sealed before it was built"
                 return
             self._nodes_seq = self._end.sealed.seal_seq
-        if index.is_kept:
+        if known is not None:
+            if not head.is_published:
+                yield "it is no longer marked as sealed"
+            self._read_newer(known)
+            yield from self._faults_of_staged()
+        elif index.is_kept:
             self._read_table()
             yield from self._faults_of_nodes()
             yield from self._faults_of_staged()
         if head.erased != self._erased_in_nodes:
             yield f"it counts {head.erased} erased documents, not {self._erased_in_nodes}"
-        if (stored := sum(1 for _ in _rows_under(self._disk, prefix))) != self._known_rows:
+        if (stored := self._count_rows(with_nodes=known is None)) != self._known_rows:
             yield f"{stored} rows are stored, but the documents make {self._known_rows}"
         root = root_of(self._disk.get(node_key(prefix, ""))).hex()
         if document not in (None, RootDocument(head.erased, root).encode()):
             yield f"the journal lacks its root, {root} with {head.erased} erased documents"
+
+    def _count_rows(self, *, with_nodes: bool) -> int:
+        prefix = self._index.tree_prefix
+        rest = prefix + NODES if with_nodes else keys.end_of(prefix + NODES)
+        ranges = (prefix, prefix + NODES), (rest, keys.end_of(prefix))
+        return sum(1 for each in ranges for _ in self._disk.scan(*each))
+
+    def _read_newer(self, known: KnownNodes) -> None:
+        """As `_read_table`, without reading the documents that the nodes have."""
+        self._erased_now = self._erased_in_nodes = known.erased
+        for key in known.newer_keys:
+            op, self._changed[key] = self._entries.as_of(key, self._nodes_seq)
+            current = rows.decode_current(self._disk.get(self._table.current_prefix + key.encode()) or b"")
+            self._erased_now += (current.op == rows.CURRENT_ERASED) - (op == rows.CURRENT_ERASED)
 
     def _read_table(self) -> None:
         """Count the documents that the build has passed, and find those that are newer than the nodes."""
@@ -154,13 +222,7 @@ class _TreeCheck:
             op: int | None = current.op
             self._erased_now += op == rows.CURRENT_ERASED
             if current.seq > self._nodes_seq:
-                stem = self._table.revisions_prefix + encoded + b"\0"
-                older = self._disk.scan(stem + keys.revision_suffix(self._nodes_seq, 0), keys.end_of(stem))
-                self._changed[key] = op = None
-                if (found := next(older, None)) is not None:
-                    revision = rows.decode_revision(found[1])
-                    self._changed[key] = self._entry(key, keys.place_of(found[0][len(stem) :])[0], revision)
-                    op = revision.current_op
+                op, self._changed[key] = self._entries.as_of(key, self._nodes_seq)
             self._documents += op == _PUT
             self._erased_in_nodes += op == rows.CURRENT_ERASED
 
@@ -181,7 +243,7 @@ class _TreeCheck:
         for _, row in _rows_under(self._disk, self._index.tree_prefix + NODES):
             for place in node.keys if isinstance(node := node_of(row), Bucket) else ():
                 key = place[scalars_size_bytes(place, fields) : -1].decode()
-                entry = self._changed[key] if key in self._changed else self._current_entry(key)
+                entry = self._changed[key] if key in self._changed else self._entries.current(key)
                 if entry is not None and entry[0] == place > last:
                     last = place
                     self._found += self._index.has_passed(key)  # Writes add documents ahead of the build.
@@ -201,20 +263,7 @@ class _TreeCheck:
                 elif entries.pop(key, None) is None:
                     yield f"the staged changes of block {seq} remove a wrong entry"
         now = {
-            key: (amount, tag) for key, amount, tag in filter(None, map(self._current_entry, self._changed))
+            key: (amount, tag) for key, amount, tag in filter(None, map(self._entries.current, self._changed))
         }
         if (entries, erased) != (now, self._erased_now):
             yield "its staged changes are not those of the documents since the newest seal"
-
-    def _current_entry(self, key: str) -> _Entry | None:
-        encoded = key.encode()
-        current = rows.decode_current(self._disk.get(self._table.current_prefix + encoded) or b"")
-        place = keys.revision_suffix(current.seq, current.leaf_index)
-        row = self._disk.get(self._table.revisions_prefix + encoded + b"\0" + place)
-        return self._entry(key, current.seq, rows.decode_revision(row or b""))
-
-    def _entry(self, key: str, seq: int, revision: rows.RevisionRow) -> _Entry | None:
-        if revision.current_op != _PUT:
-            return None
-        place, amount = self._provable.entry(key, Document(revision.payload))
-        return place, amount, self._leaves.tag(key, seq, revision, self._index.number)

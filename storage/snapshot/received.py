@@ -13,11 +13,12 @@ import msgspec
 from storage import directory
 from storage.check.findings import Progress, no_progress
 from storage.directory import Step, nothing
-from storage.engine import Engine, RaftRows
+from storage.engine import RaftRows
 from storage.errors import SnapshotInvalid
 from storage.snapshot.outgoing import SnapshotCancelled
 from storage.snapshot.received_changes import write_changes
 from storage.snapshot.received_check import carry_own_rows, check_received
+from storage.snapshot.received_progress import RepeatedProgress, ReportingEngine
 from storage.snapshot.sequence import FileTable, SequenceReader
 from storage.store import Store
 from storage.system import sync_data
@@ -220,20 +221,22 @@ class ReceivedSnapshot:
         directory.remove(completing)
         has_data = bool(store.machine.ledgers)
         if has_data:
+            store.machine.write_back()  # The checks continue the state maps from the stored buckets.
             store.engine.checkpoint(completing)
         else:
             files.rename(completing)
-        with closing(Engine(completing)) as engine:
+        progress, continued = RepeatedProgress(progress), {}
+        with closing(ReportingEngine(completing, progress)) as engine:
             try:
                 if has_data:
-                    with closing(Engine(files, read_only=True)) as sent:
-                        write_changes(store.engine, sent, engine, self._data_dir, progress)
+                    with closing(ReportingEngine(files, progress, read_only=True)) as sent:
+                        continued = write_changes(store, sent, engine, progress)
                         own(sent.raft_rows, engine.raft_rows)
                 else:
                     own(engine.raft_rows, engine.raft_rows)
             finally:
                 self.discard()
             step("own")
-            carry_own_rows(store, engine, progress)
+            carry_own_rows(store, engine, continued, progress)
             engine.flush()
         directory.complete(self._data_dir, step)

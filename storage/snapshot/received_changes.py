@@ -6,84 +6,131 @@ deletions with future sequence numbers. So a node with data takes rows from a sn
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from pathlib import Path
+from collections.abc import Iterable
 
-from storage import directory, keys, rows
+from storage import keys, rows
 from storage.check.findings import Progress
+from storage.check.fsck import ranges_without
+from storage.check.fsck_journal import CheckedJournal
+from storage.check.fsck_records import check_first_answer
 from storage.engine import Engine
-from storage.errors import DiskSpaceShort, RulesViolated
+from storage.erased_ranges import Range, under
+from storage.errors import RulesViolated
 from storage.index.definition import Progress as IndexProgress
 from storage.index.definition import encode_progress
+from storage.index.provable import NODES
+from storage.ledger_state import LedgerState
+from storage.snapshot.received_blocks import IMPLIED_KINDS, MissedBlocks
+from storage.snapshot.received_indexes import continued_indexes
+from storage.snapshot.received_rows import Refusal, RowWriter, differing_rows, refusing_damage
+from storage.store import Store
 
-_BATCH_SIZE_BYTES = 4 << 20
 _DROPPED_INDEX = encode_progress(IndexProgress("dropped"))
+_PROGRESS_EVERY_ROWS = 4_096
+_OWN_KINDS = (b"K", b"Q", b"V", b"S", b"W")
+"""Checkpoints, cosignatures and contradictions, which storage cannot verify, and the state maps.
+
+This node signs the newest checkpoints itself, and asks its peers for their cosignatures.
+"""
 
 
-def write_changes(own: Engine, sent: Engine, copy: Engine, data_dir: Path, progress: Progress) -> None:
-    """Give `copy`, which has the rows of `own`, those of `sent`.
+def write_changes(store: Store, sent: Engine, copy: Engine, progress: Progress) -> dict[str, CheckedJournal]:
+    """Give `copy`, which has the rows of `store`, the changes in `sent`.
+
+    Returns the ledgers that continue this node's own, each with the results that its check begins with.
 
     The files of `copy` keep the bytes of ledgers and indexes that were deleted meanwhile. It gets the rows
     that make this node clear them (storage/clearing.py), even if the sender has finished that. Raises
     RulesViolated, DiskSpaceShort, StorageFailed and OSError.
     """
-    living = set(_ledger_names(sent))
-    batch, size_bytes, total = copy.batch(), 0, sent.rows_estimated
-    for done, key, row in _changes(own, sent):
-        if row is not None:
-            batch.put(key, row)
-        elif key.startswith(keys.INDEX_PROGRESS) and keys.ledger_of(key) in living:
-            batch.put(key, _DROPPED_INDEX)
-        elif not key.startswith(keys.DELETIONS):
-            batch.delete(key)
-        size_bytes += len(key) + len(row or b"")
-        if size_bytes >= _BATCH_SIZE_BYTES:
-            _check_room(data_dir, size_bytes)
-            copy.write(batch)
-            batch, size_bytes = copy.batch(), 0
-            progress("rows", done, max(done, total))
-    applied_index = int.from_bytes(sent.get(keys.APPLIED_INDEX) or b"", "big")
-    for number, name in _ledger_names(own).items():
-        if number not in living:
-            batch.put(keys.deletion(number), rows.encode(rows.DeletionRow(applied_index, name)))
-    copy.write(batch)
+    changes, continued = _Changes(store.engine, sent, copy, progress), {}
+    changes.take(keys.LEDGERS)
+    changes.take(keys.DELETIONS)
+    found = {key: rows.decode_ledger(row) for key, row in copy.scan(*under(keys.LEDGERS))}
+    numbers = {each.number for each in found.values()}
+    for name, own in store.machine.ledgers.items():
+        row = found.get(keys.ledger_row(name))
+        is_same = row is not None and row.id == own.row.id
+        # The blocks of an unfinished import may still change any row, or remove the ledger.
+        if is_same and own.phase != "copying":
+            with refusing_damage(f"ledger {name!r}"):
+                continued[name] = changes.continue_ledger(own)
+        elif own.number not in numbers:
+            changes.delete_ledger(own)
+        elif not is_same:
+            changes.delete(keys.of_ledger(kind, own.number) for kind in _OWN_KINDS)
+    changes.take_rest()
     for key in (keys.FORMAT, keys.APPLIED_INDEX):  # `check_received` has read them from `sent`.
         if copy.get(key) != sent.get(key):
             raise RulesViolated("rows", f"the leader's snapshot has two values of the row {key.decode()}")
+    return continued
 
 
-def _check_room(data_dir: Path, size_bytes: int) -> None:
-    try:
-        directory.check_room(data_dir, size_bytes)
-    except DiskSpaceShort as error:
-        raise DiskSpaceShort(
-            f"{data_dir} has no room for the missed rows beside the snapshot: enlarge the "
-            "disk, or run `steled repair --force` and move the old database to another disk, after which "
-            "the node trusts the leader's files"
-        ) from error
+class _Changes:
+    """Writes each range of keys once, because crafted files could answer a second read differently."""
 
+    def __init__(self, own: Engine, sent: Engine, copy: Engine, progress: Progress) -> None:
+        self._own = own
+        self._sent = sent
+        self._copy = copy
+        self._progress = progress
+        self._writer = RowWriter(copy)
+        self._settled: list[bytes] = [*_OWN_KINDS]
+        """The prefixes that `take_rest` leaves out."""
 
-def _ledger_names(engine: Engine) -> dict[int, str]:
-    """The names of the ledgers, by their numbers."""
-    return {
-        rows.decode_ledger(row).number: key.removeprefix(keys.LEDGERS).decode()
-        for key, row in engine.scan(keys.LEDGERS, keys.end_of(keys.LEDGERS))
-    }
+    def continue_ledger(self, own: LedgerState) -> CheckedJournal:
+        number = own.number
+        self.take(keys.journal_end(number))
+        self.take(keys.of_ledger(keys.INDEX_PROGRESS, number))
+        last = keys.block(number, own.size - 1)
+        if self._sent.get(last) != self._own.get(last):
+            raise RulesViolated(
+                "journal",
+                f"the leader's snapshot lacks the blocks that this node has, of ledger {own.name!r}",
+            )
+        size = rows.decode_journal_end(self._copy.get(keys.journal_end(number)) or b"").size
+        known = MissedBlocks(own, self._sent, self._copy).append(size, self._progress)
+        self._settled += [keys.of_ledger(kind, number) for kind in IMPLIED_KINDS]
+        for _, index in continued_indexes(own, self._copy):
+            self._settled += [index.prefix, index.tree_prefix + NODES]
+        self._take_first_answers(own)
+        return known
 
+    def _take_first_answers(self, own: LedgerState) -> None:
+        """Commands without a block change these rows too, so all of them are compared."""
+        prefix, report = keys.of_ledger(b"I", own.number), Refusal()
+        for key, row in differing_rows(self._copy, self._sent, *under(prefix)):
+            if row is not None:
+                check_first_answer(self._copy, report, own.name, key, row)
+            self._writer.set(key, row)
+        self._settled.append(prefix)
 
-def _changes(own: Engine, sent: Engine) -> Iterator[tuple[int, bytes, bytes | None]]:
-    """Each key whose rows differ: the count of sent rows before it, the key, and the sent row or None."""
-    own_rows = own.scan(*keys.EVERYTHING)
-    mine = next(own_rows, None)
-    done = 0
-    for done, (key, row) in enumerate(sent.scan(*keys.EVERYTHING)):
-        while mine is not None and mine[0] < key:
-            yield done, mine[0], None
-            mine = next(own_rows, None)
-        if mine != (key, row):
-            yield done, key, row
-        if mine is not None and mine[0] == key:
-            mine = next(own_rows, None)
-    while mine is not None:
-        yield done, mine[0], None
-        mine = next(own_rows, None)
+    def delete_ledger(self, own: LedgerState) -> None:
+        self.delete(keys.of_ledger(bytes([kind]), own.number) for kind in keys.PER_LEDGER_KINDS)
+        applied_index = int.from_bytes(self._sent.get(keys.APPLIED_INDEX) or b"", "big")
+        self._writer.set(keys.deletion(own.number), rows.encode(rows.DeletionRow(applied_index, own.name)))
+
+    def delete(self, prefixes: Iterable[bytes]) -> None:
+        batch = self._copy.batch()
+        for prefix in prefixes:
+            batch.delete_range(*under(prefix))
+            self._settled.append(prefix)
+        self._copy.write(batch)
+
+    def take(self, prefix: bytes) -> None:
+        self._take_range(under(prefix))
+        self._settled.append(prefix)
+
+    def take_rest(self) -> None:
+        for each in ranges_without(self._settled):
+            self._take_range(each)
+
+    def _take_range(self, bounds: Range) -> None:
+        for done, (key, row) in enumerate(differing_rows(self._own, self._sent, *bounds), 1):
+            if row is None and key.startswith(keys.INDEX_PROGRESS):
+                self._writer.set(key, _DROPPED_INDEX)
+            elif row is not None or not key.startswith(keys.DELETIONS):
+                self._writer.set(key, row)
+            if done % _PROGRESS_EVERY_ROWS == 0:
+                self._progress("rows", done, max(done, self._sent.rows_estimated))
+        self._writer.flush()

@@ -10,21 +10,19 @@ from pathlib import Path
 import msgspec
 
 from storage import keys, rows
-from storage.apply.recovery import load_journals, load_ledgers, save_trees
-from storage.check.findings import Progress, no_progress
+from storage.apply.recovery import load_journals, load_ledgers, load_without_maps, save_trees
+from storage.check.findings import Progress
+from storage.check.fsck_journal import CheckedJournal
 from storage.command_versions import LATEST_VERSION
 from storage.engine import Engine
 from storage.errors import FormatUnknown, InvariantBroken, RulesViolated
 from storage.format_upgrade import STORE_FORMAT, upgrade_closed
 from storage.journal.tree import JournalTree
 from storage.ledger_state import LedgerState
-from storage.snapshot.received_rows import copy_rows, row_batches
+from storage.snapshot.received_rows import RowWriter
 from storage.snapshot.received_rules import check_rules_kept
 from storage.statemap.buckets import WriteBack
 from storage.store import Store
-
-_OWN_KINDS = (b"K", b"Q", b"V")
-"""Checkpoints, cosignatures and contradictions (storage/journal/checkpoints.py)."""
 
 
 def check_received(path: Path, applied_index: int) -> None:
@@ -60,20 +58,21 @@ def check_received(path: Path, applied_index: int) -> None:
         engine.close()
 
 
-def carry_own_rows(store: Store, received: Engine, progress: Progress = no_progress) -> None:
-    """Copies this node's keys and signatures into `received`, instead of its sender's keys.
+def carry_own_rows(
+    store: Store, received: Engine, continued: Mapping[str, CheckedJournal], progress: Progress
+) -> None:
+    """Checks `received`, and gives it this node's keys instead of its sender's keys.
 
-    That is every checkpoint, cosignature and contradiction that this node has stored, because they are
-    permanent. The newest checkpoint of each ledger must be one of the received journal's tree: otherwise this
-    node has signed another history. Raises InvariantBroken and StorageFailed, and as `check_rules_kept`.
+    `continued` is from `write_changes`, or empty on a new node. This node's newest checkpoint of each ledger
+    must be one of the received journal's tree: otherwise this node has signed another history. Raises
+    InvariantBroken and StorageFailed, and as `check_rules_kept`.
     """
     _copy_own_values(store.engine, received)
     write_back = WriteBack()
-    ledgers = load_ledgers(received, write_back)
+    # A new node trusts the sender's state maps. On any other node, the checks compute the maps.
+    ledgers = load_without_maps(received) if store.machine.ledgers else load_ledgers(received, write_back)
     _carry_deleted_ids(store, received, ledgers)
-    if store.machine.ledgers:  # A new node trusts the sender.
-        _delete_unverified(received)
-    check_rules_kept(store, received, ledgers, progress)
+    check_rules_kept(store, received, ledgers, continued, progress)
     for name, own in store.machine.ledgers.items():
         state = ledgers.get(name)
         if state is None or state.row.id != own.row.id:
@@ -81,29 +80,12 @@ def carry_own_rows(store: Store, received: Engine, progress: Progress = no_progr
         if state.number != own.number:  # Its signed checkpoints would be lost.
             raise RulesViolated("identity", f"the leader's snapshot lacks the number of ledger {name!r}")
         _check_newest_note(store.engine, name, own.number, state.tree)
-        for kind in _OWN_KINDS:
-            copy_rows(store.engine, received, keys.of_ledger(kind, own.number))
-    for state in ledgers.values():
-        _carry_erasures(store.engine, received, state)
-    if store.machine.ledgers:
-        # The checks have replaced the state maps. At the next start, this node's database is gone.
-        write_back = WriteBack()
-        ledgers = load_ledgers(received, write_back)
+    for name, state in ledgers.items():
+        first_seq = store.machine.ledgers[name].size if name in continued else 0
+        _carry_erasures(store, received, state, first_seq)
     # As at a clean stop, so that the next start need not rebuild the state maps.
     write_back.write_all(received)
     save_trees(received, ledgers.values())
-
-
-def _delete_unverified(received: Engine) -> None:
-    """Delete the sender's checkpoints, cosignatures and contradictions, which storage cannot verify.
-
-    This node would act on them: they tell it which keys are confirmed and which journal it has signed, and
-    can stop it. It signs the newest checkpoints itself, and asks its peers for their cosignatures.
-    """
-    batch = received.batch()
-    for kind in _OWN_KINDS:
-        batch.delete_range(kind, keys.end_of(kind))
-    received.write(batch)
 
 
 def _check_newest_note(source: Engine, name: str, number: int, journal: JournalTree) -> None:
@@ -163,23 +145,17 @@ def _copy_own_values(source: Engine, received: Engine) -> None:
     received.write(batch)
 
 
-def _carry_erasures(own: Engine, received: Engine, state: LedgerState) -> None:
-    """Counts an erasure as completed only if both nodes had completed it.
-
-    Until the sender had, its files may have held erased contents, so this node clears them again
-    (docs/internals/storage.md).
-    """
+def _carry_erasures(store: Store, received: Engine, state: LedgerState, first_seq: int) -> None:
+    """Record which of the erasures from block `first_seq` on this node must still clear."""
     applied_index = int.from_bytes(received.get(keys.APPLIED_INDEX) or b"", "big")
-    prefix = keys.of_ledger(b"E", state.number)
-    for found in row_batches(received, prefix):
-        batch = received.batch()
-        for key, value in found:
-            row = rows.decode_erasure(value)
-            before = own.get(key)
-            done = row.completed_at and before is not None and rows.decode_erasure(before).completed_at
-            # With a later entry, the node would wait for the log forever, and keep the contents.
-            index = min(row.raft_index, applied_index)
-            batch.put(
-                key, rows.encode(msgspec.structs.replace(row, raft_index=index, completed_at=done or 0))
-            )
-        received.write(batch)
+    writer, end = RowWriter(received), keys.end_of(keys.of_ledger(b"E", state.number))
+    for key, value in received.scan(keys.erasure(state.number, first_seq), end):
+        row = rows.decode_erasure(value)
+        before = store.engine.get(key)
+        completed_at = 0 if before is None else rows.decode_erasure(before).completed_at
+        # With a later entry, the node would wait for the log forever, and keep the contents.
+        index = min(row.raft_index, applied_index)
+        carried = msgspec.structs.replace(row, raft_index=index, completed_at=completed_at)
+        if carried != row:
+            writer.set(key, rows.encode(carried))
+    writer.flush()

@@ -7,25 +7,25 @@ last block.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Container
-from functools import cache
+from copy import deepcopy
 
 from stele.format.block import Header
 from stele.format.merkle import leaf_hash
-from stele.format.names import make_table_id
 from stele.format.state_map import key_hash, pack_row
 from storage import keys, rows
 from storage.apply.recovery import load_map
 from storage.check.findings import FsckReport, Progress, no_progress
 from storage.check.fsck import check_ledger, check_store
-from storage.check.fsck_journal import CheckedJournal, JournalCheck
+from storage.check.fsck_indexes import check_indexes
+from storage.check.fsck_journal import CheckedJournal, JournalCheck, check_genesis
+from storage.check.fsck_records import check_sent_records
 from storage.check.fsck_trees import check_trees
 from storage.engine import Engine
-from storage.errors import RulesViolated
 from storage.journal.blocks import decode_leaf
-from storage.ledger_state import CATALOGUE_NUMBER, LedgerState, new_tree, stored_block, stored_blocks
-from storage.snapshot.received_rows import copy_rows, paired_rows
+from storage.ledger_state import LedgerState, stored_blocks
+from storage.snapshot.received_indexes import update_indexes
+from storage.snapshot.received_rows import Refusal, refusing_damage
 from storage.statemap.buckets import WriteBack
 from storage.statemap.state_map import StateMap
 
@@ -35,117 +35,59 @@ def check_shared_rows(received: Engine, ledgers: Container[str]) -> None:
 
     A new ledger with the number of another one would take its rows, and delete them when it is deleted.
     """
-    check_store(received, _Refusal(), no_progress, unchecked=ledgers)
+    check_store(received, Refusal(), no_progress, unchecked=ledgers)
 
 
 def check_index_roots(received: Engine, found: LedgerState, progress: Progress) -> None:
-    """Rebuild the roots of provable indexes, as `check_continued` does too. Raises as that."""
-    check_trees(received, _Refusal(), progress, found.name, found.row, list(found.tables.values()))
+    """Rebuild the roots of provable indexes, as `check_whole` does too. Raises as that."""
+    check_trees(received, Refusal(), progress, found.name, found.row, list(found.tables.values()))
 
 
-def check_continued(
-    disk: Engine,
-    own: LedgerState | None,
-    received: Engine,
-    found: LedgerState,
-    progress: Progress,
-) -> int:
-    """Check the ledger `found` in `received` against `own` in `disk`, and replace its state map.
+def check_whole(received: Engine, found: LedgerState, progress: Progress) -> int:
+    """Check a ledger that this node lacks, and compute its state map.
 
-    Compares each block and revision that this node has, and recomputes those that it has missed: all, if
-    `own` is None. Then runs the other passes of fsck. Returns how many revisions of an unfinished import
-    lack contents that no block has erased yet. Raises RulesViolated, InvariantBroken and StorageFailed.
+    Returns how many revisions of an unfinished import lack contents that no block has erased yet. Raises
+    RulesViolated, InvariantBroken and StorageFailed.
     """
-    report = _Refusal()
-    known = CheckedJournal(new_tree(received, found.number))
-    state = _ContinuedState(received, found, report)
-    journal = JournalCheck(received, report, found.name, found.row, state)
-    if own is not None:
-        _compare_blocks(disk, own, received, known, report)
-        _load_records(disk, own, received, known, report)
-        _compare_revisions(disk, own, received, known, report)
-        state.continue_after(disk, own)
-        journal.continue_after(known, own)
+    batch, report = received.batch(), Refusal()
+    for prefix in (keys.of_ledger(b"S", found.number), keys.state_written(found.number)):
+        batch.delete_range(prefix, keys.end_of(prefix))
+    received.write(batch)
+    journal = JournalCheck(received, report, found.name, found.row, _ContinuedState(received, found, report))
     check_ledger(journal, progress)
     return sum(map(len, journal.result.erased.values()))
 
 
-class _Refusal(FsckReport):
-    """Ends the check at its first finding."""
+def check_continued(
+    disk: Engine,
+    own: LedgerState,
+    known: CheckedJournal,
+    received: Engine,
+    found: LedgerState,
+    progress: Progress,
+) -> int:
+    """Check the blocks of `found` that `own` in `disk` lacks, and continue the state map and the indexes.
 
-    def add(self, where: str, what: str) -> None:
-        raise RulesViolated(
-            "rows", f"the leader's snapshot does not follow from the journal: {where}: {what}"
-        )
-
-
-def _compare_blocks(
-    disk: Engine, own: LedgerState, received: Engine, known: CheckedJournal, report: FsckReport
-) -> None:
-    """Compare this node's journal, and load its tree into `known`."""
-    counts = Counter[str]()
-    for kind, what in ((b"B", "block"), (b"T", "tile"), (b"Z", "seal")):
-        prefix = keys.of_ledger(kind, own.number)
-        for key, row, other in paired_rows(disk, received, prefix):
-            counts[what] += 1
-            if other != row:
-                report.compare(f"ledger {own.name!r} {what} {key[len(prefix) :].hex()}", other, row)
-    known.tree.load(own.size, lambda seq: leaf_hash(stored_block(disk, own.number, seq).header))
-    known.blocks_size_bytes, known.tiles, known.seals = own.blocks_size_bytes, counts["tile"], counts["seal"]
-
-
-def _load_records(
-    disk: Engine, own: LedgerState, received: Engine, known: CheckedJournal, report: FsckReport
-) -> None:
-    """Load what this node's blocks contribute to the rows beside the journal into `known`."""
-    prefix = keys.of_ledger(b"U", own.number)
-    for key, row in disk.scan(prefix, keys.end_of(prefix)):
-        # `check_revisions` counts all documents again.
-        known.uses[int.from_bytes(key[len(prefix) :])] = rows.decode_table_use(row)._replace(documents=0)
-    prefix = keys.of_ledger(b"E", own.number)
-    for key, row in disk.scan(prefix, keys.end_of(prefix)):
-        erasure = rows.decode_erasure(row)
-        known.erasures[int.from_bytes(key[len(prefix) :])] = erasure.table, erasure.key
-    prefix = keys.of_ledger(b"X", own.number)
-    for key, row, other in paired_rows(disk, received, prefix):
-        # Before UNIQUE_ID_VERSION, a missed block could have the same id. That block then counts the row.
-        if int.from_bytes(other or b"") < own.size:
-            report.compare(f"ledger {own.name!r} transaction {key[len(prefix) :].hex()}", other, row)
-            known.transactions += 1
-
-
-def _compare_revisions(
-    disk: Engine, own: LedgerState, received: Engine, known: CheckedJournal, report: FsckReport
-) -> None:
-    """Count this node's revisions in `known`, and note those that a missed block must have erased."""
-
-    @cache
-    def id_of_table(number: int) -> str:
-        return make_table_id(decode_leaf(stored_block(disk, own.number, number).leaves[0]).key, number)
-
-    prefix = keys.of_ledger(b"D", own.number)
-    for key, row, other in paired_rows(disk, received, prefix):
-        known.revisions += 1
-        if other == row:
-            continue
-        number = rows.U64.unpack_from(key, len(prefix))[0]
-        document = key[len(prefix) + rows.U64.size : -keys.REVISION_SUFFIX_SIZE_BYTES - 1].decode()
-        revision = rows.decode_revision(row)
-        where = f"ledger {own.name!r} table {number} document {document!r}, version {revision.version}"
-        erased_by = None if other is None else rows.decode_revision(other).erased_by
-        if erased_by is None or revision.erased_by is not None or number == CATALOGUE_NUMBER:
-            report.compare(where, other, row)
-        else:
-            report.compare(where, other, rows.erased_revision(row, erased_by))
-            use = known.uses[number]
-            known.uses[number] = use._replace(size_bytes=use.size_bytes - len(revision.payload))
-            known.erased.setdefault((id_of_table(number), document), {})[revision.version] = erased_by
+    `known` is from `write_changes`. Returns and raises as `check_whole`.
+    """
+    report, name = Refusal(), found.name
+    state = _ContinuedState(received, found, report)
+    state.continue_after(disk, own)
+    journal = JournalCheck(received, report, name, found.row, state)
+    journal.continue_after(known, own)
+    journal.check_to_end(progress)
+    check_genesis(report, name, found.row, received)
+    check_sent_records(received, report, name, found.number, known, disk, own.size)
+    with refusing_damage(f"ledger {name!r} indexes"):
+        sound = update_indexes(disk, own, received, found, progress)
+    check_indexes(received, report, progress, name, found.row, sound)
+    return sum(map(len, known.erased.values()))
 
 
 class _ContinuedState:
     """This node's state map, continued seal by seal.
 
-    It replaces the map in `received`, and writes changed buckets there, which bounds its memory.
+    It becomes the map of `found`. It writes changed buckets to `received`, which bounds its memory.
     """
 
     def __init__(self, received: Engine, found: LedgerState, report: FsckReport) -> None:
@@ -153,22 +95,13 @@ class _ContinuedState:
         self._report = report
         self._found = found
         self._newest: rows.Sealed | None = None
-        batch = received.batch()
-        for prefix in (keys.of_ledger(b"S", found.number), keys.state_written(found.number)):
-            batch.delete_range(prefix, keys.end_of(prefix))
-        received.write(batch)
         self._write_back = WriteBack()
         self._map = StateMap(received, found.number, self._write_back)
 
     def continue_after(self, disk: Engine, own: LedgerState) -> None:
-        """Begin with the map and the unsealed revisions of `own`."""
+        """Begin with the map and the unsealed revisions of `own`, whose buckets must be written back."""
         self._newest = own.sealed
-        written = disk.get(keys.state_written(own.number))
-        if written is not None:
-            batch = self._received.batch()
-            batch.put(keys.state_written(own.number), written)
-            self._received.write(batch)
-        copy_rows(disk, self._received, keys.of_ledger(b"S", own.number))
+        self._map = StateMap(self._received, own.number, self._write_back, deepcopy(own.map.tree))
         state = LedgerState(own.name, own.row, own.tree, self._map, own.head, own.last_at)
         state.sealed = own.sealed
         load_map(disk, state)
@@ -196,3 +129,4 @@ class _ContinuedState:
             )
         self._map.forget()
         self._write_back.write_all(self._received)
+        self._found.map = self._map

@@ -1,37 +1,101 @@
-"""Compare and copy rows between this node's database and a received one."""
+"""Compare and write the rows of the database that a snapshot becomes."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import islice
+from contextlib import contextmanager
 
-from storage import keys
+from storage import directory
+from storage.check.findings import FsckReport
+from storage.check.fsck_trees import DAMAGE
 from storage.engine import Engine
+from storage.errors import DiskSpaceShort, RulesViolated
 
-_ROWS_A_BATCH = 1_000
-
-
-def paired_rows(own: Engine, received: Engine, prefix: bytes) -> Iterator[tuple[bytes, bytes, bytes | None]]:
-    """Each key of `own` with this prefix, with its row in `own` and that in `received`, if it has one."""
-    others = received.scan(prefix, keys.end_of(prefix))
-    other = next(others, None)
-    for key, row in own.scan(prefix, keys.end_of(prefix)):
-        while other is not None and other[0] < key:
-            other = next(others, None)
-        yield key, row, other[1] if other is not None and other[0] == key else None
+_BATCH_SIZE_BYTES = 4 << 20
 
 
-def copy_rows(own: Engine, received: Engine, prefix: bytes) -> None:
-    """Copy the rows with this prefix into `received`."""
-    for found in row_batches(own, prefix):
-        batch = received.batch()
-        for key, value in found:
-            batch.put(key, value)
-        received.write(batch)
+class Refusal(FsckReport):
+    """Ends a check at its first finding."""
+
+    def add(self, where: str, what: str) -> None:
+        raise unfounded(where, what)
 
 
-def row_batches(engine: Engine, prefix: bytes) -> Iterator[list[tuple[bytes, bytes]]]:
-    """The rows with this prefix, in lists of bounded length."""
-    found = engine.scan(prefix, keys.end_of(prefix))
-    while batch := list(islice(found, _ROWS_A_BATCH)):
-        yield batch
+def unfounded(where: str, what: str) -> RulesViolated:
+    return RulesViolated("rows", f"the leader's snapshot does not follow from the journal: {where}: {what}")
+
+
+@contextmanager
+def refusing_damage(where: str) -> Iterator[None]:
+    """Raise RulesViolated for an unreadable row. The message quotes no content."""
+    try:
+        yield
+    except RulesViolated:
+        raise
+    except DAMAGE as error:
+        raise unfounded(where, f"a row is missing or damaged ({type(error).__name__})") from error
+
+
+class RowWriter:
+    """Writes rows in batches of bounded size. Raises DiskSpaceShort, StorageFailed and OSError."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._rows: dict[bytes, bytes | None] = {}
+        self._size_bytes = 0
+
+    def get(self, key: bytes) -> bytes | None:
+        """A row, even if it is not flushed yet."""
+        return self._rows[key] if key in self._rows else self._engine.get(key)
+
+    def set(self, key: bytes, row: bytes | None) -> None:
+        """None deletes the row."""
+        self._rows[key] = row
+        self._size_bytes += len(key) + len(row or b"")
+        if self._size_bytes >= _BATCH_SIZE_BYTES:
+            self._check_room()
+            self._size_bytes = 0
+            self.flush()
+
+    def flush(self) -> None:
+        batch = self._engine.batch()
+        for key, row in sorted(self._rows.items()):
+            if row is None:
+                batch.delete(key)
+            else:
+                batch.put(key, row)
+        self._engine.write(batch)
+        self._rows = {}
+
+    def _check_room(self) -> None:
+        data_dir = self._engine.path.parent
+        try:
+            directory.check_room(data_dir, self._size_bytes)
+        except DiskSpaceShort as error:
+            raise DiskSpaceShort(
+                f"{data_dir} has no room for the missed rows beside the snapshot: enlarge the "
+                "disk, or run `steled repair --force` and move the old database to another disk, after which "
+                "the node trusts the leader's files"
+            ) from error
+
+
+def differing_rows(
+    own: Engine, sent: Engine, start: bytes, end: bytes
+) -> Iterator[tuple[bytes, bytes | None]]:
+    """Each key of a range whose rows differ, with the sent row or None. Raises RulesViolated."""
+    own_rows = own.walk(start, end)
+    mine = next(own_rows, None)
+    for theirs in sent.walk(start, end):
+        key = theirs[0]
+        if key < start:  # Crafted files could otherwise replace a row that is not checked again.
+            raise unfounded("its files", "the rows are not in order")
+        while mine is not None and mine[0] < key:
+            yield mine[0], None
+            mine = next(own_rows, None)
+        if mine != theirs:
+            yield theirs
+        if mine is not None and mine[0] == key:
+            mine = next(own_rows, None)
+    while mine is not None:
+        yield mine[0], None
+        mine = next(own_rows, None)

@@ -37,6 +37,7 @@ from storage.apply.well_formed import malformed
 from storage.approval_requests import decode_request
 from storage.attachments import files_table
 from storage.check.findings import Progress
+from storage.check.fsck_journal import CheckedJournal
 from storage.commands import RequestApprovalOnce
 from storage.engine import Engine
 from storage.errors import BlockBackdated, RulesViolated, SnapshotFault
@@ -52,7 +53,12 @@ from storage.ledger_state import (
 )
 from storage.legacy import Legacy, legacy_at, legacy_of_missed
 from storage.retention import deletable_at_us, find_written_at_us, ledger_kept_until_us
-from storage.snapshot.received_journal import check_continued, check_index_roots, check_shared_rows
+from storage.snapshot.received_journal import (
+    check_continued,
+    check_index_roots,
+    check_shared_rows,
+    check_whole,
+)
 from storage.snapshot.received_revisions import check_missed_revisions
 from storage.snapshot.received_signatures import check_signatures
 from storage.snapshot.received_tables import check_table_numbers, check_tables
@@ -60,12 +66,16 @@ from storage.store import Store
 
 
 def check_rules_kept(
-    store: Store, received: Engine, ledgers: Mapping[str, LedgerState], progress: Progress
+    store: Store,
+    received: Engine,
+    ledgers: Mapping[str, LedgerState],
+    continued: Mapping[str, CheckedJournal],
+    progress: Progress,
 ) -> None:
     """Compare the ledgers of `store` with those in `received`, which are `ledgers`.
 
-    Raises RulesViolated, BlockBackdated, and what `LedgerMachine.check_time` raises if only
-    the time could permit a loss.
+    `continued` is from `write_changes`. Raises RulesViolated, BlockBackdated, and what
+    `LedgerMachine.check_time` raises if only the time could permit a loss.
     """
     required = _required_version(received)
     if required < store.required_version:
@@ -90,7 +100,7 @@ def check_rules_kept(
         is_used = ids[found.row.id] > 1 or store.machine.refusal_of_id(name, found.row.id.hex(), {})
         if is_new and is_used and not store.legacy.reuses_ledger_ids:
             raise _lacking("identity", "an id of its own", found)
-        _check_ledger(store, received, known.get(name), found, progress)
+        _check_ledger(store, received, known.get(name), found, continued, progress)
 
 
 def _check_next_ledger(store: Store, received: Engine, living: int) -> None:
@@ -137,7 +147,12 @@ def _is_plain(state: LedgerState) -> bool:
 
 
 def _check_ledger(
-    store: Store, received: Engine, own: LedgerState | None, found: LedgerState, progress: Progress
+    store: Store,
+    received: Engine,
+    own: LedgerState | None,
+    found: LedgerState,
+    continued: Mapping[str, CheckedJournal],
+    progress: Progress,
 ) -> None:
     """Check what has happened to a ledger since `own`, this node's ledger with its name."""
     if own is not None and own.row.id != found.row.id:
@@ -157,7 +172,10 @@ def _check_ledger(
     check_tables(received, own, found, legacy_at(0).waived_in_imports if is_foreign else waived)
     # Also without rules: only the journal shows that the rows hide none. A new node has nothing to protect.
     if store.machine.ledgers:
-        missing = check_continued(store.engine, own, received, found, progress)
+        if own is None:
+            missing = check_whole(received, found, progress)
+        else:
+            missing = check_continued(store.engine, own, continued[own.name], received, found, progress)
         _count_missing(store, received, found, missing)
         # A replay obeys no rules and awaits no erasures, so the next snapshot is not checked for them.
         if found.phase == "replaying" and (missing or found.row.awaited or has_rules):

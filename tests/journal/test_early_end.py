@@ -29,14 +29,13 @@ from stele.format.signed_write import ApprovalRule
 from stele.journal import Until, VerifiedExport, export_journal, import_export, importing, verify_journal
 from stele.journal.early_end import EarlyEnd
 from storage.check import fsck
-from storage.engine import Engine
 from storage.retention import DAY_US
-from storage.snapshot.received_check import carry_own_rows
 from storage.store import Store
 from tests.journal import test_moving
 from tests.journal.test_moving import Killed, key_of
 from tests.node.served import ServedNode
 from tests.releases import python, tree_of
+from tests.storage.snapshot import install_in_place
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
@@ -71,11 +70,8 @@ def cluster(folder):
     ):
         yield client
     assert fsck.check(node.config.data_dir).findings == []
-    with (
-        closing(Store.open(folder / "follower")) as follower,
-        closing(Engine(node.config.data_dir / "store")) as received,
-    ):
-        carry_own_rows(follower, received)
+    with closing(Store.open(folder / "follower")) as follower:
+        install_in_place(node.config.data_dir, follower)
 
 
 def erasures(ledger):

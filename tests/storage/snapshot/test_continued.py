@@ -47,6 +47,7 @@ from tests.storage.index.replica import TABLE, Replica
 from tests.storage.snapshot import refused_for
 from tests.storage.snapshot.test_protected import (
     ADA,
+    assert_installed_as_by_the_log,
     hold_simply,
     install,
     keep,
@@ -265,14 +266,11 @@ def misalign_the_ids_of_deleted_ledgers(leader: Driver) -> None:
     [
         hide_the_newest_change_of_tables,
         prepare_the_use_of_the_next_table,
-        add_a_seal_of_no_block,
         leave_erased_content_in_the_files,
         hide_a_document_from_an_index,
         use_up_the_numbers_of_ledgers,
-        add_an_erasure_of_no_block,
         shorten_the_key_of_an_erasure,
         skip_documents_in_the_build_of_an_index,
-        forget_a_transaction_id,
         misalign_the_ids_of_deleted_ledgers,
         give_the_table_a_second_name,
         reuse_the_number_for_the_next_ledger,
@@ -281,17 +279,35 @@ def misalign_the_ids_of_deleted_ledgers(leader: Driver) -> None:
         hide_a_revision_from_the_seal,
         seal_a_revision_of_no_block,
         repeat_a_version,
-        point_to_an_earlier_revision,
         alter_approved_content,
         remove_content_without_an_erasure,
-        remove_old_content_without_an_erasure,
-        add_a_revision_of_no_block,
-        alter_an_old_block,
         alter_a_missed_block,
         write_under_another_table_name,
     ],
 )
 def test_a_forged_database_is_refused(tmp_path: Path, forge: Forge) -> None:
+    leader, follower = forged_pair(tmp_path, forge)
+    with pytest.raises(RulesViolated):
+        install(leader, follower)
+
+
+@pytest.mark.parametrize(
+    "forge",
+    [
+        add_a_seal_of_no_block,
+        add_an_erasure_of_no_block,
+        forget_a_transaction_id,
+        point_to_an_earlier_revision,
+        remove_old_content_without_an_erasure,
+        add_a_revision_of_no_block,
+        alter_an_old_block,
+    ],
+)
+def test_a_forged_row_that_no_missed_block_names_has_no_effect(tmp_path: Path, forge: Forge) -> None:
+    assert_installed_as_by_the_log(*forged_pair(tmp_path, forge))
+
+
+def forged_pair(tmp_path: Path, forge: Forge) -> tuple[Driver, Driver]:
     follower = Driver(tmp_path / "follower")
     follower.one(RequireVersion(STRICT_VERSION))
     follower.create("cars", "notes")
@@ -303,8 +319,7 @@ def test_a_forged_database_is_refused(tmp_path: Path, forge: Forge) -> None:
     leader = leader_of(follower, tmp_path)
     forge(leader)
     leader.store.machine.write_back()
-    with pytest.raises(RulesViolated):
-        install(leader, follower)
+    return leader, follower
 
 
 def write_under_a_false_table_id(leader: Driver) -> None:
@@ -479,6 +494,9 @@ def test_a_retention_that_arrives_by_a_snapshot_is_in_force(
         leader.create("cars")
     keep(leader)
     forge(leader)
+    if has_ledger and forge is hide_the_table:
+        assert_installed_as_by_the_log(leader, follower)
+        return
     with pytest.raises(RulesViolated):
         install(leader, follower)
 

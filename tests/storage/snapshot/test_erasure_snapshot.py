@@ -76,7 +76,7 @@ def test_a_snapshot_from_before_the_erasure_brings_the_content_and_the_log_takes
     follower.close()
 
 
-def test_a_snapshot_of_a_sender_that_is_not_done_makes_the_receiver_begin_anew(
+def test_a_snapshot_of_a_sender_that_is_not_done_leaves_the_receiver_done(
     leader: Driver, tmp_path: Path
 ) -> None:
     text = unique_text(leader)
@@ -93,10 +93,7 @@ def test_a_snapshot_of_a_sender_that_is_not_done_makes_the_receiver_begin_anew(
     snapshots, snapshot = made(leader)
     store = install(snapshots, snapshot, path)
     assert files_with(path, text.encode()) == []  # It has taken the sender's rows, and none of its files.
-    (pending,) = store.clearing.pending()
-    store.clearing.rewriting([pending])()
-    assert files_with(path, text.encode()) == []
-    store.clearing.complete([pending], 4712)
+    assert store.clearing.pending() == []
     store.close()
     assert fsck.check(path).findings == []
 

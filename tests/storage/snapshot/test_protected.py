@@ -43,18 +43,16 @@ from storage.commands import (
     SignApproval,
     UndropTable,
 )
-from storage.engine import Engine
 from storage.errors import InvariantBroken
 from storage.journal.checkpoints import Contradiction, Cosignature
 from storage.legacy import STRICT_VERSION
 from storage.outcomes import Committed, LedgerChanged
-from storage.snapshot.received_check import carry_own_rows
 from storage.store import Store
 from tests.storage.apply.signing import rule, set_rules, signed_operation, signers, write
 from tests.storage.driver import LEDGER, Driver, committed, forge_entry, refused
 from tests.storage.index.replica import LEDGER as IMPORTED
 from tests.storage.index.replica import TABLE, Replica
-from tests.storage.snapshot import refused_for
+from tests.storage.snapshot import install_in_place, refused_for, replicated_rows
 
 ADA, BEN = signers("ada", "ben")
 Protect = Callable[[Driver], object]
@@ -109,13 +107,19 @@ def leader_of(follower: Driver, tmp_path: Path) -> Driver:
 
 
 def install(leader: Driver, follower: Driver) -> None:
-    """As a follower does with a snapshot."""
+    """As a follower does with a snapshot. The installed database replaces the leader's."""
     leader.store.close()
-    received = Engine(leader.path / "store")
-    try:
-        carry_own_rows(follower.store, received)
-    finally:
-        received.close()
+    install_in_place(leader.path, follower.store)
+
+
+def assert_installed_as_by_the_log(leader: Driver, follower: Driver) -> None:
+    """The snapshot must give the follower the same rows as the leader's entries do."""
+    install(leader, follower)
+    assert fsck.check(leader.path).findings == []
+    for entry in leader.entries:
+        follower.store.machine.apply(follower.store.machine.applied_index + 1, entry)
+    with closing(Store.open(leader.path)) as installed:
+        assert replicated_rows(installed) == replicated_rows(follower.store)
 
 
 def without_rules(leader: Driver) -> None:
@@ -241,8 +245,7 @@ def test_stored_rules_are_not_altered(follower: Driver, tmp_path: Path) -> None:
     batch = engine.batch()
     batch.put(key, row.replace(payload, payload.replace(b'"keep_days":30', b'"keep_days":0')))
     engine.write(batch)
-    with pytest.raises(InvariantBroken, match="the rules of table 'cars'"):
-        install(leader, follower)
+    assert_installed_as_by_the_log(leader, follower)
 
 
 def test_what_was_done_by_the_rules_is_installed(follower: Driver, tmp_path: Path) -> None:
