@@ -146,12 +146,15 @@ def _copy_own_values(source: Engine, received: Engine) -> None:
 
 
 def _carry_erasures(store: Store, received: Engine, state: LedgerState, first_seq: int) -> None:
-    """Record which of the erasures from block `first_seq` on this node must still clear."""
+    """Record which of the erasures from block `first_seq` on this node must still clear.
+
+    A completion describes files. A node with data keeps its own files, and a new node has only the sender's.
+    """
     applied_index = int.from_bytes(received.get(keys.APPLIED_INDEX) or b"", "big")
     writer, end = RowWriter(received), keys.end_of(keys.of_ledger(b"E", state.number))
     for key, value in received.scan(keys.erasure(state.number, first_seq), end):
         row = rows.decode_erasure(value)
-        before = store.engine.get(key)
+        before = store.engine.get(key) if store.machine.ledgers else value
         completed_at = 0 if before is None else rows.decode_erasure(before).completed_at
         # With a later entry, the node would wait for the log forever, and keep the contents.
         index = min(row.raft_index, applied_index)

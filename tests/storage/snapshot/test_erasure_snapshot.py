@@ -143,6 +143,23 @@ def test_a_receiver_clears_its_own_files_of_what_the_sender_has_cleared_already(
     assert fsck.check(path).findings == []
 
 
+def test_a_new_node_clears_only_what_the_sender_has_not_cleared(leader: Driver, tmp_path: Path) -> None:
+    cleared, left, path = unique_text(leader), unique_text(leader), tmp_path / "new"
+    leader.one(leader.create_index("cars", "by_text", "text"))
+    write(leader, cleared)
+    committed(leader.one(erase(leader)))
+    complete(leader)
+    write(leader, left)
+    seq = committed(leader.one(erase(leader))).seq
+    store = install(*made(leader), path)
+    pending = store.clearing.pending()
+    assert [each.seq for each in pending] == [seq]
+    assert files_with(path, cleared.encode()) == []
+    store.clearing.rewriting(pending)()
+    assert files_with(path, left.encode()) == []
+    store.close()
+
+
 def test_done_on_both_is_done_and_keeps_the_receivers_own_time(leader: Driver, tmp_path: Path) -> None:
     write(leader, unique_text(leader))
     committed(leader.one(erase(leader)))
