@@ -254,7 +254,7 @@ class Services:
         self.expiry_pause = ExpiryPause(store, replica, self.committer, self.stamps, config.data_dir)
         self.expiring = RetentionExpiry(store, replica, self.committer, self.stamps, self.expiry_pause)
         self.sweeping = AttachmentCleanup(store, replica, self.committer, self.stamps, self.expiry_pause)
-        self.forgetting = RequestExpiry(store, replica, self.committer, self.stamps)
+        self.forgetting = RequestExpiry(store, replica, self.committer, self.stamps, self.expiry_pause)
         self.resources = ResourceWatch(self.disk_space)
         reasons = self.signing.publishing.why_unsigned, self.clocks.alarm, self.disk_space.shortage
         is_in_doubt = self.signing.cosigning.contradictions.is_in_doubt

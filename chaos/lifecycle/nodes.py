@@ -9,6 +9,7 @@ from __future__ import annotations
 import gc
 import io
 import json
+import math
 import multiprocessing
 import os
 import signal
@@ -40,6 +41,7 @@ _HOST = "127.0.0.1"
 _EXPIRY_MODULE = "node.upkeep.retention_expiry"
 _EXPIRY_INTERVAL_S = 0.1
 """Setting the wall clock does not shorten the pause between two searches for expired contents."""
+_STEPS_MODULE = "node.upkeep.clock_steps"
 
 _forks = multiprocessing.get_context("forkserver")
 _forks.set_forkserver_preload([__name__, "node.app", "node.cli.serve_command"])
@@ -186,6 +188,8 @@ def _serve(folder: Path, prepare: Callable[[Path], None] | None) -> None:
         os.environ["PYTHONPYCACHEPREFIX"] = str(Path.cwd() / "bytecode")
     if find_spec(_EXPIRY_MODULE):  # A release may be under test.
         vars(import_module(_EXPIRY_MODULE))["EXPIRY_INTERVAL_S"] = _EXPIRY_INTERVAL_S
+    if find_spec(_STEPS_MODULE):  # Here a step of the clock stands for days that pass.
+        vars(import_module(_STEPS_MODULE))["STEP_S_MAX"] = math.inf
     if prepare is not None:
         prepare(folder)
     server.main(["serve", "--config", str(folder / "steled.toml")])

@@ -60,8 +60,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Expiry waits in {{ $value }} ledgers after a restore, recovery or import"
-          action: "Place the lost holds, then run stele retention resume (docs/runbooks/recovery.md, Afterwards)"
+          summary: "Expiry waits in {{ $value }} ledgers after a restore, recovery, import or step of the clock"
+          action: "Place the lost holds or correct the clocks, then run stele retention resume (docs/runbooks/README.md)"
       - alert: SteleSeriesOverdue
         expr: min by (job, series) (stele_series_overdue_seconds) > 3 * 3600
         for: 5m

@@ -331,8 +331,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: stele}
             exp_annotations:
-              summary: "Expiry waits in 2 ledgers after a restore, recovery or import"
-              action: "Place the lost holds, then run stele retention resume (docs/runbooks/recovery.md, Afterwards)"
+              summary: "Expiry waits in 2 ledgers after a restore, recovery, import or step of the clock"
+              action: "Place the lost holds or correct the clocks, then run stele retention resume (docs/runbooks/README.md)"
       - {alertname: SteleExpiryPaused, eval_time: 12m, exp_alerts: []}
   - interval: 1m
     input_series:

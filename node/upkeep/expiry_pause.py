@@ -1,4 +1,4 @@
-"""Pauses expiry after older state has come back, until an administrator resumes it.
+"""Pauses expiry after older state has come back or the clock has stepped, until it is resumed.
 
 The older state lacks the holds that were placed later, so expiry would erase what they kept. Each pause is a
 document in the table "expiry_pauses" of $system, and resuming deletes it. Every client may read $system, so
@@ -18,6 +18,7 @@ from consensus.replica import Replica
 from node.ledger.committer import CommitError, Committer, Overloaded
 from node.ledger.own_ledgers import SYSTEM_LEDGER, WRITTEN_BY, make_table
 from node.stamps import Stamps
+from node.upkeep.clock_steps import ClockSteps
 from stele.backup.mark import RESTORE_MARK
 from stele.format.canonical import canonicalize
 from storage import directory
@@ -32,20 +33,27 @@ PAUSES_TABLE = "expiry_pauses"
 WHOLE_CLUSTER = "cluster"
 """The key of the pause of all ledgers. The pause of one ledger has its id in hex as key."""
 
-RESTORED_POLL_S = 0.25
+CLOCK = "clock"
+"""The key that records a step of the clock, beside the pause of all ledgers, which may have another cause."""
+
+POLL_S = 0.25
 
 FOLLOWING_S = 30.0
 """A restored node that has followed a leader for this long leaves the decision to that leader, which either
 has the later holds, or was restored too and has recorded the pause."""
 
-Cause = Literal["recovery", "restore", "import"]
+Cause = Literal["recovery", "restore", "import", "clock"]
 
 _log = structlog.get_logger("node.expiring")
 
 
 def pausing(key: str, cause: Cause, stamps: Stamps) -> Operation:
     """The write that records a pause."""
-    return Operation("put", PAUSES_TABLE, key, canonicalize({"cause": cause}), stamps.salt())
+    return Operation("put", PAUSES_TABLE, key, _document(cause), stamps.salt())
+
+
+def _document(cause: Cause) -> bytes:
+    return canonicalize({"cause": cause})
 
 
 class ExpiryPause:
@@ -61,16 +69,19 @@ class ExpiryPause:
         self._mark = data_dir / directory.STORE / RESTORE_MARK
         self._is_restored = self._mark.exists()
         """Whether the node was started on a backup without a recovery, and no pause is recorded yet."""
+        self._steps = ClockSteps()
+        self._size_before_step = self._system_size()
+        """The size of $system when the clock was last seen without a step."""
         self.with_abandoned_uploads: set[bytes] = set()
         """The ids of the ledgers in which this node has left abandoned uploads because of a pause."""
 
     def is_paused(self, ledger_id: bytes) -> bool:
         """Whether expiry waits in a ledger, as far as this node has applied the log."""
-        view = self._pauses()
-        found = (
-            [] if view is None else [view.get(PAUSES_TABLE, key) for key in (WHOLE_CLUSTER, ledger_id.hex())]
-        )
-        return self._is_restored or any(each is not None and each.op == "put" for each in found)
+        return self._may_lack_holds(ledger_id) or self.doubts_clock()
+
+    def doubts_clock(self) -> bool:
+        """Whether a step of the clock waits for an administrator. A follower's step counts once it leads."""
+        return (self._has_stepped() and self._replica.is_leader) or self._recorded(CLOCK) is not None
 
     def may_expire(self, ledger_id: bytes) -> bool:
         """Whether this node may propose an automatic erasure now. Ask again before each one."""
@@ -87,12 +98,19 @@ class ExpiryPause:
         )
 
     def alarms(self) -> list[str]:
-        """An alarm for each ledger in which expiry waits."""
-        return [
+        """An alarm for each ledger in which expiry waits for lost holds, and one for a step of the clock."""
+        alarms = [
             f"expiry waits in ledger {name!r}, because a restore, recovery or import may have lost holds: "
             "place them again, then run `stele retention resume`"
             for name in self.waiting()
+            if self._may_lack_holds(self._store.id_of(name))
         ]
+        if self.doubts_clock():
+            alarms.append(
+                "expiry waits, because the clock has stepped by more than an hour: correct the clocks and "
+                "the ledgers' times (docs/runbooks/clocks.md), then run `stele retention resume`"
+            )
+        return alarms
 
     async def pause_import(self, ledger: str, by: str) -> None:
         """Pause a ledger whose import is about to finish, unless it is from QLDB, which has no holds.
@@ -109,6 +127,7 @@ class ExpiryPause:
         Call after a read barrier. Raises NotLeader and CommitError.
         """
         await self._record_restore()
+        await self._record_step()
         waiting, view = self.waiting(), self._pauses()
         importing = {each.id.hex() for each in self._store.ledgers() if each.importing}
         after: str | None = ""
@@ -119,20 +138,23 @@ class ExpiryPause:
                 deletes = [Operation("delete", PAUSES_TABLE, key, b"", self._stamps.salt()) for key in ended]
                 await self._write(deletes, by)
             after = page.after
+        self._has_stepped()  # Accepts the clock now, so that the next step counts.
         return waiting
 
     async def run(self) -> None:
-        """Record the pause of a node that was started on a backup, as a background task."""
+        """Record the pause after a start on a backup or a step of the clock, as a background task."""
         followed_s = 0.0
-        while self._is_restored:
-            await asyncio.sleep(RESTORED_POLL_S)
+        while True:
+            await asyncio.sleep(POLL_S)
             follows = self._replica.leader_id is not None and not self._replica.is_leader
-            followed_s = followed_s + RESTORED_POLL_S if follows else 0.0
-            if followed_s >= FOLLOWING_S:
+            followed_s = followed_s + POLL_S if follows else 0.0
+            has_stepped = self._has_stepped()
+            if self._is_restored and followed_s >= FOLLOWING_S:
                 self._forget_restore()
-            elif self._replica.is_leader:
+            elif self._replica.is_leader and (self._is_restored or has_stepped):
                 try:
                     await self._record_restore()
+                    await self._record_step()
                 except (NotLeader, CommitError) as error:
                     _log.info("the pause of expiry is not recorded yet; retrying", reason=str(error))
 
@@ -140,6 +162,38 @@ class ExpiryPause:
         if self._is_restored:
             await self._write([pausing(WHOLE_CLUSTER, "restore", self._stamps)], WRITTEN_BY)
             self._forget_restore()
+
+    async def _record_step(self) -> None:
+        # A new leader may not have applied an earlier pause, or its end.
+        if self._has_stepped() and not self._replica.is_new_leader and self._recorded(CLOCK) is None:
+            keys = [key for key in (CLOCK, WHOLE_CLUSTER) if self._recorded(key) is None]
+            await self._write([pausing(key, "clock", self._stamps) for key in keys], WRITTEN_BY)
+            _log.warning("the clock has stepped; expiry waits for `stele retention resume`")
+
+    def _has_stepped(self) -> bool:
+        """Whether this node's clock has stepped. Accepts the step once expiry was resumed after it."""
+        if self._steps.exceed_limit():
+            view = self._pauses()
+            newest = None if view is None else view.get(PAUSES_TABLE, CLOCK)
+            if newest is None or newest.op == "put" or newest.seq < self._size_before_step:
+                return True
+            self._steps.accept()
+        self._size_before_step = self._system_size()
+        return False
+
+    def _system_size(self) -> int:
+        state = self._store.machine.ledgers.get(SYSTEM_LEDGER)
+        return 0 if state is None else state.size
+
+    def _may_lack_holds(self, ledger_id: bytes) -> bool:
+        found = [self._recorded(key) for key in (WHOLE_CLUSTER, ledger_id.hex())]
+        return self._is_restored or any(each not in (None, _document("clock")) for each in found)
+
+    def _recorded(self, key: str) -> bytes | None:
+        """The document of a pause that has not ended."""
+        view = self._pauses()
+        newest = None if view is None else view.get(PAUSES_TABLE, key)
+        return newest.payload if newest is not None and newest.op == "put" else None
 
     def _forget_restore(self) -> None:
         self._mark.unlink(missing_ok=True)

@@ -10,6 +10,7 @@ from consensus.errors import NotLeader
 from consensus.replica import Replica
 from node.ledger.committer import CommitError, Committer
 from node.stamps import Stamps
+from node.upkeep.expiry_pause import ExpiryPause
 from stele.rules.erasure import DAY_US
 from storage.commands import ForgetRequests
 from storage.errors import LedgerUnknown
@@ -32,11 +33,14 @@ _log = structlog.get_logger("node.forgetting")
 class RequestExpiry:
     """Forgets requests older than `REQUESTS_KEPT_DAYS`, as a background task of the leader."""
 
-    def __init__(self, store: Store, replica: Replica, committer: Committer, stamps: Stamps) -> None:
+    def __init__(
+        self, store: Store, replica: Replica, committer: Committer, stamps: Stamps, pause: ExpiryPause
+    ) -> None:
         self._store = store
         self._replica = replica
         self._committer = committer
         self._stamps = stamps
+        self._pause = pause
         # By ledger id, how many blocks have nothing to forget.
         self._examined: dict[bytes, int] = {}
 
@@ -62,7 +66,7 @@ class RequestExpiry:
         newest = self._store.seq_at(ledger.name, now_us - REQUESTS_KEPT_DAYS * DAY_US)
         end = 0 if newest is None else newest + 1
         start = max(self._examined[ledger.id], self._store.forgotten_size(ledger.name))
-        while start < end:
+        while start < end and not self._pause.doubts_clock():
             some = range(start, min(start + FORGET_BLOCKS_MAX, end))
             if self._store.has_expired_key(ledger.name, some, now_us):
                 command = ForgetRequests(ledger.name, some.start, some.stop - 1, ledger.id)

@@ -146,6 +146,8 @@ class RetentionExpiry:
     async def _end_requests(self) -> None:
         try:
             for ledger, ledger_id, tx in self._store.expired_requests(self._stamps.now_us()):
+                if self._pause.doubts_clock():
+                    return
                 await self._committer.submit(
                     EndApproval(ledger, tx, WRITTEN_BY, "expired", ledger_id=ledger_id)
                 )

@@ -6,7 +6,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from chaos.lab.access import TOKEN
-from stele.client import BlockingClient, BlockingLedger, Conflict, Gone
+from stele.client import BlockingClient, BlockingLedger, Conflict, Gone, NotFound
 from stele.format.note import SigningKey, sign_note
 from tests.cluster.files import holding, unique_text
 from tests.cluster.timed import Timed
@@ -23,6 +23,14 @@ def is_erased(ledger: BlockingLedger, key: str) -> bool:
     except Gone:
         return True
     return False
+
+
+def is_step_recorded(client: BlockingClient) -> bool:
+    try:
+        client.ledger("$system").get("expiry_pauses", "clock")
+    except NotFound:
+        return False
+    return True
 
 
 def test_a_hold_outlasts_the_retention_and_then_the_content_leaves_all_files(timed: Timed) -> None:
@@ -51,6 +59,9 @@ def test_a_hold_outlasts_the_retention_and_then_the_content_leaves_all_files(tim
         # The document without a hold shows that the retention has ended, and that the search has passed.
         for clock in timed.clocks.values():
             clock.set(4 * DAY_S)
+        eventually(lambda: is_step_recorded(client), "the step pauses expiry", within_s=WITHIN_S)
+        assert not is_erased(ledger, "bob")
+        client.resume_expiry()
         eventually(lambda: is_erased(ledger, "bob"), "the document without a hold expires", within_s=WITHIN_S)
         eventually(lambda: not nodes_with(unheld), "it has left all files", within_s=WITHIN_S)
         assert nodes_with(held) == set(timed.urls)

@@ -119,6 +119,7 @@ def set_all_clocks_wrong(hosts: Hosts) -> None:
         "the wrong time is believed",
         within_s=NOTICED_WITHIN_S,
     )
+    alarm(hosts, "expiry-paused")
 
 
 def run_a_witness(hosts: Hosts) -> None:

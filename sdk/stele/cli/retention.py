@@ -114,10 +114,10 @@ def _count_older(ledger: BlockingLedger, table: str, since: datetime) -> str:
 
 @retention_app.command(name="resume")
 def resume_expiry(*, yes: Flag = False, session: Session = SESSION) -> int:
-    """Resume expiry in the whole cluster, after a restore, recovery or import has paused it.
+    """Resume expiry in the whole cluster, after a restore, recovery, import or clock step has paused it.
 
-    First place the holds that were lost: expired contents are then erased within minutes. Needs the role
-    admin on the cluster. Prints the ledgers in which expiry was waiting.
+    First place the holds that were lost, and check the clocks: expired contents are then erased within
+    minutes. Needs the role admin on the cluster. Prints the ledgers in which expiry was waiting.
 
     Parameters
     ----------
@@ -126,7 +126,9 @@ def resume_expiry(*, yes: Flag = False, session: Session = SESSION) -> int:
     """
     is_asked = not yes and sys.stdin is not None and sys.stdin.isatty()
     effect = "In all ledgers, expired contents that no hold covers will be erased within minutes."
-    if is_asked and not is_agreed([effect], "Are all lost holds placed again?", otherwise="give --yes"):
+    if is_asked and not is_agreed(
+        [effect], "Are all lost holds placed again, and the clocks right?", otherwise="give --yes"
+    ):
         complain("nothing was resumed")
         return Exit.ERROR
     with session.open() as client:

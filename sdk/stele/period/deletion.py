@@ -116,7 +116,10 @@ def obstacle_of(info: LedgerInfo, ledger: BlockingLedger) -> str | None:
     if info.importing or info.move is not None:
         return "it is being imported or moved"
     if info.expiry_paused:
-        return "a restore or import may have lost holds: place them again, and run stele retention resume"
+        return (
+            "a restore or import may have lost holds, or the clock has stepped: place the holds again or "
+            "correct the clock, and run stele retention resume"
+        )
     for table in ledger.tables():
         if ledger.retention(table.name, verify=False).holds:
             return f"table {table.name!r} has a hold"

@@ -12,6 +12,7 @@ import pytest
 
 from node.access.first_token import first_token_of
 from node.trust.keys.signing_keys import create_log_key
+from node.upkeep.clock_steps import boot_time_s
 from node.upkeep.recovery import recover
 from stele.backup.mark import RESTORE_MARK
 from stele.client import BlockingClient, Forbidden, Invalid
@@ -63,6 +64,9 @@ class Site:
     def age(self):
         for module in ("storage.retention", "stele.rules.erasure", "node.upkeep.retention_expiry"):
             self.monkeypatch.setattr(f"{module}.DAY_US", 1)
+
+    def set_clock(self, ahead_s):
+        self.monkeypatch.setattr("node.upkeep.clock_steps.boot_time_s", lambda: boot_time_s() + ahead_s)
 
     def let_expiry_look(self, node):
         """Return after the node has begun and ended a search for expired contents."""
@@ -143,6 +147,50 @@ def test_expiry_waits_after_each_recovery_and_through_restarts(site):
 
     recover(node.config, "a flood", lambda: None)
     assert site.start(site.node("n1")).ledger("l").info().expiry_paused
+
+
+def until_step_recorded(node):
+    path = "/v1/ledgers/$system/tables/expiry_pauses/documents/clock"
+    eventually(lambda: node.ask("GET", path).status == 200, "the step is recorded")
+
+
+def test_expiry_waits_after_a_step_of_the_clock_and_through_a_restart(site):
+    node = site.node("n0")
+    ledger = expiring_ledger(site.start(node))
+    site.set_clock(3_000)
+    assert not ledger.info().expiry_paused
+    site.set_clock(6_000)
+    site.age()
+    until_step_recorded(node)
+    site.stop()
+    node = site.node("n0")
+    client = site.start(node)
+    site.let_expiry_look(node)
+    assert not is_erased(node, "other")
+    assert "the clock has stepped" in node.alarms()["expiry-paused"]
+    check_resumes(node, client)
+
+
+def test_each_step_of_the_clock_needs_its_own_resume(site):
+    node = site.node("n0")
+    client = site.start(node)
+    ledger = expiring_ledger(client)
+    for ahead_s in (86_400, 0, 86_400):
+        site.set_clock(ahead_s)
+        assert client.resume_expiry() == ["l"]
+        assert not ledger.info().expiry_paused
+
+
+def test_a_step_of_the_clock_does_not_hide_that_holds_may_be_lost(site):
+    node = site.node("n0")
+    expiring_ledger(site.start(node))
+    site.stop()
+    recover(node.config, "a fire", lambda: None)
+    node = site.node("n0")
+    site.start(node)
+    site.set_clock(86_400)
+    until_step_recorded(node)
+    assert b"may have lost holds" in node.ask("GET", "/readyz").body
 
 
 def test_expiry_waits_in_a_backup_that_is_started_without_a_recovery(site):

@@ -228,8 +228,8 @@ class Subjects:
         if not (await self._session.info()).expiry_paused:
             return []
         return [
-            "the ledger was restored, and may lack later holds: ask an administrator, who ends this warning "
-            "with stele retention resume"
+            "the ledger was restored, and may lack later holds, or the cluster's clock has stepped: ask an "
+            "administrator, who ends this warning with stele retention resume"
         ]
 
     async def _plan(
