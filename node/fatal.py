@@ -19,6 +19,7 @@ import structlog
 from consensus.errors import HistoryDiverged, LeftBehind, LogCorrupt
 from node import limits
 from node.stderr_queue import drain_stderr
+from storage.directory import STORE
 from storage.errors import (
     BlockBackdated,
     ClockBehind,
@@ -28,6 +29,7 @@ from storage.errors import (
     RulesViolated,
     StorageFailed,
     StoreDamaged,
+    StoreMissing,
     StoreRemoved,
 )
 
@@ -36,6 +38,10 @@ RETRY_EXIT_CODE = 1
 
 FATAL_EXIT_CODE = 70
 """EX_SOFTWARE of sysexits.h: an invariant is broken or data is damaged. A restart does not help."""
+
+REBUILD_ADVICE = (
+    "If `steled fsck` finds damage only in the Raft log, `steled recover --rebuild-log` saves the journal"
+)
 
 _log = structlog.get_logger("node")
 
@@ -91,15 +97,19 @@ def ending_of(error: BaseException, data_dir: Path) -> Ending:
                 f"if a majority of the voters has kept its data, `steled repair {data_dir}` puts this "
                 "database aside, and the node gets another one from them when it is started again. Keep the "
                 "old database until you have compared the journals. Repair one node at a time. If half of "
-                "the voters or more have stopped like this one, repair none of them: keep all data, and run "
-                "`steled recover` on the node whose journal is right (docs/runbooks/damage.md)",
+                "the voters or more have stopped like this one, or it is the only voter, repair none of "
+                "them: keep all data, and run `steled recover` on the node whose journal is right. "
+                f"{REBUILD_ADVICE} (docs/runbooks/damage.md)",
             )
-        if isinstance(cause, StoreRemoved):
+        if isinstance(cause, StoreRemoved | StoreMissing):
             return Ending(
                 cause,
                 FATAL_EXIT_CODE,
-                "if it was moved, move it back. Otherwise start the node, which copies the data from the "
-                "other nodes; a cluster of one needs its backup first (docs/runbooks/recovery.md)",
+                f"if {data_dir / STORE} is an empty folder, remove it with rmdir. If the database was moved, "
+                "move it back. If it is lost and there are other voters, name them in peers and start the "
+                "node, which copies their data. A sole voter needs its standby, or "
+                f"`stele backup restore BACKUPS {data_dir}`. To begin an empty cluster, use another data_dir "
+                '(docs/runbooks/damage.md, "The database is missing")',
             )
         if isinstance(cause, LeftBehind):
             return Ending(

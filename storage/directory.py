@@ -16,6 +16,8 @@
 Each step from received/ on is one rename, synced before the next. After a power cut at any moment, the next
 start finds either the former database whole, or next/, which is whole because it was synced before it got
 that name.
+
+A database that an operator has given the name of a temporary folder is renamed to kept-…, and not deleted.
 """
 
 from __future__ import annotations
@@ -36,6 +38,7 @@ from storage.errors import (
     OwnedByOther,
     RestoreUnfinished,
     RewriteDeferred,
+    StoreDamaged,
     StoreInUse,
 )
 
@@ -52,6 +55,10 @@ LOCK = "lock"
 ASIDE = "damaged-"
 KEPT = "kept-"
 _TIME_FORMAT = "%Y%m%dT%H%M%SZ"
+
+TAG = "LOCK.synced"
+"""An empty file in each database that has had a mark. Copies of the folder have it; backups and snapshots,
+which earlier releases put in place without resetting the mark, do not."""
 
 COPIES = (CHECKPOINT, BACKUP, RECEIVED, COMPLETING, NEXT, FORMER)
 
@@ -139,6 +146,12 @@ class DirectoryLock:
             self._file.close()
             raise StoreInUse(f"{path} is in use by another process") from error
 
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, *_: object) -> None:
+        self.release()
+
     def check_no_copies(self) -> None:
         """Raises RewriteDeferred while there is another database than the one in use, or a part of one."""
         found = [name for name in COPIES if (self._path / name).exists()]
@@ -154,7 +167,9 @@ def holds_database(path: Path) -> bool:
 
     Raises RestoreUnfinished, so that no empty database takes the place of the one being restored.
     """
-    if (path / STORE).exists() or (path / NEXT).exists():
+    if (path / STORE / "CURRENT").exists() or _has_contents(path / STORE):
+        return True
+    if (path / NEXT).exists() and not _was_in_use(path / NEXT):
         return True
     if (path / RESTORING).exists():
         raise RestoreUnfinished(
@@ -164,20 +179,42 @@ def holds_database(path: Path) -> bool:
     return False
 
 
+def misplaced_databases(path: Path) -> list[Path]:
+    """The temporary folders that may have the only copy of some writes. Raises as `holds_database`."""
+    is_store_lost = not holds_database(path) and not was_set_aside(path)
+    # Only a swap moves a database that was in use, and it removes the mark first.
+    replaced = None if (path / SYNCED).exists() else FORMER
+    return [
+        path / name
+        for name in COPIES
+        if (name != replaced and _was_in_use(path / name)) or (is_store_lost and _has_contents(path / name))
+    ]
+
+
+def _was_in_use(folder: Path) -> bool:
+    # If its target exists, `mv` moves the database into it.
+    return (folder / TAG).exists() or (folder / STORE / TAG).exists()
+
+
 def prepare(path: Path, step: Step = nothing) -> Path:
     """Prepares a locked data directory, and returns the path of its database.
 
     Completes an interrupted database swap and deletes temporary directories. Raises OSError,
-    RestoreUnfinished, and FormatUnknown for the directory of a version that kept its database in `path`
-    itself.
+    RestoreUnfinished, StoreDamaged, and FormatUnknown for the directory of a version that kept its database
+    in `path` itself.
     """
-    holds_database(path)
     if (path / "CURRENT").exists():
         raise FormatUnknown(
             f"{path} was written by an earlier version; move what is in it into {path / STORE}"
         )
+    for folder in misplaced_databases(path):
+        folder.rename(kept_path(path, datetime.now(UTC), folder.name))
+        sync_directory(path)
     if (path / NEXT).exists():
         _exchange(path, step)
+    if any((path / STORE).glob("*.sst")) and not (path / STORE / "CURRENT").exists():
+        # RocksDB would create a database, and delete the tables.
+        raise StoreDamaged(f"cannot open {path / STORE}: CURRENT is missing beside tables", file="CURRENT")
     for leftover in (FORMER, COMPLETING, CHECKPOINT, BACKUP):
         remove(path / leftover)
     return path / STORE
@@ -198,20 +235,21 @@ def set_aside(path: Path, prefix: str) -> Path:
     return aside
 
 
-def keep_copy(path: Path) -> Path:
-    """Copies a closed database that is behind its mark, once; returns the copy's path. Raises OSError.
+def kept_path(path: Path, at: datetime, label: str) -> Path:
+    """Where the data directory `path` keeps a database until an operator deletes it."""
+    return path / f"{KEPT}{at:{_TIME_FORMAT}}-{label}"
 
-    Opening the database deletes the tables that its MANIFEST has lost. The copy has hard links to them.
-    """
-    marked_at = datetime.fromtimestamp((path / SYNCED).stat().st_mtime, UTC)
-    kept, part = path / f"{KEPT}{marked_at:{_TIME_FORMAT}}-behind", path / CHECKPOINT
+
+def keep_copy(path: Path, kept: Path) -> None:
+    """Copies the closed database to `kept`, unless that exists. Raises OSError."""
+    part = path / CHECKPOINT
     if not kept.exists():
         remove(part)
-        copy_store(path / STORE, part)
+        # Without the tag, the next start deletes an unfinished copy.
+        shutil.copytree(path / STORE, part, copy_function=_link_or_copy, ignore=shutil.ignore_patterns(TAG))
         sync_tree(part)
         part.rename(kept)
         sync_directory(path)
-    return kept
 
 
 def copy_store(source: Path, destination: Path) -> None:
@@ -261,15 +299,16 @@ def _has_contents(path: Path) -> bool:
         return False  # lost+found, which is root's, or a directory that was just deleted.
 
 
-def complete(path: Path, step: Step = nothing) -> None:
-    """Syncs completing/ and renames it to next/, which the next start opens. Raises OSError.
+def complete(path: Path, step: Step = nothing, database: Path | None = None) -> None:
+    """Syncs `database`, or completing/, and renames it to next/, which the next start opens. Raises OSError.
 
     Its database must be closed, and adapted to this node.
     """
+    database = database or path / COMPLETING
     step("sync")
-    sync_tree(path / COMPLETING)
+    sync_tree(database)
     step("complete")
-    (path / COMPLETING).rename(path / NEXT)
+    database.rename(path / NEXT)
     sync_directory(path)
 
 

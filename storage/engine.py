@@ -135,9 +135,10 @@ def _file_size_bytes(path: Path) -> int:
 class Engine:
     """One RocksDB, opened. Every method raises `StorageFailed` when RocksDB reports an error."""
 
-    def __init__(self, path: Path, *, read_only: bool = False) -> None:
+    def __init__(self, path: Path, *, read_only: bool = False, with_log: bool = True) -> None:
         """Opens (and creates, unless `read_only`) the database in `path`.
 
+        A read-only database without `with_log` ignores the files of the Raft log: do not use `raft_rows`.
         Raises `StoreInUse` when another process holds it, `StorageFailed` when it cannot be opened.
         """
         self._path = path
@@ -155,9 +156,10 @@ class Engine:
         self._options.set_memtable_prefix_bloom_ratio(limits.WRITE_BUFFER_FILTER_SHARE)
         self._options.set_memtable_whole_key_filtering(True)
         self._options.set_max_bytes_for_level_base(limits.BASE_LEVEL_SIZE_BYTES)
-        families = {RAFT_FAMILY: _options(limits.RAFT_WRITE_BUFFER_SIZE_BYTES, cache)}
-        families[RAFT_FAMILY].set_level_zero_slowdown_writes_trigger(limits.RAFT_LEVEL_ZERO_FILES_MAX)
-        families[RAFT_FAMILY].set_level_zero_stop_writes_trigger(limits.RAFT_LEVEL_ZERO_FILES_MAX)
+        log_options = _options(limits.RAFT_WRITE_BUFFER_SIZE_BYTES, cache)
+        log_options.set_level_zero_slowdown_writes_trigger(limits.RAFT_LEVEL_ZERO_FILES_MAX)
+        log_options.set_level_zero_stop_writes_trigger(limits.RAFT_LEVEL_ZERO_FILES_MAX)
+        families = {RAFT_FAMILY: log_options} if with_log else {}
         access = AccessType.read_only() if read_only else AccessType.read_write()
         try:
             if not read_only:
@@ -175,8 +177,9 @@ class Engine:
             for file in (*path.glob("*.log"), *path.glob("MANIFEST-*")):
                 check_log_records(file)
             self._database = Rdict(str(path), self._options, column_families=families, access_type=access)
-            self._raft = self._database.get_column_family(RAFT_FAMILY)
-            self._raft_handle = self._database.get_column_family_handle(RAFT_FAMILY)
+            family = RAFT_FAMILY if with_log else "default"
+            self._raft = self._database.get_column_family(family)
+            self._raft_handle = self._database.get_column_family_handle(family)
         except StoreDamaged:
             raise
         except Exception as error:

@@ -29,6 +29,10 @@ class StoreRemoved(StorageFailed):
     """The database was deleted or moved while it was open."""
 
 
+class StoreMissing(StorageError):
+    """The node has had a database, lacks it now, and has no peer from which to copy one."""
+
+
 class FilesRemain(StorageError):
     """RocksDB has not removed files that it no longer needs; something else may use them."""
 

@@ -19,10 +19,6 @@ from storage.errors import StoreRemoved
 from storage.failures import failure
 from storage.system import sync_data
 
-_TAG = "LOCK.synced"
-"""An empty file in each database that has had a mark. Copies of the folder have it; backups and snapshots,
-which earlier releases put in place without resetting the mark, do not."""
-
 _BODY = struct.Struct(">qQQ16sQQQI")
 """The time of the database's file IDENTITY, and a `Position`. Its CRC-32 follows."""
 _CHECKSUM_SIZE_BYTES = 4
@@ -99,7 +95,7 @@ def read_mark(data_dir: Path) -> Position | None:
     created_ns, sequence, applied_index, *log = _BODY.unpack(body)
     marked, database = Position(sequence, applied_index, LogEnd(*log)), data_dir / directory.STORE
     # A copy from before the first mark has no tag, but most tools keep the times of its files.
-    is_same = (database / _TAG).exists() or 0 != created_ns == _created_ns(database)
+    is_same = (database / directory.TAG).exists() or 0 != created_ns == _created_ns(database)
     return marked if is_same and marked.log.incarnation != _NO_INCARNATION else None
 
 
@@ -134,8 +130,8 @@ class SyncMark:
             self.sync()
             directory.sync_directory(data_dir)
             # The tag comes last, so that it never makes the mark of a former database valid.
-            if not (self._database / _TAG).exists():
-                (self._database / _TAG).touch()
+            if not (self._database / directory.TAG).exists():
+                (self._database / directory.TAG).touch()
                 directory.sync_directory(self._database)
         except BaseException:
             self.close()

@@ -6,14 +6,17 @@ acknowledged. Entries that only the lost servers had are lost.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 
 from consensus import limits, membership
 from consensus.errors import InvariantBroken
+from consensus.log import rows
 from consensus.log.durable_log import DurableLog
-from consensus.log.record import Kind, kind_of, payload_of
+from consensus.log.record import Kind, encode, kind_of, payload_of
 from consensus.log.store import LogStore
 from consensus.membership import Member, Membership
+from consensus.membership_history import MembershipEntry
 
 
 def members_of(store: LogStore) -> Membership:
@@ -50,6 +53,37 @@ def payloads_after(store: LogStore, index: int) -> Iterator[tuple[int, bytes]]:
             index += 1
             if kind_of(record) is Kind.REGULAR:
                 yield index, payload_of(record)
+
+
+def begin_log(store: LogStore, applied_index: int, term: int, members: Membership) -> DurableLog:
+    """Write a log that begins at `applied_index` into an empty store. Only `make_only_voter` may use it."""
+    store.write(
+        [
+            (rows.entry_key(applied_index, term), encode(applied_index, term, Kind.NO_OP, b"")),
+            rows.bounds_row(applied_index, applied_index, term),
+            rows.membership_row(MembershipEntry(applied_index, members)),
+            rows.hard_state_row(term, None),
+        ],
+        [],
+    )
+    log = DurableLog(store)
+    log.identity.draw(os.urandom)
+    return log
+
+
+def copy_later_entries(damaged: LogStore, log: DurableLog) -> None:
+    """Stage the entries that continue `log`, in its term. Raises at the first entry that is unreadable."""
+    while True:
+        index = log.last_index + 1
+        key = rows.entry_key(index, log.last_term)
+        # A lookup can avoid a damaged file that a scan would read.
+        row = damaged.get(key)
+        found = (key, row) if row else next(damaged.scan(rows.entry_key(index), rows.ENTRIES_END), None)
+        if found is None:
+            return
+        key, row = found
+        rows.check_entry(key, row, index, None)
+        log.append_new(log.last_term, kind_of(row), payload_of(row))
 
 
 def make_only_voter(

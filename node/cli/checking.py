@@ -18,6 +18,7 @@ from node.cli.exits import EXIT_FAILED, EXIT_OK, EXIT_USAGE, fail
 from node.cli.repairing import NothingDamaged
 from stele.format.wording import plural
 from storage.check import fsck as storage_fsck
+from storage.check.findings import RAFT_LOG_PLACE
 from storage.errors import FormatUnknown, NotAStore, OwnedByOther, StoreInUse
 
 
@@ -44,6 +45,12 @@ def fsck(
             _show_report(each, report, as_json=json_output)
             if report.findings:
                 code = EXIT_FAILED
+            if {finding.where for finding in report.findings} == {RAFT_LOG_PLACE}:
+                sys.stderr.write(
+                    "only the Raft log is damaged. If a majority of the voters is intact, run `steled "
+                    "repair`. Otherwise `steled recover --rebuild-log` saves the journal "
+                    "(docs/runbooks/damage.md)\n"
+                )
     except (FormatUnknown, NotAStore, OwnedByOther, StoreInUse, OSError) as error:
         return fail(str(error), EXIT_USAGE)
     return code

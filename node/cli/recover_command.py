@@ -3,23 +3,27 @@
 from __future__ import annotations
 
 import sys
+from contextlib import nullcontext
 from functools import partial
+from pathlib import Path
 from typing import Annotated
 
 from cyclopts import App, Parameter
 
-from consensus.errors import ConsensusError
+from consensus.errors import ConsensusError, LogCorrupt
 from node.cli.checking import show_progress
 from node.cli.exits import EXIT_FAILED, EXIT_OK, EXIT_USAGE, fail
 from node.cli.repairing import fault_of_log
 from node.cli.settings import SOURCES, ConfigFile
 from node.config import Config
+from node.fatal import REBUILD_ADVICE
 from node.trust.keys.signing_keys import SigningKeyInvalid
+from node.upkeep.log_rebuild import rebuilt_store
 from node.upkeep.recovery import NotRecovered, recover
 from stele.hardware import HardwareKeyError
 from storage.check import fsck
 from storage.check.findings import SYNC_MARK_PLACE, Progress
-from storage.errors import NotAStore, OwnedByOther, RestoreUnfinished, StorageError, StoreInUse
+from storage.errors import NotAStore, OwnedByOther, RestoreUnfinished, StorageError, StoreDamaged, StoreInUse
 
 recover_app = App(name="recover", config=SOURCES)
 
@@ -33,6 +37,7 @@ def recover_cluster(
     reset_log_key: Annotated[bool, Parameter(negative="")] = False,
     discard_future_entries: Annotated[bool, Parameter(negative="")] = False,
     discard_unapplied_entries: Annotated[bool, Parameter(negative="")] = False,
+    rebuild_log: Annotated[bool, Parameter(negative="")] = False,
     unchecked_ledger: Annotated[tuple[str, ...], Parameter(negative="")] = (),
 ) -> int:
     """Make a new cluster of one stopped node, after a majority was lost permanently.
@@ -56,13 +61,17 @@ def recover_cluster(
     discard_future_entries
         If a compromised leader has dated an erasure ahead to end a retention early: discard that log entry,
         and all later ones. The journal records this. Copy the data directory first.
+    rebuild_log
+        If the Raft log is damaged: verify the journal, and continue it with a new log. Unapplied entries are
+        lost from the first unreadable one on. The former database is kept, so this needs room for a copy.
     unchecked_ledger
         A ledger that is not verified, so that its damage does not keep the others from being recovered. May
         be repeated.
     """
     try:
-        with show_progress() as show:
-            check = partial(_first_fault, settings, show, unchecked_ledger)
+        with show_progress() as show, rebuilt_store(settings) if rebuild_log else nullcontext() as rebuilt:
+            data_dir = settings.data_dir if rebuilt is None else rebuilt.data_dir
+            check = partial(_first_fault, data_dir, show, unchecked_ledger)
             done = recover(
                 settings,
                 reason,
@@ -70,6 +79,7 @@ def recover_cluster(
                 reset_log_key=reset_log_key,
                 discard_future=discard_future_entries,
                 discard_unapplied=discard_unapplied_entries,
+                rebuilt=rebuilt,
             )
     except (
         NotRecovered,
@@ -80,6 +90,9 @@ def recover_cluster(
         SigningKeyInvalid,
     ) as error:
         return fail(str(error), EXIT_USAGE)
+    except (StoreDamaged, LogCorrupt) as error:
+        advice = "Keep the data, and recover another node or a backup" if rebuild_log else REBUILD_ADVICE
+        return fail(f"{error}. {advice}", EXIT_FAILED)
     except (StorageError, ConsensusError, HardwareKeyError, OSError) as error:
         return fail(str(error), EXIT_FAILED)
     lost = f"without {', '.join(done.lost)}" if done.lost else "as before"
@@ -104,6 +117,8 @@ def recover_cluster(
             f"warning: {done.loss}. The new cluster continues without those writes; another node or a "
             "backup may have them\n"
         )
+    if rebuilt is not None:
+        sys.stderr.write(f"warning: {rebuilt.outcome}. The former database is in {rebuilt.kept}\n")
     if done.silent:
         sys.stderr.write(
             f"warning: something accepts connections for {', '.join(done.silent)}, but no node answers. If "
@@ -114,8 +129,8 @@ def recover_cluster(
     return EXIT_OK
 
 
-def _first_fault(settings: Config, show: Progress, unchecked: tuple[str, ...]) -> str | None:
-    report = fsck.check(settings.data_dir, show, fault_of_log, unchecked)
+def _first_fault(data_dir: Path, show: Progress, unchecked: tuple[str, ...]) -> str | None:
+    report = fsck.check(data_dir, show, fault_of_log, unchecked)
     findings = [each for each in report.findings if each.where != SYNC_MARK_PLACE]
     if not findings:
         return None

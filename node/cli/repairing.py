@@ -39,9 +39,6 @@ def repair(data_dir: Path, *, force: bool, progress: Callable[[str, int, int], N
     findings = fsck.check(data_dir, progress, fault_of_log).findings
     if not findings and not force:
         raise NothingDamaged(f"{data_dir}: nothing is damaged; --force sets the database aside anyway")
-    lock = directory.DirectoryLock(data_dir)
-    try:
+    with directory.DirectoryLock(data_dir):
         aside = directory.set_aside(data_dir, directory.ASIDE if findings else directory.KEPT)
-    finally:
-        lock.release()
     return aside, f"damaged: {findings[0].where}: {findings[0].what}" if findings else "no damage was found"

@@ -21,6 +21,7 @@ from node import limits
 from node.api.edge.answers import Response
 from node.app import Node, run
 from node.config import Config
+from node.fatal import REBUILD_ADVICE
 from node.local.preparing import COSIGNER_KEY, HERE, LOG_KEY, finish, prepare
 from node.trust.keys.signing_keys import SigningKeyInvalid
 from stele.local.folder import KEYS, LOG, POLL_S, START_TIMEOUT_S, USERS, Identity, locked, socket_path
@@ -169,7 +170,8 @@ def serve(folder: int, new_ledger: str, convert: bool, on_ready: Callable[[], No
         ) from error
     except (StoreDamaged, InvariantBroken, LogCorrupt) as error:
         raise FolderUnusable(
-            f"{error}; keep this folder, and restore a backup into a new one (docs/develop/local.md)"
+            f"{error}; keep this folder, and restore a backup into a new one (docs/develop/local.md). "
+            f"{REBUILD_ADVICE} instead (docs/runbooks/damage.md)"
         ) from error
 
 

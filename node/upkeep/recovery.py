@@ -5,6 +5,8 @@ from __future__ import annotations
 import hmac
 import time
 from collections.abc import Callable, Iterator, Mapping
+from datetime import UTC, datetime
+from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
@@ -15,6 +17,7 @@ from consensus.membership import Member, Membership
 from consensus.raft.recovery import make_only_voter, members_of, payloads_after, possible_memberships
 from consensus.wire.probe import Presence
 from node.config import Config, ConfigInvalid, Peer
+from node.fatal import REBUILD_ADVICE
 from node.ledger.own_ledgers import SYSTEM_LEDGER
 from node.stamps import Stamps
 from node.trust.hardware import log_secret
@@ -24,7 +27,7 @@ from node.upkeep.expiry_pause import PAUSES_TABLE, WHOLE_CLUSTER, pausing
 from node.upkeep.membership import probe_members, with_addresses
 from node.upkeep.restored import note_unstarted, rejoin_if_restored
 from node.upkeep.retention_expiry import check_time
-from node.upkeep.store_watch import warn_if_store_is_gone
+from node.upkeep.store_watch import check_store_not_lost
 from stele.backup.mark import RESTORE_MARK
 from stele.format.canonical import canonicalize
 from stele.format.names import OWN_LEDGERS
@@ -74,6 +77,14 @@ class Recovery(NamedTuple):
     counters: tuple[str, ...] = ()
 
 
+class Rebuilt(NamedTuple):
+    """A temporary data directory with a new Raft log (log_rebuild.py), and where the former files stay."""
+
+    data_dir: Path
+    outcome: str
+    kept: Path
+
+
 class _FutureEntry(NamedTuple):
     number: int
     at_us: int
@@ -87,14 +98,16 @@ def recover(
     reset_log_key: bool = False,
     discard_future: bool = False,
     discard_unapplied: bool = False,
+    rebuilt: Rebuilt | None = None,
 ) -> Recovery:
     """Make this node the only member of a new cluster that has its data.
 
     `check` verifies a copy before it is used, and returns the first damage found. `reset_log_key`: if
     log_key_file lacks the log's key, continue with the new key there. `discard_future`: end the log before
     the first unapplied entry that is dated ahead of this clock. `discard_unapplied`: end it before the
-    first unapplied entry, which may stop every node. Raises NotRecovered, StorageError, ConsensusError,
-    SigningKeyInvalid, HardwareKeyError and OSError.
+    first unapplied entry, which may stop every node. `rebuilt` is verified and recovered in place of the
+    node's database. Raises NotRecovered, StorageError, ConsensusError, SigningKeyInvalid, HardwareKeyError
+    and OSError.
     """
     if not reason.strip():
         raise NotRecovered("reason: say why the recovery is necessary; the journal records it")
@@ -103,13 +116,11 @@ def recover(
         raise NotRecovered(
             f"peers: name this node, {config.node_id}, with the addresses where others reach it"
         )
-    if not directory.holds_database(config.data_dir):
-        raise NotAStore(
-            f"data_dir: {config.data_dir} has no database: restore a backup first (stele backup restore)"
-        )
-    note_unstarted(config.data_dir)
-    loss = _keep_if_behind(config)
-    store = Store.open(config.data_dir, ignore_mark=True)
+    data_dir = config.data_dir if rebuilt is None else rebuilt.data_dir
+    check_has_database(data_dir)
+    note_unstarted(data_dir)
+    loss = _keep_if_behind(data_dir)
+    store = Store.open(data_dir, ignore_mark=True)
     try:
         members = _members_of(config, store)
         others = _other_members(config, store)
@@ -129,9 +140,9 @@ def recover(
             )
         # Recovered, and not started since.
         is_recovered = members.ids == {config.node_id} and store.checkpoints.cosigner_keys() is None
-        if is_recovered and log_key is None and discard_from is None and loss is None:
+        if is_recovered and log_key is None and discard_from is None and loss is None and rebuilt is None:
             return Recovery(True, ())
-        is_copy = not _holds_own_key(config, store)
+        is_copy = not holds_own_key(config, store)
         silent: tuple[str, ...] = ()
         if not is_recovered and is_copy:
             _check_new(config, members)
@@ -141,10 +152,10 @@ def recover(
             _check_key(config, store)
     finally:
         store.close()
-    fault = check() if is_copy else None
+    fault = check() if is_copy or rebuilt is not None else None
     if fault is not None:
         raise NotRecovered(f"the data is damaged: {fault}")
-    store = Store.open(config.data_dir, ignore_mark=True)
+    store = Store.open(data_dir, ignore_mark=True)
     try:
         if is_copy:
             store.checkpoints.forget_cosigner_keys()
@@ -156,6 +167,8 @@ def recover(
             reason += f" (log entries were discarded, the first one dated {format_time(future.at_us)})"
         if loss is not None:
             reason += " (the database had lost synced writes)"
+        if rebuilt is not None:
+            reason += f" ({rebuilt.outcome})"
         unapplied_us = None
         if not discard_unapplied:
             unapplied = payloads_after(store.raft_rows, store.machine.applied_index)
@@ -166,9 +179,10 @@ def recover(
         counters = tuple(_counted_columns(store))
         note = _note(own, lost, reason, log_key, unapplied_us, ledgers)
         make_only_voter(store.raft_rows, member, note, discard_from=discard_from)
-        store.raft_rows.keep_mark(config.data_dir)
-        (config.data_dir / directory.STORE / RESTORE_MARK).unlink(missing_ok=True)
-        directory.sync_directory(config.data_dir / directory.STORE)
+        if rebuilt is None:
+            store.raft_rows.keep_mark(data_dir)
+        (data_dir / directory.STORE / RESTORE_MARK).unlink(missing_ok=True)
+        directory.sync_directory(data_dir / directory.STORE)
     finally:
         store.close()
     shared = {each.name: each.size - 1 for each in ledgers}
@@ -185,15 +199,29 @@ def _counted_columns(store: Store) -> Iterator[str]:
                 yield from (f"{ledger}/{name}.{each.name}" for each in declared.fields if identity_of(each))
 
 
-def _keep_if_behind(config: Config) -> str | None:
-    """Copy a database that is behind its mark, and describe the loss."""
-    lock = directory.DirectoryLock(config.data_dir)
-    try:
-        directory.prepare(config.data_dir)
-        loss = lost_writes(config.data_dir)
-        return loss and f"{loss}. Its former files are in {directory.keep_copy(config.data_dir)}"
-    finally:
-        lock.release()
+def check_has_database(data_dir: Path) -> None:
+    """Raises NotAStore and RestoreUnfinished."""
+    if not directory.holds_database(data_dir):
+        raise NotAStore(
+            f"data_dir: {data_dir} has no database: restore a backup first (stele backup restore). If the "
+            "database was moved, move it back instead"
+        )
+
+
+def _keep_if_behind(data_dir: Path) -> str | None:
+    """Copy a database that is behind its mark, once, and describe the loss.
+
+    Opening the database deletes the tables that its MANIFEST has lost. The copy has hard links to them.
+    """
+    with directory.DirectoryLock(data_dir):
+        directory.prepare(data_dir)
+        loss = lost_writes(data_dir)
+        if loss is None:
+            return None
+        marked_at = datetime.fromtimestamp((data_dir / directory.SYNCED).stat().st_mtime, UTC)
+        kept = directory.kept_path(data_dir, marked_at, "behind")
+        directory.keep_copy(data_dir, kept)
+    return f"{loss}. Its former files are in {kept}"
 
 
 def recovery_times(store: Store) -> list[int]:
@@ -223,7 +251,7 @@ def open_store(config: Config, progress: Progress) -> Store:
 
     Raises ConfigInvalid, StorageError and OSError.
     """
-    warn_if_store_is_gone(config.data_dir)
+    check_store_not_lost(config)
     rejoin_if_restored(config, progress)
     if not config.is_restored:
         return Store.open(config.data_dir, progress=progress)
@@ -266,7 +294,8 @@ def _other_members(config: Config, store: Store) -> list[Member]:
         memberships = possible_memberships(store.raft_rows, store.machine.applied_index)
     except LogCorrupt as error:
         raise NotRecovered(
-            f"the data is damaged: Raft log: {error}. Recover another node, or use another backup"
+            f"the data is damaged: Raft log: {error}. Recover another node, or use another backup. "
+            f"{REBUILD_ADVICE}"
         ) from error
     by_id = {each.id: each for one in memberships for each in with_addresses(one, config.peers).members}
     return [each for each in by_id.values() if each.id != config.node_id]
@@ -290,7 +319,7 @@ def _check_cluster(config: Config, store: Store) -> None:
         raise NotRecovered(f"cluster: the data is of cluster {cluster}, not {config.cluster}: set that name")
 
 
-def _holds_own_key(config: Config, store: Store) -> bool:
+def holds_own_key(config: Config, store: Store) -> bool:
     """Whether the data belongs to this node: its cosigner key is the recorded one."""
     return _holds_key_of(f"{config.cluster}/{config.node_id}", config, store)
 

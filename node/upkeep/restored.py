@@ -67,11 +67,8 @@ def rejoin_if_restored(config: Config, progress: Progress) -> None:
             f"`steled repair {data_dir} --force`: this node then copies their data. If a majority is lost, "
             "run `steled recover` on one node (docs/runbooks/recovery.md)"
         )
-    lock = directory.DirectoryLock(data_dir)
-    try:
+    with directory.DirectoryLock(data_dir):
         aside = directory.set_aside(data_dir, directory.KEPT)
-    finally:
-        lock.release()
     _log.warning("the restored backup is set aside; copying the running cluster's data", backup=str(aside))
 
 

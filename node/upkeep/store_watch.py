@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from pathlib import Path
 
 import structlog
 
 from node.background import on_thread
+from node.config import Config
 from storage import directory
+from storage.errors import StoreMissing
 from storage.store import Store
 
 STORE_WATCH_INTERVAL_S = 1.0
@@ -26,11 +27,17 @@ async def watch_store(store: Store) -> None:
         await on_thread(mark.sync)
 
 
-def warn_if_store_is_gone(data_dir: Path) -> None:
-    """Warn before a start without the database that the mark belongs to. It may be a deliberate reset."""
-    if (data_dir / directory.SYNCED).exists() and not directory.holds_database(data_dir):
-        _log.warning(
-            "this node had a database, and starts without it; a cluster of one begins empty. "
-            "If the database was moved, stop the node and put it back",
-            missing=str(data_dir / directory.STORE),
-        )
+def check_store_not_lost(config: Config) -> None:
+    """Raise StoreMissing if a node without peers lacks the database that it had. Changes nothing."""
+    data_dir, database = config.data_dir, config.data_dir / directory.STORE
+    if directory.holds_database(data_dir):
+        return
+    misplaced = directory.misplaced_databases(data_dir)
+    if not misplaced and not (data_dir / directory.SYNCED).exists():
+        return
+    if config.other_peers:
+        _log.warning("this node had a database, and starts without it", missing=str(database))
+        return
+    found = ", ".join(map(str, misplaced + directory.unused_databases(data_dir)))
+    hint = f" (other databases: {found})" if found else ""
+    raise StoreMissing(f"this node had a database, but {database} is missing or empty{hint}")

@@ -19,6 +19,9 @@ def no_progress(_what: str, _done: int, _total: int) -> None:
 STORE_FORMAT_PLACE = "store format"
 """The `where` of a store that this version cannot read."""
 
+RAFT_LOG_PLACE = "Raft log"
+"""The `where` of damage in the Raft log, which leaves the journal intact."""
+
 SYNC_MARK_PLACE = "sync mark"
 """The `where` of a store that has lost synced writes."""
 

@@ -19,6 +19,7 @@ import msgspec
 
 from storage import directory, keys, rows
 from storage.check.findings import (
+    RAFT_LOG_PLACE,
     STORE_FORMAT_PLACE,
     SYNC_MARK_PLACE,
     Finding,
@@ -33,7 +34,7 @@ from storage.check.fsck_revisions import check_revisions
 from storage.check.fsck_sorted import SortedRevisions
 from storage.check.fsck_state import ReplayedState
 from storage.engine import Engine, RaftRows, linked
-from storage.errors import FormatUnknown, NotAStore, StorageFailed, StoreInUse
+from storage.errors import FormatUnknown, NotAStore, StorageFailed, StoreDamaged, StoreInUse
 from storage.format_upgrade import PREVIOUS_FORMATS, why_unreadable
 from storage.sync_mark import read_mark
 
@@ -91,13 +92,13 @@ def check(
     database = _database_in(path)
     with _locked(database), linked(database) as links:
         try:
-            engine = Engine(links, read_only=True)
+            engine = Engine(links, read_only=True, with_log=False)
         except StorageFailed as error:
             report.add("store", str(error).replace(str(links), str(database)))
             return report
         try:
-            marked = read_mark(path)
-            if marked is not None and (loss := engine.raft_rows.position().loss_since(marked)):
+            loss, fault = _check_log(path, links, engine, check_log)
+            if loss is not None:
                 report.add(SYNC_MARK_PLACE, loss)
             elif engine.get(keys.FORMAT) in PREVIOUS_FORMATS:
                 raise FormatUnknown(
@@ -108,15 +109,27 @@ def check(
                 report.add(STORE_FORMAT_PLACE, reason)
                 return report
             check_store(engine, report, progress or no_progress, unchecked)
-            applied_index = int.from_bytes(engine.get(keys.APPLIED_INDEX) or b"", "big")
-            fault = None if check_log is None else check_log(engine.raft_rows, applied_index)
             if fault is not None:
-                report.add("Raft log", fault)
+                report.add(RAFT_LOG_PLACE, fault.replace(str(links), str(database)))
         except StorageFailed as error:
             report.add("store", str(error).replace(str(links), str(database)))
         finally:
             engine.close()
     return report
+
+
+def _check_log(
+    path: Path, links: Path, state: Engine, check_log: CheckLog | None
+) -> tuple[str | None, str | None]:
+    """What the database lacks of its mark, and what is wrong with its Raft log. Raises StorageFailed."""
+    applied_index = int.from_bytes(state.get(keys.APPLIED_INDEX) or b"", "big")
+    marked = read_mark(path)
+    try:
+        with closing(Engine(links, read_only=True)) as engine:
+            loss = None if marked is None else engine.raft_rows.position().loss_since(marked)
+            return loss, None if check_log is None else check_log(engine.raft_rows, applied_index)
+    except StoreDamaged as error:
+        return None, str(error)
 
 
 @contextmanager

@@ -112,6 +112,49 @@ def test_a_copy_from_before_the_first_mark_is_refused(data, tmp_path):
     check_refused(with_store(data, older))
 
 
+@pytest.mark.parametrize("part", ["store", "."])
+@pytest.mark.parametrize("is_flushed", [False, True])
+def test_older_files_over_newer_ones_are_refused_and_can_be_undone(store, data, part, is_flushed):
+    if is_flushed:
+        store.engine.flush()
+    older = killed(data, "older")
+    for _ in range(2):
+        append(store, 5)
+        store.engine.flush()
+    append(store)
+    copy = killed(data)
+    current = (copy / "store/CURRENT").read_text()
+    shutil.copytree(older / part, copy / part, dirs_exist_ok=True)
+    check_refused(copy)
+    with pytest.raises(StoreDamaged, match=f"with {current.strip()}"):
+        Store.open(copy, ignore_mark=True)
+    (copy / "store/CURRENT").write_text(current)
+    with closing(Store.open(copy)) as opened:
+        assert DurableLog(opened.raft_rows).last_index == 16
+
+
+def test_a_crash_may_leave_a_manifest_that_is_not_current_yet(store, data):
+    store.engine.flush()
+    store.raft_rows.write([(b"z", bytes(100_000))])
+    append(store, 5)
+    before_flush = killed(data, "before")
+    store.engine.flush()
+    append(store)
+    copy = killed(data)
+    shutil.copytree(before_flush / "store", copy / "store", dirs_exist_ok=True)
+    with closing(Store.open(copy)) as opened:
+        assert DurableLog(opened.raft_rows).last_index == 11
+
+
+def test_tables_alone_are_not_replaced_by_a_new_database(store, data):
+    store.engine.flush()
+    copy = killed(data)
+    for file in set(copy.glob("store/*")) - set(copy.glob("store/*.sst")):
+        file.unlink()
+    with pytest.raises(StoreDamaged, match="CURRENT is missing"):
+        Store.open(copy)
+
+
 def test_a_power_cut_may_take_unsynced_writes(store, data):
     file = max(data.glob("store/*.log"))
     synced_size_bytes = file.stat().st_size

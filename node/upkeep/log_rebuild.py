@@ -1,0 +1,96 @@
+"""`steled recover --rebuild-log`: a new database with the journal of one whose Raft log is damaged.
+
+The recovery works on the new database, which then replaces the damaged one as a snapshot does. So neither a
+refusal nor an interruption leaves a node that votes in its former cluster with a log that has forgotten.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from datetime import UTC, datetime
+from pathlib import Path
+
+from consensus.errors import LogCorrupt
+from consensus.membership import Member, Membership
+from consensus.raft.recovery import begin_log, copy_later_entries
+from node.config import Config
+from node.trust.keys.key_journal import RecordedKeys
+from node.upkeep.recovery import NotRecovered, Rebuilt, check_has_database, holds_own_key
+from storage import directory, keys
+from storage.engine import Batch, Engine
+from storage.errors import StoreDamaged
+from storage.store import Store
+from storage.sync_mark import read_mark
+
+_BATCH_SIZE_BYTES = 4 << 20
+
+
+@contextmanager
+def rebuilt_store(config: Config) -> Iterator[Rebuilt]:
+    """Yield a database with a new log, and make it the node's database unless the caller raises.
+
+    Raises NotRecovered, StorageError and OSError.
+    """
+    data_dir, work = config.data_dir, config.data_dir / directory.COMPLETING
+    check_has_database(data_dir)
+    with directory.DirectoryLock(data_dir):
+        database = directory.prepare(data_dir)
+        directory.check_room(data_dir, sum(each.stat().st_size for each in database.glob("*.sst")))
+        kept = directory.kept_path(data_dir, datetime.now(UTC), "log")
+        try:
+            _copy_state(database, work / directory.STORE)
+            with closing(Store.open(work, ignore_mark=True)) as store:
+                outcome = _write_log(config, store)
+            yield Rebuilt(work, outcome, kept)
+            directory.keep_copy(data_dir, kept)
+            directory.complete(data_dir, database=work / directory.STORE)
+        finally:
+            directory.remove(work)
+    Store.open(data_dir).close()
+
+
+def _copy_state(source: Path, destination: Path) -> None:
+    """Copy all rows but those of the Raft log. Deleting a damaged row would make a compaction read it."""
+    with closing(Engine(source, read_only=True, with_log=False)) as old, closing(Engine(destination)) as new:
+        batch = Batch()
+        for key, row in old.scan(*keys.EVERYTHING):
+            batch.put(key, row)
+            if batch.raw.size_in_bytes() >= _BATCH_SIZE_BYTES:
+                new.write(batch)
+                batch = Batch()
+        new.write(batch, sync=True)
+
+
+def _write_log(config: Config, store: Store) -> str:
+    """Begin a log after the applied entry, with the later entries that are readable. Describes any loss."""
+    marked, database = read_mark(config.data_dir), config.data_dir / directory.STORE
+    term = 1 if marked is None else marked.log.last_term
+    log = begin_log(store.raft_rows, store.machine.applied_index, term, _recorded_members(config, store))
+    with suppress(StoreDamaged, LogCorrupt), closing(Engine(database, read_only=True)) as old:
+        copy_later_entries(old.raft_rows, log)
+    log.sync()
+    rebuilt = f"the Raft log was rebuilt up to entry {log.last_index}"
+    if marked is None:
+        return f"{rebuilt}; it is unknown whether later entries are lost"
+    if marked.log.last_index > log.last_index:
+        return f"{rebuilt}; later entries up to {marked.log.last_index} are lost, and may have had writes"
+    return f"{rebuilt}; no later entry is known"
+
+
+def _recorded_members(config: Config, store: Store) -> Membership:
+    """The members by their keys in the journal, without addresses. Raises NotRecovered."""
+    history = RecordedKeys(store).history()
+    ids = set(history.replicas)
+    if not ids:
+        raise NotRecovered("the database has no journal of a cluster. Recover another node, or use a backup")
+    if holds_own_key(config, store):
+        named = {peer.id for peer in config.peers}
+        if unnamed := sorted(ids - named):
+            raise NotRecovered(
+                f"peers: add {', '.join(unnamed)}. The recovery checks that all other members have stopped, "
+                "and cannot take their addresses from the damaged log"
+            )
+        ids |= named  # A standby has no key in the journal.
+    retired = {node_id for node_id, _ in history.retired} - ids
+    return Membership(tuple(Member(each, "", "", 0) for each in sorted(ids)), tuple(sorted(retired)))

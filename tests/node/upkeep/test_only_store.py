@@ -1,0 +1,174 @@
+"""A node neither deletes nor replaces the only store, and a damaged Raft log does not lock a journal away."""
+
+import shutil
+from contextlib import closing
+from dataclasses import replace
+
+import pytest
+
+from consensus.log.durable_log import DurableLog
+from consensus.log.record import Kind
+from consensus.wire.probe import Presence
+from node.cli.main import main
+from node.config import Peer
+from node.fatal import FATAL_EXIT_CODE, ending_of
+from node.stamps import Stamps
+from node.upkeep.recovery import open_store
+from storage import directory, keys
+from storage.commands import CreateLedger, encode_group
+from storage.engine import Batch
+from storage.errors import StoreMissing
+from storage.format_upgrade import silent
+from storage.store import Store
+from tests.node.served import ServedNode
+from tests.storage.test_sync_mark import contents
+
+pytestmark = pytest.mark.system
+
+PEERS = [f"n{n},z{n},127.0.0.1:{n + 1},http://127.0.0.1:1{n}" for n in range(3)]
+
+
+@pytest.fixture(scope="module")
+def original(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("original")
+    with ServedNode(folder) as node:
+        node.ledger("cars")
+    return folder
+
+
+@pytest.fixture
+def node(original, tmp_path):
+    """A stopped node that has a ledger."""
+    return ServedNode(shutil.copytree(original, tmp_path / "node"))
+
+
+@pytest.fixture
+def data(node):
+    return node.config.data_dir
+
+
+def has_ledger(config):
+    with closing(open_store(config, silent)) as store:
+        return store.ledger("cars") is not None
+
+
+@pytest.mark.parametrize("name", [*directory.COPIES, "../elsewhere"])
+@pytest.mark.parametrize("is_emptied", [False, True])
+def test_a_lone_node_refuses_to_start_until_its_store_is_back(node, data, name, is_emptied):
+    moved = (data / "store").rename(data / name)
+    if is_emptied:
+        (data / "store").mkdir()
+    before = contents(data)
+    with pytest.raises(StoreMissing) as refusal:
+        has_ledger(node.config)
+    assert ending_of(refusal.value, data).exit_code == FATAL_EXIT_CODE
+    assert contents(data) == before
+    moved.rename(data / "store")
+    assert has_ledger(node.config)
+
+
+@pytest.mark.parametrize("name", directory.COPIES)
+@pytest.mark.parametrize("slip", [shutil.move, shutil.copytree])
+def test_a_member_keeps_a_database_that_has_a_temporary_name(node, data, name, slip):
+    member = replace(node.config, peers=tuple(map(Peer.parse, PEERS)), log_key_file=node.config.log_key_path)
+    before = sorted(contents(data / "store").values())
+    slip(data / "store", data / name)
+    for _ in range(2):
+        assert has_ledger(member) == (slip is shutil.copytree)
+    (kept,) = data.glob("kept-*")
+    assert sorted(contents(kept).values()) == before
+
+
+def log_tables(data):
+    return sorted(each for each in data.glob("store/*.sst") if b"raft" in each.read_bytes()[-2000:])
+
+
+def flip(file, offset=10):
+    content = bytearray(file.read_bytes())
+    content[offset] ^= 1
+    file.write_bytes(content)
+
+
+def steled(arguments):
+    with pytest.raises(SystemExit) as exited:
+        main(arguments)
+    return exited.value.code
+
+
+def recover(node, *flags):
+    config = node.config
+    settings = ["--insecure", f"--data-dir={config.data_dir}", f"--log-key-file={config.log_key_path}"]
+    return steled(
+        ["recover", "--reason=decay", "--node-id=n0", f"--cluster={config.cluster}", *settings, *flags]
+    )
+
+
+@pytest.mark.parametrize("offset", [10, -1])
+def test_a_journal_outlives_its_raft_log(node, data, capsys, offset):
+    (table,) = log_tables(data)
+    flip(table, offset)
+    damaged = table.read_bytes()
+    assert steled(["fsck", str(data)]) == 1
+    said = capsys.readouterr()
+    assert "cars: the last block is 1" in said.out
+    assert "--rebuild-log" in said.err
+    assert recover(node) == 1
+    assert "--rebuild-log" in capsys.readouterr().err
+
+    assert recover(node, "--rebuild-log") == 0
+    assert "no later entry is known" in capsys.readouterr().err
+    (kept,) = directory.unused_databases(data)
+    assert (kept / table.name).read_bytes() == damaged
+    with node:
+        node.ledger("trucks")
+        assert node.size("cars") == 2
+    assert steled(["fsck", str(data)]) == 0
+
+
+@pytest.mark.parametrize("is_readable", [True, False])
+def test_an_unapplied_entry_is_kept_or_reported(node, data, capsys, is_readable):
+    stamps = Stamps()
+    at = stamps.now_us()
+    create = CreateLedger("late", stamps.ledger_id(), stamps.transaction_id(at), at, "root", False)
+    with closing(Store.open(data)) as store:
+        log = DurableLog(store.raft_rows)
+        log.append_new(log.current_term, Kind.REGULAR, encode_group([create], at))
+        log.sync()
+    flip(log_tables(data)[0 if is_readable else -1])
+    assert recover(node, "--rebuild-log") == 0
+    assert ("are lost" in capsys.readouterr().err) != is_readable
+    with node:
+        assert node.ask("GET", "/v1/ledgers/late").status == (200 if is_readable else 404)
+
+
+def test_a_damaged_journal_gets_no_new_log(node, data, capsys):
+    with closing(Store.open(data)) as store:
+        batch = Batch()
+        batch.delete(keys.block(store.ledger("cars").number, 0))
+        store.engine.write(batch)
+    before = contents(data)
+    assert recover(node, "--rebuild-log") != 0
+    assert "block 0" in capsys.readouterr().err
+    assert contents(data) == before
+
+
+def test_a_member_gets_no_new_log_while_another_runs(node, data, capsys, monkeypatch):
+    flip(*log_tables(data))
+    monkeypatch.setattr("node.upkeep.membership.probe", lambda member, **_: Presence.RUNS)
+    before = contents(data)
+    assert recover(node, "--rebuild-log", *(f"--peer={each}" for each in PEERS)) == 2
+    assert "n1, n2 still runs" in capsys.readouterr().err
+    assert contents(data) == before
+
+
+@pytest.mark.parametrize("step", ["sync_tree", "complete", "_exchange"])
+def test_an_interrupted_rebuild_can_be_repeated(node, data, monkeypatch, step):
+    def fail(*_, **__):
+        raise OSError("interrupted")
+
+    flip(*log_tables(data))
+    with monkeypatch.context() as patch:
+        patch.setattr(directory, step, fail)
+        assert recover(node, "--rebuild-log") == 1
+    assert recover(node, "--rebuild-log") == 0
+    assert has_ledger(node.config)
