@@ -156,13 +156,15 @@ class SnapshotResponse(Struct, frozen=True, tag=19, array_like=True, forbid_unkn
 class Installing(Struct, frozen=True, tag=20, array_like=True, forbid_unknown_fields=True, gc=False):
     """The sender has stopped to install the snapshot of entry `index`, and will need the later entries.
 
-    It has `done` of `total` items of its current `step`. The message acknowledges nothing (F1).
+    It has `done` of `total` items of its current `step`. `pulses` rises while it works, also in a step that
+    counts no items. The message acknowledges nothing (F1).
     """
 
     index: Count
     step: Count = 1
     done: Count = 0
     total: Count = 0
+    pulses: Count = 0
 
 
 class Notice(Struct, frozen=True, tag=30, array_like=True, forbid_unknown_fields=True, gc=False):

@@ -104,14 +104,14 @@ class Installation:
     """
 
     def __init__(self, snapshot: Snapshot) -> None:
-        self._index = snapshot.index
         self._part = ""
-        self._progress = SnapshotProgress(1, 0, 0)
+        self._report = Installing(snapshot.index)
         self._logged_s = time.monotonic()
 
     def advanced(self, part: str, done: int, total: int) -> None:
         """Called on the thread that installs."""
-        self._progress = SnapshotProgress(self._progress.step + (part != self._part), done, total)
+        last = self._report
+        self._report = Installing(last.index, last.step + (part != self._part), done, total, last.pulses + 1)
         self._part = part
         if time.monotonic() - self._logged_s >= _PROGRESS_INTERVAL_S:
             self._logged_s = time.monotonic()
@@ -120,7 +120,7 @@ class Installation:
     async def report(self, replica: Replica) -> None:
         """Ask the leader to keep its log for this node, as a background task."""
         while True:
-            replica.report_installing(Installing(self._index, *self._progress))
+            replica.report_installing(self._report)
             await asyncio.sleep(_REPORT_INTERVAL_S)
 
 

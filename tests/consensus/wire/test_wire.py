@@ -310,7 +310,7 @@ def test_every_new_field_of_a_message_has_a_version() -> None:
         "SnapshotResponse": 4,
         "RequestVote": 4,
         "Append": 9,
-        "Installing": 4,
+        "Installing": 5,
         "PreVote": 3,
         "TimeoutNow": 1,
         "InstallSnapshot": 5,
