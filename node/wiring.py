@@ -213,6 +213,7 @@ class Services:
             self.stamps,
             leads=lambda: replica.is_leader,
             interval_s=config.seal_interval_s,
+            pacing=committer.pacing,
         )
         self.indexing = Indexing(store, replica, committer, committer.pacing)
         self.sessions = Sessions(replica)

@@ -187,8 +187,9 @@ START_DISK_FREE_SIZE_BYTES_MIN = 32 << 20
 SEAL_KEYS = 4_096
 """Revised keys at which the leader proposes a seal, whatever its interval."""
 
-SEAL_SLICE_KEYS = 256
-"""Revised keys at which they are staged for the next seal, ahead of it."""
+SEAL_SLICE_KEYS = 96
+"""Revised keys at which they are staged for the next seal, ahead of it. It is below the smaller chunks of a
+bulk load, so that this work does not pile up."""
 
 SEAL_STAGED_ROWS_MAX = 4 * SEAL_KEYS
 """Staged rows beyond which nothing more is staged, because no seal seems to come."""

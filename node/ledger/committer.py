@@ -269,7 +269,9 @@ class Committer:
     def _submit(self, command: Command, queue: deque[_Pending]) -> asyncio.Future[Outcome]:
         self._check_open()
         self._admit(command)
-        if queue is not self._streamed:
+        if queue is self._streamed:
+            self.pacing.note_streamed()
+        else:
             self.pacing.note_single(command)
         if self.pacing.refuses_writes:
             raise Overloaded("the leader's disk lags behind with its compactions; nothing was written")

@@ -60,7 +60,7 @@ class Pacing:
     def __init__(self, backlog: Callable[[], Backlog] = lambda: Backlog.NONE) -> None:
         self._backlog = backlog
         self._clock = asyncio.get_running_loop().time
-        self._yielding_until_s = -math.inf
+        self._yielding_until_s = self._streaming_until_s = -math.inf
         self._paused_until_s = 0.0
         self._turn = asyncio.Lock()
 
@@ -68,6 +68,10 @@ class Pacing:
         """Record a command that is not part of a stream."""
         if isinstance(command, Transact) and command.ledger not in OWN_LEDGERS:
             self._yielding_until_s = self._clock() + RECENT_S
+
+    def note_streamed(self) -> None:
+        """Record a command of a stream."""
+        self._streaming_until_s = self._clock() + RECENT_S
 
     @property
     def is_yielding(self) -> bool:
@@ -81,6 +85,10 @@ class Pacing:
     def portion(self, full: int) -> int:
         """The size of the next step, given its size at full speed."""
         return max(1, full // YIELDING_DIVISOR) if self.is_yielding else full
+
+    def seal_keys(self, full: int) -> int:
+        """The changed keys at which to seal. Writes also wait for the seals of a load."""
+        return self.portion(full) if self._clock() < self._streaming_until_s else full
 
     async def wait_for_stores(self) -> None:
         """Wait while compactions lag."""

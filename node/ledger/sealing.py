@@ -14,6 +14,7 @@ import structlog
 from consensus.errors import ConsensusError
 from node.ledger.applied import AnnouncingMachine
 from node.ledger.committer import CommitError, Submitter
+from node.ledger.pacing import Pacing
 from node.stamps import Stamps
 from storage.apply.index_roots import BY_CLUSTER
 from storage.commands import Seal
@@ -52,7 +53,9 @@ class Sealing:
         *,
         leads: Callable[[], bool],
         interval_s: float,
+        pacing: Pacing | None = None,
     ) -> None:
+        self._pacing = pacing or Pacing()
         self._store = store
         self._machine = machine
         self._submitter = submitter
@@ -152,7 +155,7 @@ class Sealing:
             wanted = None
         if not state.needs_seal or state.phase == "copying":
             return
-        if wanted is not None or state.unsealed_keys >= SEAL_KEYS:
+        if wanted is not None or state.unsealed_keys >= self._pacing.seal_keys(SEAL_KEYS):
             self._propose(name)
         elif name not in self._timers and name not in self._under_way:
             self._plan(name)

@@ -78,6 +78,7 @@ def chunk(name, documents):
 
 async def test_a_load_has_one_small_entry_in_flight_while_clients_write():
     proposer, committer = await after_a_payment()
+    assert committer.pacing.seal_keys(4_000) == 4_000
     for name in "abc":
         await committer.submit_patiently(chunk(name, committer.pacing.portion(500)))
     await asyncio.sleep(0.01)
@@ -85,6 +86,7 @@ async def test_a_load_has_one_small_entry_in_flight_while_clients_write():
         committer.submit(chunk("payment", 1))
     await asyncio.sleep(0.01)
     assert entries(proposer) == [["a"], ["payment"] * 40]
+    assert committer.pacing.seal_keys(4_000) == 1_000
     await asyncio.sleep(2 * pacing.RECENT_S)
     assert committer.pacing.portion(500) == 500
     proposer.answer(0)
