@@ -79,6 +79,9 @@ def replace_file(root: Path, path: str) -> Iterator[BinaryIO]:
         file = new_file(descriptor, temporary)
         try:
             yield file
+            # One sync of a whole backup would hold up the log of a node on the same disk.
+            file.flush()
+            os.fsync(file.fileno())
             file.close()
             os.replace(temporary, name, src_dir_fd=descriptor, dst_dir_fd=descriptor)
         except BaseException:
