@@ -41,6 +41,9 @@ LOG_CACHE_ENTRIES_MAX = 4_096
 LOG_CACHE_SIZE_BYTES_MAX = 32 << 20
 """Newest entries, which are cached in memory; older ones are read from disk."""
 
+FINGERPRINT_ENTRIES_MAX = 16
+"""Entries of Raft's own that are skipped to find one that tells two histories apart."""
+
 LOG_SCAN_ENTRIES_MAX = 4_096
 """Records read from disk in one scan while a follower is far behind."""
 

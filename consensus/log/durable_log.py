@@ -106,7 +106,22 @@ class DurableLog:
 
     def checksum_at(self, index: int) -> int:
         """Checksum of the record at `index`, which must be in the log. Raises LogCorrupt."""
-        return record.checksum_of(self._cache.get(index) or next(self._read_disk(index, index + 1)))
+        return record.checksum_of(self._record_at(index))
+
+    def fingerprint(self, last: int) -> tuple[int, int]:
+        """Index and checksum of the newest regular entry up to `last`, if one is near. Raises LogCorrupt.
+
+        Raft's own entries can be equal in different histories.
+        """
+        index, found = last, self._record_at(last)
+        lowest = max(self.first_index, last - limits.FINGERPRINT_ENTRIES_MAX)
+        while index > lowest and record.kind_of(found) is not Kind.REGULAR:
+            index -= 1
+            found = self._record_at(index)
+        return index, record.checksum_of(found)
+
+    def _record_at(self, index: int) -> bytes:
+        return self._cache.get(index) or next(self._read_disk(index, index + 1))
 
     def check_applied(self, applied_index: int) -> None:
         """Raises LogCorrupt unless a state machine at this index can resume from this log."""

@@ -151,8 +151,8 @@ def _conflict(log: DurableLog, commit_index: int, message: Append) -> Answer | N
         return Answer(False, prev_index, log.last_index + 1, 0)
     term = log.term_at(prev_index)
     if term == message.prev_term:
-        if message.prev_checksum is not None:
-            _check_same(log, prev_index, message.prev_checksum)
+        if message.fingerprint is not None and log.first_index <= message.fingerprint[0] <= prev_index:
+            _check_same(log, *message.fingerprint)
         return None
     if term is None or prev_index <= commit_index:
         raise HistoryDiverged(f"the leader contradicts entry {prev_index}; {commit_index} is committed")
@@ -160,15 +160,13 @@ def _conflict(log: DurableLog, commit_index: int, message: Append) -> Answer | N
 
 
 def _check_same(log: DurableLog, index: int, checksum: int) -> None:
-    """Raises HistoryDiverged if the leader has another entry with the same index and term.
+    """Raises HistoryDiverged if the leader has another entry where the terms imply the same one.
 
     A member whose disk went back in time can lead a term twice. Either entry may have been acknowledged to
     a client, even if this member has not learned of its commit.
     """
     if log.checksum_at(index) != checksum:
-        raise HistoryDiverged(
-            f"the leader contradicts entry {index}: term {log.term_at(index)} was used twice"
-        )
+        raise HistoryDiverged(f"the leader contradicts entry {index}: a term was used twice")
 
 
 def check_chunk(message: InstallSnapshot) -> None:

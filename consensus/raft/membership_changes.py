@@ -88,7 +88,9 @@ class MembershipChanges:
         """Members that are likely to acknowledge: connected, heard lately, with their own disk."""
         state, progress = self._state, self._replication.progress
         since = state.clock() - state.timing.leader_fallback_s
-        answering = {peer_id for peer_id, each in progress.items() if each.heard_at > since}
+        answering = {
+            peer_id for peer_id, each in progress.items() if each.heard_at > since and each.installing is None
+        }
         return {each for each in answering & state.connected if state.counts(each)} | {state.node_id}
 
     def _check_can_commit(self, changed: Membership) -> None:

@@ -52,8 +52,9 @@ class Append(Struct, frozen=True, tag=12, array_like=True, forbid_unknown_fields
     `entries` are records (record.py) that follow `prev_index`. `commit_index` is at most the last index that
     the message covers. `round` counts the leader's read confirmation rounds (section 6.4).
     `retain_index` is the lowest index that every member is known to hold in this term, 0 when unknown.
-    `prev_checksum` is that of the record at `prev_index`. `pinned_index` is the lowest index that members
-    need while they catch up, 0 for none; followers keep it too, because they may become the leader.
+    `fingerprint` is the index and checksum of an entry up to `prev_index`, which tells two histories apart.
+    `pinned_index` is the lowest index that members need while they catch up, 0 for none; followers keep it
+    too, because they may become the leader.
     """
 
     term: Count
@@ -63,7 +64,7 @@ class Append(Struct, frozen=True, tag=12, array_like=True, forbid_unknown_fields
     commit_index: Count
     round: Count
     retain_index: Count
-    prev_checksum: Count | None = None
+    fingerprint: tuple[Count, Count] | None = None
     pinned_index: Count = 0
 
 
@@ -215,7 +216,7 @@ def encode_for(version: int, message: Message, revision: int = REVISION) -> byte
     if revision < 1 and isinstance(message, AppendResponse):
         return _encode_before("has_backlog", message)
     if revision < 1 and isinstance(message, Append):
-        return _encode_before("prev_checksum", message)
+        return _encode_before("fingerprint", message)
     if isinstance(message, Contacts):
         membership = encodable(message.membership, brief=version < 4)
         return encode((message.__struct_config__.tag, message.index, membership))

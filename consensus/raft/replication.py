@@ -212,7 +212,7 @@ class Replication:
             commit_index=min(state.commit_index, last_index),
             round=state.read_round,
             retain_index=state.retain_index,
-            prev_checksum=self._log.checksum_at(prev_index),
+            fingerprint=self._log.fingerprint(prev_index),
             pinned_index=state.pinned_index,
         )
         state.outbox.put(peer_id, message)

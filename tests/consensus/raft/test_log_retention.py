@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from consensus import limits
 from consensus.config import CatchUp, SnapshotProgress
+from consensus.membership import MembershipRefused
 from consensus.raft.messages import Append, Installing, SnapshotResponse
 from tests.consensus.cores import TIMING, Bench, Outcome, append, entries, propose
 from tests.consensus.raft.test_snapshots import CHUNK, CONTENT, ENTRY, RETAINED, Leader, chunks
@@ -132,3 +133,9 @@ def test_the_place_outlasts_a_restart_and_a_change_of_leader(sending, tmp_path):
     bench.core.receive("n2", Installing(10))
     pass_time(bench, 2 * limits.SNAPSHOT_ABANDONED_S)
     assert bench.state.log.first_index == 10
+
+
+def test_no_voter_is_removed_in_reliance_on_an_installing_member(sending):
+    sending.core.receive("n2", Installing(sending.source.index))
+    with pytest.raises(MembershipRefused):
+        sending.core.changes.remove("n1", Outcome())

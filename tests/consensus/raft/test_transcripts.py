@@ -83,7 +83,7 @@ class Group:
 def _shown(message: Message) -> str:
     fields = {name: getattr(message, name) for name in message.__struct_fields__}
     if "entries" in fields:
-        del fields["prev_checksum"]
+        del fields["fingerprint"]
         fields["entries"] = len(fields["entries"])
     return " ".join([type(message).__name__, *(f"{name}={value}" for name, value in fields.items() if value)])
 

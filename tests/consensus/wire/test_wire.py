@@ -322,7 +322,7 @@ def test_every_new_field_of_a_message_has_a_version() -> None:
 
 
 def test_revision_0_gets_no_fields_that_it_refuses() -> None:
-    append = Append(1, 2, 3, (), 4, 5, 6, prev_checksum=7, pinned_index=8)
+    append = Append(1, 2, 3, (), 4, 5, 6, fingerprint=(2, 7), pinned_index=8)
     answer = AppendResponse(1, True, 5, 0, 0, 2, 7, declines=True, has_backlog=True)
     assert msgspec.msgpack.decode(encode_for(14, append, 0)) == [12, 1, 2, 3, [], 4, 5, 6]
     assert msgspec.msgpack.decode(encode_for(14, answer, 0)) == [13, 1, True, 5, 0, 0, 2, 7, True]
