@@ -271,10 +271,10 @@ class Committer:
         self._admit(command)
         if queue is self._streamed:
             self.pacing.note_streamed()
+        elif self.pacing.refuses_writes:
+            raise Overloaded("the leader's disk lags behind with its compactions; nothing was written")
         else:
             self.pacing.note_single(command)
-        if self.pacing.refuses_writes:
-            raise Overloaded("the leader's disk lags behind with its compactions; nothing was written")
         waiting = self.pending_commands + len(self._blocked)
         if waiting >= self._pending_commands_max:
             raise Overloaded(f"{waiting} commands wait for their commit")

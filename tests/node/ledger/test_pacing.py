@@ -113,3 +113,5 @@ async def test_a_backlog_first_delays_loads_and_then_refuses_writes():
     backlog = Backlog.NONE
     await asyncio.wait_for(load, 0.1)
     assert proposer.ledgers == ["payment", "load"]
+    backlog = Backlog.HIGH
+    await asyncio.wait_for(committer.commit_step(chunk("slowed", 1)), pacing.BACKLOG_WAIT_S_MAX + 1)
