@@ -287,7 +287,9 @@ def unused_databases(path: Path) -> list[Path]:
     return sorted(
         each
         for each in path.iterdir()
-        if each.name not in (STORE, *COPIES) and each.is_dir() and _has_contents(each)
+        if each.name not in (STORE, *COPIES)
+        and each.is_dir()
+        and (_has_contents(each) or (is_aside(each) and _has_contents(each / STORE)))
     )
 
 
@@ -305,6 +307,7 @@ def complete(path: Path, step: Step = nothing, database: Path | None = None) -> 
     Its database must be closed, and adapted to this node.
     """
     database = database or path / COMPLETING
+    (database / TAG).unlink(missing_ok=True)  # The next start would take it for an operator's copy.
     step("sync")
     sync_tree(database)
     step("complete")
