@@ -19,6 +19,7 @@ from storage.erased_ranges import stem_of, under
 from storage.journal.blocks import Leaf, decode_leaf
 from storage.ledger_state import CATALOGUE_NUMBER, LedgerState, new_tree, stored_block
 from storage.snapshot.received_rows import RowWriter, unfounded
+from storage.view import newest_up_to
 
 IMPLIED_KINDS = (b"B", b"T", b"Z", b"X", b"D", b"C", b"E", b"e")
 """The kinds of rows that `MissedBlocks` writes."""
@@ -115,13 +116,19 @@ class MissedBlocks:
         self._writer.flush()
         if table == CATALOGUE_NUMBER or erasure.table != self._id_of_table(table):
             raise unfounded(f"ledger {self._own.name!r} block {seq}", f"it cannot erase in {erasure.table!r}")
-        stem, newer_key = stem_of(number, table, erasure.key), None
-        for key, row in self._copy.scan(*under(stem)):
+        stem, end = under(stem_of(number, table, erasure.key))
+        # Expiry erases the oldest revisions, and a document may have millions of newer revisions.
+        first = newest_up_to(self._copy.cursor(end), stem, erasure.versions[-1][1], self._own.size - 1)
+        if first is None:
+            return
+        newer = self._copy.last(stem, first[0])
+        newer_key = None if newer is None else newer[0]
+        for key, row in self._copy.scan(first[0], end):
             revision = rows.decode_revision(row)
             if revision.version < erasure.versions[0][0]:
                 break
             place = keys.place_of(key[len(stem) :])
-            if place[0] < self._own.size and revision.erased_by is None and erasure.names(revision.version):
+            if revision.erased_by is None and erasure.names(revision.version):
                 self._writer.set(key, rows.erased_revision(row, seq))
                 self._known.erased_earlier[seq] += 1
                 self._count(table, size_bytes=-len(revision.payload))
