@@ -113,7 +113,7 @@ MUTATIONS = [
     ),
     Mutation("incident: a store behind its mark votes", elections.mark_ignored, 1, first=119),
     Mutation("incident: an old volume outvotes an intact node", elections.no_start_wait, 1, first=161),
-    Mutation("incident: an old volume reconnects", elections.no_wait_after_reconnection, 1, first=243),
+    Mutation("incident: an old volume reconnects", elections.no_wait_after_reconnection, 1, first=38),
     Mutation("incident: each snapshot comes too late", snapshots.installation_forgotten, 1, first=77),
     Mutation("incident: a removal never ends", membership.commit_of_membership_forgotten, 1, first=40),
     Mutation("a vote is not on disk", elections.lost_vote, 200),
@@ -336,6 +336,6 @@ MUTATIONS = [
     Mutation("approvers sign under any name", machine.approvers_under_any_name, first=10),
     Mutation("one approval is enough", machine.one_approval_is_enough, first=22),
     Mutation(
-        "a hold ends when another table takes the name", machine.hold_on_a_replaced_table_ignored, first=140
+        "a hold ends when another table takes the name", machine.hold_on_a_replaced_table_ignored, first=240
     ),
 ]

@@ -53,7 +53,7 @@ def test_every_promise_is_kept_in_thousands_of_histories() -> None:
     [
         (119, "starts refused"),
         (161, "old volume"),
-        (243, "old volume"),
+        (38, "old volume"),
         (36, "returns by log"),
         (77, "returns by snapshot"),
         (39, "hung syncs"),

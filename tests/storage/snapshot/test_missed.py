@@ -1,5 +1,6 @@
 """A returning member gets the sender's rows, and its work follows what it has missed."""
 
+import gc
 import random
 from contextlib import closing
 from itertools import count
@@ -70,7 +71,9 @@ def some_command(driver, chosen):
     key, name = f"k{chosen.randrange(chosen.choice([4, 50]))}", chosen.choice("xyz")
     put, delete = driver.put(TABLE, key, posting(chosen.randrange(99))), driver.delete(TABLE, key)
     state = state_of(driver)
-    fields = chosen.choice([(*FIELDS, Field("STRING", "note")), (FIELDS[0], Field("DECIMAL", "amount"))])
+    fields = chosen.choice(
+        [(*FIELDS, Field("STRING", "note")), (FIELDS[0], Field("DECIMAL", "amount", precision=30, scale=2))]
+    )
     weights = {
         driver.transact(put): 20,
         driver.transact(put, idempotency_key=f"i{chosen.randrange(30)}", digest=b"d" * 16): 10,
@@ -97,6 +100,7 @@ def catch_up(leader, follower):
     with closing(install_by_transfer(*made(leader), follower.path)) as installed:
         assert replicated_rows(installed) == replicated_rows(leader.store)
     assert fsck.check(follower.path).findings == []
+    gc.collect()  # As a node does: RocksDB stays locked while a cycle refers to it.
     follower.store = Store.open(follower.path)
 
 
