@@ -246,15 +246,15 @@ def keep_copy(path: Path, kept: Path) -> None:
     if not kept.exists():
         remove(part)
         # Without the tag, the next start deletes an unfinished copy.
-        shutil.copytree(path / STORE, part, copy_function=_link_or_copy, ignore=shutil.ignore_patterns(TAG))
+        copy_store(path / STORE, part, TAG)
         sync_tree(part)
         part.rename(kept)
         sync_directory(path)
 
 
-def copy_store(source: Path, destination: Path) -> None:
+def copy_store(source: Path, destination: Path, *omitted: str) -> None:
     """Copy a closed store. Its tables never change and may take gigabytes, so they get hard links."""
-    shutil.copytree(source, destination, copy_function=_link_or_copy)
+    shutil.copytree(source, destination, copy_function=_link_or_copy, ignore=shutil.ignore_patterns(*omitted))
 
 
 def _link_or_copy(source: str, destination: str) -> None:

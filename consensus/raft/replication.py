@@ -116,8 +116,11 @@ class Replication:
     def has_backlog(self) -> bool:
         """Whether every majority includes a follower whose store has a backlog."""
         lagging = {peer_id for peer_id, each in self.progress.items() if each.has_backlog}
-        free = (self._state.connected - lagging) | {self._state.node_id}
-        return bool(lagging) and not self._state.membership.has_quorum(free)
+        if not lagging:
+            return False
+        replicating = {peer_id for peer_id, each in self.progress.items() if not each.probing}
+        free = (replicating & self._state.connected) - lagging
+        return not self._state.membership.has_quorum(free | {self._state.node_id})
 
     def excuse_silence(self, seconds: float) -> None:
         """Gives each follower at least `seconds` more to answer before the quorum is lost."""

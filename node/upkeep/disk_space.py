@@ -183,6 +183,7 @@ class DiskSpace:
         short = self._short(command)
         voters = [member for member in self._replica.status().members if member.voter]
         present = {member.id for member in voters if member.connected or member.id == self._node_id}
+        present -= {member.id for member in voters if member.snapshotting}
         quorum = len(voters) // 2 + 1
         # Without a majority nothing is committed anyway, for another reason.
         majority_is_short = len(present - short.keys()) < quorum <= len(present)
