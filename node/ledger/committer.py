@@ -346,13 +346,15 @@ class Committer:
         finally:
             self._wake_next_stream()
 
-    async def commit_step(self, command: Command, *, is_small: bool = False) -> Outcome:
+    async def commit_step(
+        self, command: Command, *, is_small: bool = False, check: Callable[[], None] = lambda: None
+    ) -> Outcome:
         """Commit a step of background work in its turn. Small steps need no turn, and share entries.
 
-        Raises as `submit_patiently` and its future do.
+        `check` is called after the wait. Raises as `submit_patiently` and its future do.
         """
         async with nullcontext() if is_small else self.pacing.turn():
-            return await (await self.submit_patiently(command))
+            return await (await self.submit_patiently(command, check=check))
 
     async def settle(self) -> None:
         """Propose an empty command after everything submitted or in the log so far.

@@ -278,9 +278,9 @@ class Writer:
         """
         return self.accepted(command, await self.committer.submit(command))
 
-    async def submit_step(self, command: Command) -> Outcome:
-        """As `submit`, for a step of background work, which yields to single writes."""
-        return self.accepted(command, await self.committer.commit_step(command))
+    async def submit_step(self, command: Command, check: Callable[[], None]) -> Outcome:
+        """As `submit`, for a step of background work. `check` is called after its wait."""
+        return self.accepted(command, await self.committer.commit_step(command, check=check))
 
     async def define(self, command: Definition, principal: Principal, import_id: bytes | None) -> Outcome:
         """Commit a change of tables or indexes; return its outcome, also if it was refused.

@@ -110,7 +110,7 @@ async def import_blocks(
         await gate.check(call)
         nonce = writer.stamps.salt() if finish else b""
         command = Import(ledger, tuple(pending), finish, b"", nonce, index)
-        return committed(await writer.submit_step(command)).seq
+        return committed(await writer.submit_step(command, lambda: gate.check_known(call))).seq
 
     for number, line, parsed, header in lines:
         block, last_seq = await _block(call, bodies, parsed, number), header.seq

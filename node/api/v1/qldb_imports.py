@@ -218,7 +218,7 @@ class _Importing:
     async def _submit(self, command: Command) -> None:
         """Raises Problem, also when the sender has lost its permission."""
         await self._gate.check(self._call)
-        await self._writer.submit_step(command)
+        await self._writer.submit_step(command, lambda: self._gate.check_known(self._call))
 
     async def begin(self, first_at_us: int) -> None:
         """Create the ledger unless it exists. Raises Problem.
