@@ -87,6 +87,22 @@ async def test_a_request_that_is_not_idempotent_is_repeated_only_after_a_rate_li
     assert len(server.requests) == 2
 
 
+async def test_a_request_that_is_not_idempotent_passes_over_starting_nodes_once() -> None:
+    starting = Scripted(*[problem("starting", 503, retryable=True) for _ in range(3)])
+    server = Scripted(web.json_response({"leader": "n2"}))
+    async with serving(starting.handle) as first, serving(server.handle) as second:
+        async with Client([first, second]) as client:
+            assert await client.transfer_leadership() == "n2"
+        async with Client([first]) as client:
+            with pytest.raises(Unavailable) as refused:
+                await client.transfer_leadership()
+        async with Client([first, second]) as client:
+            with pytest.raises(Unavailable):
+                await client.readiness()
+    assert refused.value.slug == "starting"
+    assert (len(starting.requests), len(server.requests)) == (3, 1)
+
+
 async def test_a_key_of_the_client_lasts_thirty_days() -> None:
     server = Scripted()
     before_us = time.time_ns() // 1000

@@ -192,6 +192,12 @@ class Request:
 _members_of = attrgetter(*[each.name for each in fields(Request)])
 
 
+def _tries_next_endpoint(request: Request, error: Exception) -> bool:
+    """Whether to treat a starting node as down. It did nothing, and may need minutes for a snapshot."""
+    # Other requests are retried anyway, or ask about that node.
+    return not request.repeat and request.method != "GET" and retry.slug_of(error) == "starting"
+
+
 class _Call:
     """The outcome of a call's attempts. It has the last failure, and whether a write may have happened."""
 
@@ -583,6 +589,9 @@ class Transport:
                 response.close()
                 if isinstance(error, Invalid) and (older := request.for_older_node(error)) is not None:
                     return await self._response(older, None, authorization)
+                if isinstance(error, Exception) and body is None and _tries_next_endpoint(request, error):
+                    refusal = error
+                    continue
                 raise
             return response
         if refusal is not None and tls_failure is not None:
