@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import socket
 from collections.abc import Iterable
@@ -13,6 +14,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from node import limits
 from node.api.v1 import bulk, bulk_lines
+from node.ledger.committer import Overloaded
 from stele.format.block import commitment
 from stele.format.note import SigningKey
 from stele.format.signed_write import write_statement
@@ -420,6 +422,35 @@ def test_a_new_leader_applies_what_was_committed_first(
     monkeypatch.setattr(services.reads, "strong", strong)
     answer = node.ask("POST", "/v1/ledgers/new/bulk?table=cars", b'{"key":"a","data":{}}')
     assert b'"accepted":1' in answer.body
+
+
+def test_no_chunk_is_committed_after_one_that_could_not_be_submitted(
+    node: ServedNode, ledger: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The first chunk is acknowledged only after all lines were read, so the load has not ended by then."""
+    committer, read, all_read, calls = node.node.services.committer, bulk._Load._read, asyncio.Event(), []
+    submit = committer.submit_patiently
+
+    async def read_and_tell(self):
+        await read(self)
+        all_read.set()
+
+    async def held(commit):
+        await all_read.wait()
+        return await commit
+
+    async def refuse_second(command, **options):
+        calls.append(command)
+        if len(calls) == 2:
+            raise Overloaded("refused by the test")
+        return asyncio.ensure_future(held(await submit(command, **options)))
+
+    monkeypatch.setattr(bulk._Load, "_read", read_and_tell)
+    monkeypatch.setattr(committer, "submit_patiently", refuse_second)
+    monkeypatch.setattr(committer.pacing, "portion", lambda full: 1)
+    _, done = acknowledgements(load(node, ledger, ({"key": key, "data": {}} for key in "abc")))
+    assert (done["accepted"], done["refused"], slug_of(done)) == (1, 2, "overloaded")
+    assert list(documents(node, ledger)) == ["a"]
 
 
 def test_signed_lines_share_blocks_but_for_those_of_one_document(node: ServedNode, ledger: str) -> None:
