@@ -30,6 +30,7 @@ nav:
       - concepts/proofs.md
       - concepts/replication.md
       - concepts/threat-model.md
+      - concepts/maturity.md
       - concepts/known-gaps.md
       - concepts/performance.md
   - Build:
