@@ -1,5 +1,13 @@
 """Stele, a ledger database: formats, verifier, client and command line.
 
+The subpackages form four groups:
+
+- Shared with the server: format, rules, verify, query, complete, wire, qldb, common, key_files, encryption
+  and hardware.
+- The client: client, local and sql.
+- Tools, which run once: cli, load, journal, report, audit, backup and period.
+- Daemons, which keep running: gateway, source, sink, receiver, witness and runner.
+
 A subpackage is loaded when it is imported or first used.
 """
 
