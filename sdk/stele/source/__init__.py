@@ -1,1 +1,9 @@
-"""Sources: client processes that record the changes of another database in a ledger."""
+"""Sources: client processes that record another database's changes in a ledger.
+
+Terms used in this package:
+- An entry (`state.Followed`) pairs a ledger table with the PostgreSQL table that it follows.
+- The stream is PostgreSQL's logical replication stream.
+- A reconcile makes a ledger table equal to a snapshot. A table that awaits a reconcile is pending.
+- A gap means that the ledger may lack changes that PostgreSQL can no longer send.
+- Advice is a list of SQL statements and SQL comments that tell an administrator how to fix a problem.
+"""

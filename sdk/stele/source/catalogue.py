@@ -1,4 +1,4 @@
-"""One consistent reading of PostgreSQL's catalogue. It takes one statement, and waits for no table's lock."""
+"""Read PostgreSQL's catalogue consistently: in one statement, without waiting for table locks."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from stele.source.values import Derived
 
 _XIDS = 1 << 32
 
-# Types below OID 16384 are built in. The result is null if its hash is the known one.
+# Types below OID 16384 are built in. The result's body is null if its hash equals the parameter `known`.
 _CATALOGUE = """
 WITH RECURSIVE wanted (oid) AS (
     SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
@@ -94,7 +94,11 @@ FROM result, encode(sha256(textsend(body)), 'hex') digest
 
 
 class Attribute(msgspec.Struct, frozen=True, array_like=True):
-    """A column. `version` is the transaction that last altered it; `type_version` is as that for its type."""
+    """A column, from pg_attribute.
+
+    `version` is the transaction that last altered the column. `type_version` is a hash that changes when an
+    enum or a composite type within the column's type is altered.
+    """
 
     number: int
     name: str
@@ -120,7 +124,10 @@ class Index(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Definition(msgspec.Struct, frozen=True, array_like=True):
-    """A table or partition, and the role's rights on it. `parents` has the transactions that attached it."""
+    """A table or partition, with the current role's privileges on it.
+
+    `parents` maps each parent's OID to the transaction that attached this table.
+    """
 
     oid: int
     schema: str
@@ -151,7 +158,11 @@ class Definition(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Publication(msgspec.Struct, frozen=True, array_like=True):
-    """`members` identifies each table's row in pg_publication_rel. It is empty if the table is filtered."""
+    """A publication, from pg_publication.
+
+    `members` maps each table's OID to the "oid:xmin" of its row in pg_publication_rel, or to "" if the table
+    has a row filter or a column list.
+    """
 
     name: str
     oid: int
@@ -179,7 +190,7 @@ class Scope(NamedTuple):
 
 
 def scope_of(settings: Settings) -> Scope:
-    """All tables that the settings may concern."""
+    """The scope that covers all tables, schemas and publications in `settings`."""
     entries = settings.tables.values()
     return Scope(
         {oid for each in entries for oid in (each.oid, *each.former_oids)},
@@ -200,7 +211,10 @@ def scope_of(settings: Settings) -> Scope:
 
 @dataclass(frozen=True)
 class Catalogue:
-    """`snapshot` is as pg_current_snapshot() writes it. `digest` covers all else."""
+    """The tables and publications of a `Scope` at one moment.
+
+    `snapshot` is the text of pg_current_snapshot(). `digest` is a hash of the definitions that were read.
+    """
 
     snapshot: str
     digest: str
@@ -234,13 +248,13 @@ class Catalogue:
         return [each for each in self.descendants(oid) if each.is_partition]
 
     def sees(self, xid: int) -> bool:
-        """Whether a committed transaction was visible. The stream can be ahead of that."""
+        """Whether this catalogue reflects committed transaction `xid`. The stream can be ahead."""
         _, end, running = self.snapshot.split(":")
         is_earlier = 0 < (int(end) - xid) % _XIDS < _XIDS // 2
         return is_earlier and all(int(each) % _XIDS != xid for each in running.split(",") if each)
 
     def table(self, followed: Followed) -> Table:
-        """The table of an entry, which must be in this catalogue."""
+        """Build the `Table` for an entry, whose OID must be in this catalogue."""
         found = self.tables[followed.oid]
         columns = tuple(
             Column(each.name, each.type_oid, each.modifier)
@@ -274,7 +288,7 @@ class Catalogue:
         )
 
     def shape(self, table: Table) -> Shape:
-        """The shape of a table of this catalogue."""
+        """The table's `Shape`, which is saved to detect later schema changes."""
         found = self.tables[table.oid]
         attributes = {each.name: each for each in found.attributes}
         columns = {}
@@ -298,7 +312,7 @@ _decode = msgspec.json.Decoder(tuple[str, bool, list[Definition], list[Publicati
 
 
 def read_catalogue(connection: Connection, scope: Scope, known: Catalogue | None = None) -> Catalogue:
-    """Read the tables in `scope`. Little is sent if they are as in `known`."""
+    """Read the tables in `scope`. The server omits the definitions if they equal `known`."""
     parameters = {name: each if isinstance(each, bool) else [*each] for name, each in scope._asdict().items()}
     with connection.cursor() as cursor:
         cursor.execute(_CATALOGUE, {**parameters, "known": known.digest if known else ""})

@@ -1,4 +1,4 @@
-"""What a database needs before a source changes anything in it, as comments and statements of SQL."""
+"""Check that a database is ready for a source, and return the fixes as SQL."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _standby_name = re.compile(r'"((?:[^"]|"")*)"|([^\s,()"]+)')
 
 
 def server_advice(connection: Connection, new_slots: int) -> list[str]:
-    """What the server and the role lack."""
+    """SQL that fixes the server settings and role attributes that replication needs."""
     if connection.server_version < VERSION_MIN:
         return ["-- A source needs PostgreSQL 14 or later."]
     ((level, role, may_replicate, slots_max, slots, senders_max),) = query(
@@ -58,7 +58,10 @@ def standby_advice(connection: Connection) -> list[str]:
 
 
 def identity_advice(catalogue: Catalogue, table: Table) -> list[str]:
-    """Why the stream could not name the table's rows, or publishing it would make its updates fail."""
+    """SQL that gives a table and its partitions a usable key and replica identity.
+
+    Without the fixes, the stream could not identify rows, or publishing the table would make updates fail.
+    """
     root = catalogue.tables[table.oid]
     try:
         table.check_key()
@@ -103,7 +106,7 @@ def _key_advice(root: Definition, table: Table) -> list[str]:
 
 
 def _identity_columns(table: Definition) -> set[str]:
-    """The columns by which the stream names the rows of a table without REPLICA IDENTITY FULL."""
+    """The columns of the table's replica identity index; empty if it has no usable index."""
     for each in table.indexes:
         is_chosen = {"d": each.is_primary, "i": each.is_identity}.get(table.identity)
         if is_chosen and each.is_valid and each.is_immediate:
@@ -112,7 +115,7 @@ def _identity_columns(table: Definition) -> set[str]:
 
 
 def reading_advice(catalogue: Catalogue, table: Table) -> list[str]:
-    """What the role lacks to read all rows of the table."""
+    """SQL that grants the privileges that the role lacks to read the whole table."""
     found, role = catalogue.tables[table.oid], catalogue.role
     may_read = all(each.may_read for each in found.attributes if each.name in table.fields)
     needs = (

@@ -6,11 +6,14 @@ import msgspec
 
 PREFIX = "stele"
 _SIZES_BYTES_MAX = {"user": 256, "reason": 1200}
-"""As JSON, so that the context stays within its limit."""
+"""The size limit of each claimed value as JSON. It keeps a block's context within its own limit."""
 
 
 def claim_of(content: bytes, encoding: str) -> dict[str, str]:
-    """The claim in a logical message. Anything but an object with a user or reason is itself the reason."""
+    """Parse a logical message such as `{"user": "ann", "reason": "refund"}`.
+
+    Any content other than an object with `user` or `reason` is taken whole as the reason.
+    """
     text = content[: 1 << 20].decode(encoding, "replace")
     try:
         members = msgspec.json.decode(text, type=dict[str, msgspec.Raw])

@@ -65,9 +65,10 @@ _CHANGED = "the source has changed its settings for this table during the compar
 
 @dataclass
 class Comparison:
-    """The database's `rows` at `lsn` against the ledger as of block `seq`. `gap` is the reason of a gap.
+    """The result of comparing the database at `lsn` with the ledger at block `seq`.
 
-    `not_followed` and `not_compared` say why, for each quoted name of a table.
+    `rows` counts the compared rows. `gap` is the reason for a gap, if any. `not_followed` and `not_compared`
+    map quoted table names to explanations.
     """
 
     seq: int = 0
@@ -83,9 +84,10 @@ class Comparison:
 
 
 class _Look(NamedTuple):
-    """The source's state and the database at one moment. Tables have their names in the ledger.
+    """The source's state at one moment, with its tables grouped by readiness for comparison.
 
-    The ledger should equal the tables that are `ready`. The source has yet to reconcile the `awaited` ones.
+    `ready` tables should equal the database. `awaited` tables await a reconcile, and `stuck` tables need an
+    administrator. These three are keyed by ledger table name, and `not_followed` by quoted SQL name.
     """
 
     state: State
@@ -104,7 +106,7 @@ async def compare(ledger: Ledger, dsn: str, *, key_secret: bytes | None = None, 
 
 
 class _Run:
-    """Passes over the tables, each with one snapshot. A table that changes meanwhile gets another pass."""
+    """One comparison, in passes of one snapshot each. A table that changes gets another pass."""
 
     def __init__(
         self, ledger: Ledger, dsn: str, connection: Connection, key_secret: bytes | None, wait_s: float
@@ -143,7 +145,8 @@ class _Run:
     async def _look(self) -> _Look:
         connection, state = self._connection, await self._state()
         state.settings.check_key_secret(self._key_secret)
-        # The source changes the ledger and the publication in either order. The slot follows the ledger.
+        # Retry until the settings are stable: the source changes the ledger and the publication in either
+        # order. Read the slot before the state, because the slot advances after the ledger.
         for _ in range(_LOOKS_MAX):
             before, slot = state, slots.find_slot(connection, state.settings.slot)
             known = state.settings if self._server.has(state.settings) else without_oids(state.settings)
@@ -175,7 +178,7 @@ class _Run:
         return state
 
     async def _compare(self, look: _Look, tables: dict[str, Followed]) -> dict[str, str]:
-        """Compare tables with one snapshot. Returns why some could not be compared."""
+        """Compare tables with one snapshot. Return the reason for each table that was skipped."""
         result = self._result
         with Differences(sparse=look.settings.sparse_fields) as differences:
             lsn, failed = await self._read_database(look, tables, differences)
@@ -254,7 +257,11 @@ class _Run:
 
 
 def _classify(look: _Look, catalogue: Catalogue, name: str, known: Followed, now: Followed) -> None:
-    """Enter a table. The source's role may have other rights than this one, so its own report counts."""
+    """Add a table to `ready`, `awaited`, `stuck` or `not_followed` of `look`.
+
+    `known` is the saved entry, and `now` is derived from the catalogue. The saved trouble takes precedence,
+    because the source's role may have other privileges than the comparing role.
+    """
     if now.is_kept:
         look.not_followed[now.sql_name] = f"it was dropped, and its documents are kept in {name}"
     if now.is_removed:
@@ -285,14 +292,14 @@ def _classify(look: _Look, catalogue: Catalogue, name: str, known: Followed, now
 
 
 def _is_same(first: Followed | None, second: Followed | None) -> bool:
-    """Whether two entries of a table are compared alike. None is as an entry that was never recorded."""
+    """Whether two entries of a table are equal. None equals an entry that was never recorded."""
     if first is None or second is None:
         return not any(each and each.is_recorded for each in (first, second))
     return first == second
 
 
 def _last_commit(connection: Connection, settings: Settings, lsn: int) -> int | None:
-    """The last transaction before `lsn` that the slot has yet to send. Raises Gap.
+    """The commit LSN of the last transaction before `lsn` that the slot has yet to send. Raises Gap.
 
     The position alone cannot tell: WAL also grows while the source is stopped and its tables do not change.
     """
@@ -309,7 +316,10 @@ def _last_commit(connection: Connection, settings: Settings, lsn: int) -> int | 
 
 @contextmanager
 def _copy_of(connection: Connection, slot: str) -> Iterator[str]:
-    """A temporary copy, which does not disturb the source. An error of the session drops it too."""
+    """Yield a temporary copy of a slot, which can be read without disturbing the source.
+
+    After an error in the session, PostgreSQL drops the copy itself.
+    """
     copy = f"stele_compare_{secrets.token_hex(8)}"
     query(connection, "SELECT pg_copy_logical_replication_slot(%s, %s, true)", slot, copy)
     yield copy

@@ -39,11 +39,11 @@ _SESSION = (
 )
 _LOGIN_FAILURES = ("authentication failed", "no password supplied", "pg_hba.conf", "not permitted to log in")
 _TEMPORARY_CODES = ("08", "40", "53", "55", "57", "58", "42P01", "42703")
-"""Of SQLSTATE. A table or column can vanish between reading the catalogue and using it."""
+"""SQLSTATE prefixes to retry. A table or column can vanish between reading the catalogue and using it."""
 
 
 def checked_dsn(dsn: str) -> str:
-    """The DSN with the defaults of a source. Raises UsageError, which never quotes it."""
+    """Validate a DSN and add the defaults. Raises UsageError, which never quotes the DSN."""
     try:
         given = parse_dsn(dsn)
     except (psycopg2.Error, ValueError):
@@ -66,7 +66,7 @@ def checked_dsn(dsn: str) -> str:
 
 
 def connect(dsn: str, *, replication: bool = False) -> Connection:
-    """A configured connection that commits each statement. Raises as `database_errors`."""
+    """Open a configured autocommit connection. `database_errors` translates its errors."""
     with database_errors():
         factory = LogicalReplicationConnection if replication else None
         connection = psycopg2.connect(checked_dsn(dsn), connection_factory=factory)
@@ -90,7 +90,7 @@ def same_server(dsn: str, connection: Connection) -> str:
 
 @contextmanager
 def database_errors() -> Iterator[None]:
-    """Raise DatabaseDown for temporary errors, or else Unauthenticated, Forbidden or InputError."""
+    """Map driver errors to DatabaseDown if temporary, else Unauthenticated, Forbidden or InputError."""
     try:
         yield
     except psycopg2.Error as error:
@@ -131,7 +131,7 @@ async def in_thread(call: Callable[[], T], interrupt: Callable[[], None]) -> T:
         return await asyncio.shield(running)
     except asyncio.CancelledError:
         while not running.done():
-            with suppress(asyncio.CancelledError):  # The first one is raised below.
+            with suppress(asyncio.CancelledError):  # The first cancellation is raised below.
                 if not (await asyncio.wait([running], timeout=0.1))[0]:
                     interrupt()
         running.exception()

@@ -53,7 +53,7 @@ async def relax(ledger: Ledger, name: str, table: Table) -> None:
 
 
 async def complete(ledger: Ledger, name: str, table: Table) -> None:
-    """Declare the remaining columns and the present types, once all documents have their present form."""
+    """Declare missing columns and update the types. Call this after the documents are reconciled."""
     current = (await ledger.table(name)).declaration or Declaration()
     fields = {each.name: each for each in current.fields}
     for each in table.declaration.fields:

@@ -23,7 +23,7 @@ from stele.source.state import Followed
 T = TypeVar("T")
 
 HASH_LENGTH = 32
-"""Of the end of a key in an insert-only table."""
+"""The length of the row hash that ends each key of an insert-only table."""
 
 _WHAT = "the rows to compare"
 
@@ -86,9 +86,10 @@ Kind = Literal["missing", "extra", "altered", "erased"]
 
 
 class Difference(NamedTuple):
-    """A row that the ledger lacks ("missing"), has alone ("extra"), has otherwise, or has erased.
+    """A row that differs between PostgreSQL and the ledger.
 
-    `data` is the document for PostgreSQL's row and `recorded` the ledger's, if they were kept.
+    It is "missing" from the ledger, "extra" in the ledger, "altered", or "erased" in the ledger. `data` is
+    the document for PostgreSQL's row and `recorded` is the ledger's, if documents were kept.
     `is_lost`: the ledger has erased the document or a value in it, and no row has or had its key.
     """
 
@@ -116,15 +117,15 @@ def placed_key(lsn: int, number: int, row_hash: str) -> str:
 
 
 def copied_key(snapshot: Snapshot, number: int, row_hash: str) -> str:
-    """As `placed_key`, for a row of a snapshot. No commit has an odd position."""
+    """The `placed_key` of a snapshot's row. Its LSN is odd, so it cannot equal a commit's."""
     return placed_key(snapshot.lsn - 1, number, row_hash)
 
 
 class Differences:
-    """Read both sides, in any order; call `find`; then iterate. All methods raise OSError.
+    """Compares PostgreSQL's rows with the ledger's documents in a temporary SQLite file.
 
-    `keeps_data` keeps all documents, not only their digests, in the temporary file.
-    `sparse` is as `Settings.sparse_fields`.
+    Load both sides in any order, call `find`, then iterate. All methods raise OSError. `keeps_data` stores
+    whole documents, not only their digests. `sparse` is `Settings.sparse_fields`.
     """
 
     def __init__(self, *, keeps_data: bool = False, sparse: Mapping[str, set[str]] = {}) -> None:
@@ -146,13 +147,13 @@ class Differences:
         self._database.close()
 
     async def in_thread(self, call: Callable[..., T], *arguments: Any) -> T:
-        """Run a call that reads the differences. It has ended when a cancellation is raised."""
+        """Run `call` in a thread. Cancelling interrupts SQLite and waits for the thread."""
         return await in_thread(partial(call, *arguments), self._database.interrupt)
 
     async def read_table(
         self, snapshot: Snapshot, name: str, entry: Followed, key_secret: bytes | None, has_erasures: bool
     ) -> None:
-        """Read a table, which has this `name` in the ledger. Raises as `Snapshot.read`."""
+        """Load PostgreSQL's rows for the ledger table `name`. Raises Unread and Yielded."""
         converter, database = Converter(snapshot.table(entry), key_secret=key_secret), self._database
         keys = [*entry.former_keys, *[entry.key] * entry.is_insert_only] if has_erasures else []
         aliases = [converter.with_key(each) for each in keys if converter.table.fields.keys() >= {*each}]
@@ -201,7 +202,7 @@ class Differences:
             return [key for (key,) in self._database.execute("SELECT key FROM snapshot")]
 
     def forget_unread(self) -> None:
-        """Drop the differences without a row, after `find` on a part of a table."""
+        """Drop the differences that have no PostgreSQL row. Call this after `find` on a partial read."""
         with file_errors(_WHAT):
             self._database.execute("DELETE FROM found WHERE place IS NULL")
 
@@ -210,7 +211,7 @@ class Differences:
             self._database.execute("DELETE FROM ledger WHERE name = ?", (name,))
 
     async def find(self, ledger: Ledger, entries: dict[str, Followed]) -> None:
-        """Pair both sides of these tables. The ledger's side must include the erasures of their relatives."""
+        """Compute the tables' differences. The erasures of `Followed.relatives` must be loaded too."""
         database = self._database
         with file_errors(_WHAT):
             for name, key, _, is_erased, is_marked in await self.in_thread(database.execute, _LAST_PUTS):
@@ -250,7 +251,10 @@ class Differences:
 def _sort_key(
     reason: Reason | None, digest: bytes | None, data: bytes | None, partition_oid: int | None
 ) -> bytes:
-    """The same for a row before and after the change that a reason explains. New partitions come last."""
+    """A sort key that pairs the rows of an insert-only table with their documents.
+
+    It ignores the fields whose change `reason` explains. Rows of new partitions sort last.
+    """
     if reason is None or data is None:
         return digest or b""
     kept = {name: value for name, value in json.loads(data).items() if name not in reason.fields}

@@ -15,7 +15,7 @@ _RELEASED = whole("schema", "the table was dropped, and --no-keep-dropped was gi
 
 
 def with_choice(settings: Settings, keeps_dropped: bool | None) -> Settings:
-    """Apply the option. False also makes the kept tables pending."""
+    """Apply --keep-dropped or --no-keep-dropped. The latter also makes kept tables pending."""
     if keeps_dropped is None:
         return settings
     if keeps_dropped:
@@ -49,7 +49,7 @@ async def recalled(ledger: Ledger, settings: Settings) -> Settings:
 
 
 async def why_kept(ledger: Ledger, settings: Settings, name: str) -> str | None:
-    """Why the documents of an entry without a table stay; None if it has none to keep."""
+    """The reason to keep a dropped table's documents; None if there is no reason or no document."""
     if settings.on_drop == "delete" or _has_moved(settings, name):
         return None
     if not [each async for each in ledger.scan(name, limit=1)]:
@@ -64,7 +64,7 @@ async def why_kept(ledger: Ledger, settings: Settings, name: str) -> str | None:
 
 
 def _has_moved(settings: Settings, name: str) -> bool:
-    """Whether another table of the ledger follows the rows now."""
+    """Whether another ledger table now follows the PostgreSQL table that `name` last followed."""
     return any(
         oid == each.oid or oid in each.shape.partitions
         for oid in settings.tables[name].former_oids[-1:]

@@ -1,4 +1,4 @@
-"""What the ledger has erased, so that a source neither restores it nor reports it as a difference."""
+"""Find erased content, so that a source neither restores it nor reports it as a difference."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ from stele.source.tables import UNFIT, identifier
 from stele.source.unchanged import ERASED
 
 MARKED_SIZE_BYTES_MIN = 1_000
-"""Only a value in TOAST can stay erased through an update, and PostgreSQL stores no small row there."""
+"""Smaller documents need no check for erasure marks.
+
+Only a TOAST value can stay erased through an update, and PostgreSQL moves no small row to TOAST.
+"""
 
 _KEY_CHANGES_MAX = 16
 _MARK = canonicalize(ERASED)
@@ -24,14 +27,14 @@ _decode = msgspec.json.Decoder(dict[str, Any]).decode
 
 
 class Past(NamedTuple):
-    """Whether a table has any revision, and whether it or one of its relatives has an erased one."""
+    """Whether a ledger table has revisions, and whether it or its `Followed.relatives` have erasures."""
 
     has_revisions: bool
     has_erasures: bool
 
 
 async def past_of(ledger: Ledger, name: str, relatives: Iterable[str] = ()) -> Past:
-    """The node's word, without a proof."""
+    """Ask the node whether a table has revisions and erasures. The response is not verified."""
     try:
         async with aclosing(ledger._stored_pages(name, None, {"limit": "1"})) as pages:
             has_revisions = await anext(pages, None) is not None
@@ -45,12 +48,12 @@ async def past_of(ledger: Ledger, name: str, relatives: Iterable[str] = ()) -> P
 
 
 def is_marked(data: bytes) -> bool:
-    """Whether a document says that one of its values was erased. Any writer can say so."""
+    """Whether a document marks one of its values as erased. Any writer can forge the mark."""
     return _MARK in data and bool(_marked(_decode(data)))
 
 
 def with_marks(data: bytes, recorded: bytes) -> bytes:
-    """A document without the values that are marked as erased in the `recorded` one."""
+    """Copy the erasure marks of `recorded` to the document `data`, and null the marked values."""
     document, before = _decode(data), _decode(recorded)
     marked = _marked(before)
     if marked - document.keys():  # The column may have another name now.

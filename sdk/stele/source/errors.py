@@ -30,7 +30,7 @@ class Gap(Conflict):
 
 
 class NotReady(InputError):
-    """The database lacks settings, rights or keys. `advice` has comments and statements of SQL."""
+    """The database lacks settings, privileges or keys. `advice` has the SQL that fixes it."""
 
     code = "database-not-ready"
 

@@ -57,7 +57,10 @@ def load_codec(connection: Connection, encoding: str) -> str:
 
 
 class _Codec:
-    """Bytes and texts without a conversion are left to the codec of ASCII, and so to its error handlers."""
+    """A codec built from the server's conversion table.
+
+    Unmapped bytes and characters go to the ASCII codec, so the usual error handlers apply.
+    """
 
     def __init__(self, conversions: str, planes: list[bytes]) -> None:
         self._texts: dict[bytes, str] = {}

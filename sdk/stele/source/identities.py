@@ -1,7 +1,7 @@
-"""Which table of the database each table of the ledger follows, and what a successor inherits.
+"""Match ledger tables with PostgreSQL's tables across renames and replacements.
 
-An entry follows the table that has its first name. If no table has that name, it follows its own table
-through renames. Exclusions belong to the rows, so they pass to every table that has or had those rows.
+An entry follows the table that has the entry's original name. If no table has that name, the entry follows
+its own table through renames. Column exclusions pass to every table that has or had the same rows.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ T = TypeVar("T")
 
 
 def assigned(catalogue: Catalogue, entries: Entries) -> dict[str, Definition]:
-    """The table of each entry that has one. No table has two entries."""
+    """Map ledger table names to the PostgreSQL tables that they follow, one to one."""
     ways: tuple[Callable[[Followed], Definition | None], ...] = (
         lambda entry: catalogue.by_name.get(entry.names[0]),
         lambda entry: catalogue.by_name.get(entry.sql_name),
@@ -41,7 +41,7 @@ def assigned(catalogue: Catalogue, entries: Entries) -> dict[str, Definition]:
 
 
 def enter(entries: Entries, table: Definition, *, is_removed: bool = False) -> str:
-    """Add an entry, which `identified` then gives its table. Returns its name in the ledger."""
+    """Add an entry for `table` and return its ledger table name. `identified` sets its OID later."""
     name = stele_name(table.schema, table.name)
     while name in entries:
         name = f"{name[:100]}_{table.oid}"
@@ -50,7 +50,7 @@ def enter(entries: Entries, table: Definition, *, is_removed: bool = False) -> s
 
 
 def identified(catalogue: Catalogue, settings: Settings) -> Entries:
-    """The entries with their present tables and exclusions, and new ones for the tables of the schemas.
+    """Update each entry's table and exclusions, and add entries for new tables in followed schemas.
 
     The OID of an entry without a table is 0.
     """
@@ -83,7 +83,7 @@ def identified(catalogue: Catalogue, settings: Settings) -> Entries:
 
 
 def without_oids(settings: Settings) -> Settings:
-    """In another database, only names identify tables and columns."""
+    """Clear all OIDs and column numbers, which mean nothing in another database."""
     tables = {
         name: replace(
             each, oid=0, former_oids=(), excluded_numbers=(), former_excluded_numbers={}, shape=None
@@ -100,7 +100,7 @@ def _without_table(entry: Followed) -> Followed:
 
 
 def _successor(name: str, entry: Followed, table: Definition, before: Entries) -> Followed:
-    """An entry that gets another table, with the exclusions and erasures of that table's rows."""
+    """Add to `entry` the excluded columns and the relatives of the entries that had `table`'s rows."""
     excluded, relatives = {*entry.excluded}, [*entry.relatives]
     is_known = any(each.has_had(table.oid) for each in before.values())
     for other_name, other in before.items():
@@ -119,7 +119,7 @@ def _successor(name: str, entry: Followed, table: Definition, before: Entries) -
 
 
 def _is_copy(table: Definition, other: Followed) -> bool:
-    """Whether a table has an excluded column of another, and most of its other columns.
+    """Whether `table` looks like a copy of `other`: it has an excluded column and most recorded ones.
 
     The catalogue has no trace of CREATE TABLE … LIKE, or of a partition that was detached unseen.
     """
@@ -127,7 +127,7 @@ def _is_copy(table: Definition, other: Followed) -> bool:
 
 
 def _possibly_renamed(before: Followed, table: Definition) -> set[str]:
-    """The new names in a similar replacement that lacks an excluded column."""
+    """The new columns of a replacement table that may be an excluded column under another name."""
     names = {each.name for each in table.attributes}
     if len(names & {*before.excluded}) >= len(before.excluded_numbers) or not _resembles(table, before):
         return set()
@@ -140,7 +140,7 @@ def _resembles(table: Definition, other: Followed) -> bool:
 
 
 def _with_shared_rows(catalogue: Catalogue, entries: Entries, before: Entries) -> Entries:
-    """A table excludes what its ancestors exclude. It succeeds the former tables of its new partitions."""
+    """Propagate exclusions from parents to inheriting tables, and from new partitions to their root."""
     result = dict(entries)
     present = {each.oid: name for name, each in entries.items()}
     former = {oid: name for name, each in before.items() for oid in each.former_oids}

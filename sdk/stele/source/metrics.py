@@ -17,7 +17,7 @@ _POLL_S = 0.25
 
 
 class Metrics(RunMetrics):
-    """The source keeps the attributes current, and counts `revisions`."""
+    """A source's metrics. The source updates the attributes and increments `revisions`."""
 
     def __init__(self, ledger: str) -> None:
         super().__init__("source", ledger, ("cluster", "database"))
@@ -28,7 +28,7 @@ class Metrics(RunMetrics):
         """The end of the database's WAL."""
 
         self.newest_at_us = 0
-        """A time of the database whose commits all lie before `newest_lsn`."""
+        """A time on the database's clock. All commits up to that time lie before `newest_lsn`."""
 
         self.complete_at_s = time.time()
         """The commit time of the last transaction recorded, or when the source last had nothing to do."""
@@ -71,7 +71,7 @@ class Metrics(RunMetrics):
         self._gauge("gap", "1 if changes are missing, until a reconcile.", self._read_gap)
 
     async def flush(self) -> None:
-        """A source ends at a gap, so the alert depends on one more scrape."""
+        """After a gap, wait for one more scrape, so that the alert fires although the source exits."""
         for _ in range(round(GAP_SCRAPE_WAIT_S / _POLL_S) if self.has_gap else 0):
             is_scraped = self._is_gap_scraped
             await asyncio.sleep(_POLL_S)  # Also after the scrape, whose response is still being sent.

@@ -44,7 +44,7 @@ class Options:
 
 
 class Chosen(NamedTuple):
-    """The settings with the options, and the tables that these name for the first time."""
+    """The settings after applying the options. `added` has the newly named tables."""
 
     settings: Settings
     added: set[str]
@@ -52,7 +52,7 @@ class Chosen(NamedTuple):
 
 
 def with_options(connection: Connection, settings: Settings, options: Options) -> Chosen:
-    """Raises UnfitTable and UsageError."""
+    """Apply the command's options to the saved settings. Raises UnfitTable and UsageError."""
     schemas = [_schema(connection, each[:-2]) for each in options.tables if each.endswith(".*")]
     prefixes = [_prefix(connection, each[:-1]) for each in options.excluded_tables if each.endswith("*")]
     settings = replace(
@@ -92,7 +92,7 @@ def with_options(connection: Connection, settings: Settings, options: Options) -
 
 
 class _Choice:
-    """The entries while the options change them. The methods take quoted names of tables."""
+    """Applies table and column options to a copy of the entries. Methods take quoted table names."""
 
     def __init__(self, catalogue: Catalogue, settings: Settings) -> None:
         self.entries = dict(settings.tables)
@@ -134,7 +134,7 @@ class _Choice:
         )
 
     def upgrade_types(self) -> None:
-        """The reconcile that follows writes the declarations."""
+        """Switch all entries to the current type map. The next reconcile writes the declarations."""
         reason = Reason("schema", ("the types were upgraded",))
         for name, entry in self.entries.items():
             if entry.type_map != TYPE_MAP:
@@ -161,7 +161,7 @@ class _Choice:
         return name
 
     def _entry(self, table: str) -> str:
-        """The name in the ledger. Adds an entry if the table has none."""
+        """The ledger table name for a PostgreSQL table. Adds an entry if the table has none."""
         if (found := self._catalogue.by_name.get(table)) is None or found.is_partition:
             for name, each in self.entries.items():  # It was dropped, renamed or attached since a start.
                 if table in each.names:
@@ -177,7 +177,7 @@ class _Choice:
 
 
 def quoted_name(connection: Connection, text: str) -> str:
-    """The `sql_name` for a table's name as in SQL, by default in the schema public."""
+    """Quote and qualify a table name: `Orders` becomes `"public"."orders"`."""
     return _sql_name(_parts(connection, text))
 
 
@@ -189,7 +189,7 @@ def _schema(connection: Connection, text: str) -> str:
 
 
 def _prefix(connection: Connection, text: str) -> str:
-    """The beginning of the `sql_name` of all tables whose names begin with a text."""
+    """Convert a prefix of table names to a prefix of `sql_name`: `tmp_` becomes `"public"."tmp_`."""
     return (
         quoted_name(connection, text + "x")[:-2] if text.endswith(".") else quoted_name(connection, text)[:-1]
     )

@@ -57,7 +57,10 @@ class Column(msgspec.Struct, frozen=True, gc=False):
 
 
 class Relation(msgspec.Struct, frozen=True):
-    """The columns of the rows that follow. `identity` is `relreplident`; "f" puts all columns in `key`."""
+    """A table's description, sent before its rows.
+
+    `identity` is `relreplident`. With "f" (FULL), `key` has all columns.
+    """
 
     oid: int
     schema: str
@@ -110,7 +113,7 @@ class LogicalMessage(msgspec.Struct, frozen=True):
 
 
 class Origin(msgspec.Struct, frozen=True):
-    """The replication origin of a transaction, whose session has stated the time of its commit."""
+    """A transaction's replication origin. Its commit time comes from the session, not the server."""
 
     name: str
 
@@ -119,7 +122,7 @@ Message = Begin | Commit | Origin | Relation | Insert | Update | Delete | Trunca
 
 
 def decode(data: bytes, encoding: str = "utf-8") -> Message | None:
-    """Decode one message; None for a type. Raises MalformedMessage."""
+    """Decode one message. Returns None for a Type message. Raises MalformedMessage."""
     try:
         message, end = _message(data, encoding)
         if end != len(data):

@@ -34,7 +34,7 @@ from stele.source.watcher import Watcher
 
 _POLL_S = 0.1
 _GAPS_MAX = 3
-"""That one reconcile accepts: a slot may prove unreadable only after its publication was restored."""
+"""How many gaps one reconcile accepts. A slot may prove unreadable only after its publication is restored."""
 
 _REQUEST = whole("request", "`stele source reconcile` was run")
 
@@ -57,7 +57,7 @@ class Source:
         self.reconciled: Counter[str] | None = None
         self.has_requested = False
         self.gap: Gap | None = None
-        """A gap that only the stream shows."""
+        """A gap that was found while running, which the checks at the start may not find again."""
         self._notices: set[str] = set()
 
     async def run(self, mode: Mode = "follow", timeout_s: float = float("inf")) -> None:
@@ -185,7 +185,7 @@ class _Run:
             await self._recorder.close()
 
     async def _checked(self, start: Start) -> Gap | None:
-        """Raise what prevents the start. Returns the gap that a reconcile accepts."""
+        """Raise an error if the source cannot start. Return the gap, if any, that a reconcile accepts."""
         gaps = [*start.gaps, *filter(None, [self._source.gap])]
         gap = max(gaps, key=lambda each: (each.is_rewound, not each.keeps_slot), default=None)
         if gap is not None and self._mode != "reconcile":
@@ -205,7 +205,7 @@ class _Run:
         return gap
 
     async def _take_over(self, start: Start, gap: Gap | None) -> None:
-        """Save the settings. Without a usable slot, the position is none until a new one exists."""
+        """Save this run's settings and any gap. An unusable slot resets the position to 0/0."""
         source, settings, position = self._source, start.settings, None
         context: dict[str, Any] = {}
         if gap is not None:
@@ -247,12 +247,12 @@ class _Run:
                 is_caught_up = await self._follow(stream, reconciler, until_lsn)
 
     async def _follow(self, stream: Stream, reconciler: Reconciler, until_lsn: int | None) -> bool:
-        """Stream and reconcile until caught up. Returns False if a new stream must go on."""
+        """Stream and reconcile until caught up. Returns False if the stream must be reopened."""
         state = self._recorder.state
         while stream.publications == state.settings.publications_from(state.lsn):
             if reconciler.is_due():
                 await reconciler.run(stream)
-                # Before PostgreSQL 17.5 and 15.13, a stream can keep a new table for unpublished.
+                # Before PostgreSQL 17.5 and 15.13, an open stream can treat a new table as unpublished.
                 break
             elif until_lsn is None or state.lsn < until_lsn:
                 if await stream.read(until_lsn, reconciler.is_due) and until_lsn is not None:

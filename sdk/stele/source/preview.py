@@ -17,7 +17,7 @@ from stele.source.state import read_state
 
 
 class Previewed(msgspec.Struct, frozen=True):
-    """A table of the database. `advice` has comments and SQL if it is in trouble."""
+    """One table in a preview. `advice` has the SQL that fixes its problems, if any."""
 
     table: str
     state: Literal["followed", "insert-only", "excluded", "not followed"]
@@ -28,7 +28,7 @@ class Previewed(msgspec.Struct, frozen=True):
 
 
 class Preview(NamedTuple):
-    """`advice` is as in NotReady."""
+    """The tables that a source would follow. `advice` has the SQL needed before it can start."""
 
     tables: list[Previewed]
     warnings: list[str]
@@ -36,7 +36,7 @@ class Preview(NamedTuple):
 
 
 async def preview(ledger: Ledger, options: Options) -> Preview:
-    """Changes neither the database nor the ledger."""
+    """List what a source would follow, without changing the database or the ledger."""
     with database_errors(), closing(connect(options.dsn)) as connection:
         name = slot_name(connection, ledger.name, await read_state(ledger), options.slot)
         slot, state = slots.find_slot(connection, name), await read_state(ledger)

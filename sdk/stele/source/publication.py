@@ -1,6 +1,7 @@
-"""The publications of a source, which have exactly the tables that it follows.
+"""Keep a source's publications equal to the set of tables that it follows.
 
-The tables without a key have their own. PostgreSQL refuses their updates if a publication has those.
+Tables without a key have a separate publication for inserts, because PostgreSQL refuses to update such a
+table if its updates are published.
 """
 
 from __future__ import annotations
@@ -21,11 +22,11 @@ from stele.source.state import Published, Settings
 # Longer than PostgreSQL's default deadlock_timeout, after which an autovacuum gives way.
 _BEGIN = "BEGIN; SET LOCAL lock_timeout = '1500ms'"
 _OUTDATED_CODES = ("3F000", "42501", "42704", "42710", "42809", "42P01")
-"""Of SQLSTATE: the table, its owner or its membership has changed since the catalogue was read."""
+"""SQLSTATEs which mean that a table, its owner or its membership changed after the catalogue was read."""
 
 
 class Change(NamedTuple):
-    """A statement. One that adds or drops a `table` is only valid while the table has that definition."""
+    """A statement that changes a publication. It is only valid while `table`, if any, is unchanged."""
 
     statement: str
     table: Definition | None = None
@@ -33,13 +34,13 @@ class Change(NamedTuple):
 
 
 def membership(catalogue: Catalogue, name: str, oid: int) -> str:
-    """What identifies a table's place in a publication; empty unless that has all its rows and columns."""
+    """The "oid:xmin" of a table's row in pg_publication_rel; "" if unpublished or filtered."""
     found = catalogue.publications.get(name)
     return found.members.get(oid, "") if found else ""
 
 
 def gaps_of(catalogue: Catalogue, settings: Settings) -> list[Gap]:
-    """Why the stream may have omitted changes since the settings were derived."""
+    """The gaps caused by changes to the publications since `settings` were saved."""
     reasons = [settings.gap] if settings.gap else []
     for name, known in settings.publications.items():
         found = catalogue.publications.get(name)
@@ -56,7 +57,7 @@ def gaps_of(catalogue: Catalogue, settings: Settings) -> list[Gap]:
         name = settings.publication_of(entry)
         if now := membership(catalogue, name, entry.oid):
             is_whole = entry.membership in ("", now)
-        else:  # If the source may not take out a table without a key, the owner must.
+        else:  # If the source's role cannot unpublish a table without a key, the owner must.
             is_own = name in settings.publications and settings.publications[name].is_owned
             is_whole = not is_own and bool(identity_advice(catalogue, catalogue.table(entry)))
         if not is_whole:
@@ -65,7 +66,10 @@ def gaps_of(catalogue: Catalogue, settings: Settings) -> list[Gap]:
 
 
 def reason_of(catalogue: Catalogue, settings: Settings) -> Reason | None:
-    """A new owner hides other changes of a publication. It explains no difference."""
+    """A reason to reconcile all tables if a publication's owner has changed.
+
+    That change hides other changes to the publication. The reason explains no difference.
+    """
     for name, known in settings.publications.items():
         if (found := catalogue.publications.get(name)) and known.owner not in (0, found.owner):
             return Reason("schema", ("the publication got another owner",))
@@ -73,7 +77,7 @@ def reason_of(catalogue: Catalogue, settings: Settings) -> Reason | None:
 
 
 def states(catalogue: Catalogue, settings: Settings) -> dict[str, Published]:
-    """What the settings remember of the publications that have all their operations."""
+    """The value for `Settings.publications`. Omits publications whose options were narrowed."""
     found = {}
     for name, each in catalogue.publications.items():
         known = settings.publications.get(name)
@@ -84,7 +88,10 @@ def states(catalogue: Catalogue, settings: Settings) -> dict[str, Published]:
 
 
 def changes(catalogue: Catalogue, settings: Settings, wanted: Mapping[int, str]) -> list[Change]:
-    """What the role may do so that each table in `wanted` is in its publication, and no other is."""
+    """The statements that publish exactly the `wanted` tables, as far as the role may run them.
+
+    `wanted` maps table OIDs to publication names.
+    """
     drops, others = list[Change](), list[Change]()
     for name in (settings.slot, settings.inserts_publication):
         found = catalogue.publications.get(name)

@@ -18,12 +18,13 @@ _TEXTS_MAX = 6
 
 
 class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What has changed a table without a stream.
+    """Why a table needs a reconcile: an event that may have changed rows outside the stream.
 
-    It explains all differences, or else those in `fields`, the rows of `partitions`, and possibly deletes.
-    Until the reconcile, the stream omits the `withheld` names, which an excluded column may have had.
-    If keys have moved, a `hold` is "possible". A reconcile that could then restore erased rows is "held",
-    until a request has "lifted" that. The fields in `rewritten` may have other values of the same type.
+    A reason explains either all differences, or those in `fields`, in the rows of `partitions`, and possibly
+    deletes. The `rewritten` fields may have new values of the same type. Until the reconcile, the source
+    omits the `withheld` columns, because an excluded column may have had their names.
+    `hold` is "possible" if keys may have changed, "held" if the reconcile has stopped because it could
+    restore erased rows, and "lifted" after a user has requested it anyway.
     """
 
     cause: Cause
@@ -41,7 +42,7 @@ class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
         return self.texts == PARTITION_WRITTEN.texts and not self.explains_deletes
 
     def after(self, other: Reason) -> Reason:
-        """This reason, once a person has given another."""
+        """This reason, with its hold lifted if `other` is a user's request to reconcile."""
         return replace(self, hold="lifted") if (self.hold, other.cause) == ("held", "request") else self
 
     def __str__(self) -> str:
@@ -59,12 +60,12 @@ def whole(cause: Cause, text: str) -> Reason:
 
 
 def of_keys(text: str) -> Reason:
-    """A reason for other keys of the same rows."""
+    """A reason for a change that may have given every row a new key."""
     return Reason("schema", (text,), explains_all=True, hold="possible")
 
 
 def merged(*reasons: Reason | None) -> Reason | None:
-    """A reason that explains what any of these explains."""
+    """Combine reasons into one that explains all their differences; None if there are none."""
     given = [each for each in reasons if each is not None]
     return reduce(_both, given) if given else None
 
@@ -91,14 +92,17 @@ def _both(first: Reason, second: Reason) -> Reason:
 
 
 def of_fields(text: str, fields: Collection[str], key: Collection[str]) -> Reason:
-    """A reason for other values in `fields`. If one of them is in the `key`, every row may have moved."""
+    """A reason for changed values in `fields`. If a field is in `key`, every row may have a new key."""
     if set(fields) & set(key):
         return of_keys(text)
     return Reason("schema", (text,), fields=tuple(sorted(fields)))
 
 
 class ColumnShape(msgspec.Struct, frozen=True, array_like=True):
-    """`type` is a hash of the type's definition, and `version` the transaction that altered the column."""
+    """A column in a `Shape`.
+
+    `type` is a hash of the type's definition, and `version` the transaction that altered the column.
+    """
 
     number: int
     type: str = ""
@@ -106,7 +110,10 @@ class ColumnShape(msgspec.Struct, frozen=True, array_like=True):
 
 
 class PartitionShape(msgspec.Struct, frozen=True, array_like=True):
-    """`excluded` has the numbers of the excluded columns in it. `version` changes when it is attached."""
+    """A partition in a `Shape`.
+
+    `excluded` has the numbers of its excluded columns. `version` changes whenever it is attached.
+    """
 
     excluded: tuple[int, ...]
     file: int = 0
@@ -114,10 +121,10 @@ class PartitionShape(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Shape(msgspec.Struct, frozen=True, omit_defaults=True):
-    """All that can change a table's rows without a stream. `columns` has the recorded ones by their fields.
+    """The parts of a table's definition whose change can alter rows outside the stream.
 
-    `key` has the numbers of the key's columns, and `key_oid` identifies its constraint. `excluded` has
-    the version of each excluded column.
+    `columns` maps field names to recorded columns. `key` has the numbers of the key's columns, and `key_oid`
+    identifies its constraint. `excluded` maps each excluded column's number to its version.
     """
 
     columns: dict[str, ColumnShape] = {}
@@ -133,7 +140,7 @@ class Shape(msgspec.Struct, frozen=True, omit_defaults=True):
         return [types.get(number, "") for number in self.key]
 
     def without_versions(self) -> Shape:
-        """Only what the successors of a table need."""
+        """A copy without versions and file numbers. It keeps what a replacement table inherits."""
         return Shape(
             {name: ColumnShape(each.number, each.type) for name, each in self.columns.items()},
             {oid: PartitionShape(each.excluded) for oid, each in self.partitions.items()},
@@ -142,7 +149,7 @@ class Shape(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def between(before: Shape, after: Shape) -> Reason | None:
-    """What has happened between two shapes of one table, if it may have changed rows."""
+    """The reason to reconcile a table whose shape has changed; None if no row can have changed."""
     return merged(*_of_columns(before, after), *_of_partitions(before, after))
 
 
@@ -183,9 +190,9 @@ def _of_partitions(before: Shape, after: Shape) -> Iterator[Reason]:
 
 
 def withholding(before: Shape, after: Shape, names: Collection[str]) -> Reason | None:
-    """Which of the `names` an excluded column may have had between two shapes.
+    """A reason that withholds the `names` that an excluded column may have had between two shapes.
 
-    The stream has no numbers of columns. But to pass a name on, both columns must have been altered.
+    The stream has column names but no numbers. A name can only pass between columns if both were altered.
     """
     if before.excluded.items() <= after.excluded.items():
         return None
@@ -203,7 +210,7 @@ def withholding(before: Shape, after: Shape, names: Collection[str]) -> Reason |
 
 
 def displaced(first: Sequence[str], second: Sequence[str]) -> set[str]:
-    """The names that both have, but in another order. PostgreSQL never reorders columns."""
+    """The column names that both lists have, but in a different order. PostgreSQL never reorders columns."""
     common = set(first) & set(second)
     pairs = zip(filter(common.__contains__, first), filter(common.__contains__, second), strict=True)
     return {name for name, other in pairs if name != other}

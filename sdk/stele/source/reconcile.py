@@ -36,7 +36,7 @@ from stele.source.yielding import Yielded
 
 _WAIT_INITIAL_S = 0.25
 _WAIT_MAX_S = 60.0
-"""After a table could not be read, it waits between these times."""
+"""The bounds of the backoff before a table that could not be read is retried."""
 
 _BLOCKER_NAMED_AFTER_S = 1.0
 _ROWS_PER_TURN = 1_000
@@ -46,7 +46,7 @@ _NAME_TYPES = (24, 2202, 2203, 2204, 2205, 2206, 3734, 3769, 4089, 4096, 4191)
 
 
 class Reconciler:
-    """Reconciles the tables that the watcher has found pending. `counts` gets their rows, by kind."""
+    """Reconciles pending tables, and adds the number of differences of each kind to `counts`."""
 
     def __init__(
         self,
@@ -61,7 +61,7 @@ class Reconciler:
         self._options, self._connection, self._watcher = options, connection, watcher
         self._recorder, self._metrics, self._observer, self._counts = recorder, metrics, observer, counts
         self._waits: dict[str, tuple[float, float]] = {}
-        """The end and the length of each table's wait."""
+        """Each table's backoff: its deadline and its duration."""
         self._seen: Settings | None = None
         self._due_s = 0.0
 
@@ -136,7 +136,7 @@ class Reconciler:
                         self._observer.warn(f"{name} will be reconciled later: {error}")
 
     async def _reconcile(self, taken: Snapshot, name: str, entry: Followed, reason: Reason) -> bool:
-        """Returns False if the table stays pending. Raises Gap, Unread and Yielded."""
+        """Reconcile one table. Returns False if it stays pending. Raises Gap, Unread and Yielded."""
         ledger, key_secret = self._recorder.ledger, self._options.key_secret
         if not entry.oid and (why := await dropped.why_kept(ledger, self._watcher.settings, name)):
             if is_kept := await self._watcher.keep(name, entry):
@@ -192,7 +192,7 @@ class Reconciler:
             await differences.in_thread(differences.forget_unread)
 
     async def _is_held(self, differences: Differences, name: str, reason: Reason) -> bool:
-        """Hold the reconcile if a missing row may be an erased one under a key that cannot be traced."""
+        """Put the reconcile on hold if it could restore an erased row under a new key. True if held."""
         if reason.hold != "possible":
             return False
         has_missing = await differences.in_thread(any, (each.kind == "missing" for each in differences))
@@ -217,7 +217,7 @@ class Reconciler:
         self, differences: Differences, blocks: MarkedBlocks, reason: Reason, has_erasures: bool
     ) -> Counter[str]:
         ledger, counts = self._recorder.ledger, Counter[str]()
-        # A restored database may have the very content again that an older revision has lost.
+        # A restored database may again have content that was erased from an older revision.
         is_rewound = has_erasures and self._watcher.settings.is_rewound
         with self._observer.progress("reconciling", "rows") as meter:
             for each in differences:
@@ -239,7 +239,7 @@ class Reconciler:
 
 
 def _with_volatile(reason: Reason, table: Table) -> Reason:
-    """Values of regclass and its relatives change when another object is renamed."""
+    """Add the columns of regclass and similar types to `reason`: renaming an object changes their text."""
     fields = [table.fields[each.name][0] for each in table.columns if each.type_oid in _NAME_TYPES]
     return replace(reason, fields=(*reason.fields, *fields))
 
@@ -263,7 +263,7 @@ def _is_rewrite(difference: Difference, reason: Reason, entry: Followed) -> bool
 
 
 def _changed_fields(data: bytes, recorded: bytes) -> set[str]:
-    """The fields that differ, without those whose unchanged large value the stream could not know."""
+    """The fields that differ, except TOAST values that were recorded as unknown."""
     new, old = _with_notes(data), _with_notes(recorded)
     return {name for name in new | old if new.get(name) != old.get(name) and old.get(name) != (None, UNKNOWN)}
 

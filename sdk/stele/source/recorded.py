@@ -23,9 +23,9 @@ _decode_block = msgspec.json.Decoder(shape.Block).decode
 async def read_journal(
     ledger: Ledger, differences: Differences, tables: Collection[str], is_later: Callable[[shape.Block], bool]
 ) -> int:
-    """Read the tables with these names. Returns the last block that counts.
+    """Load `tables` from the verified journal into `differences`. Return the last loaded block's seq.
 
-    The blocks from the first one that `is_later` are only verified. Raises VerificationFailed.
+    From the first block for which `is_later` is true, blocks are only verified. Raises VerificationFailed.
     """
     last_seq, has_ended = 0, False
     dropped: set[str] = set()
@@ -62,7 +62,10 @@ def _read_block(
 async def read_present(
     ledger: Ledger, differences: Differences, name: str, relatives: Iterable[str], has_erasures: bool
 ) -> None:
-    """Read one table and the erasures of its relatives, without proofs, at a cost that follows their size."""
+    """Load a table's current documents and its own and its relatives' erasures, without proofs.
+
+    The cost grows with the size of these tables, not of the journal.
+    """
     for table in (name, *relatives) if has_erasures else ():
         with suppress(NotFound):
             async for revisions in _erased(ledger, table):
@@ -77,7 +80,7 @@ async def read_present(
 
 
 async def read_by_keys(ledger: Ledger, differences: Differences, name: str) -> None:
-    """Read only the documents of the snapshot's rows, in a table without erasures."""
+    """Load only the documents whose keys are in the snapshot. The table must have no erasures."""
     for key in differences.row_keys():
         with suppress(NotFound):
             document = await ledger.get(name, key, verify=False)

@@ -33,12 +33,12 @@ from stele.source.state import POSITION, SETTINGS, STATE_TABLE, Position, Settin
 
 BLOCK_WRITES_MAX = 999
 BATCH_WRITES_MAX = 10_000
-"""With the position and the two conditions of each block."""
+"""The limit of writes per request. Each block's position and two conditions count as writes."""
 SIZE_BYTES_MAX = 4 << 20
-"""Of a request, and so of a block."""
+"""The size limit of a request, and therefore of a block."""
 
 _BLOCK_OVERHEAD_BYTES = 600
-"""The position, the conditions and the idempotency key."""
+"""The space reserved for a block's position, conditions and idempotency key."""
 _CONTEXT_SIZE_BYTES_MAX = 4096
 _WRITE_OVERHEAD_BYTES = 48
 
@@ -80,9 +80,9 @@ class Block:
 
 
 class Recorder:
-    """Keeps `state` equal to the ledger's. Use a new one after an error.
+    """Commits queued blocks in batches, and keeps `state` equal to the state in the ledger.
 
-    A block that the ledger refuses is repeated until it is accepted, unless `gives_up`.
+    Retries a refused block until the ledger accepts it, unless `gives_up`. Use a new Recorder after an error.
     """
 
     def __init__(self, ledger: Ledger, state: State, metrics: Metrics, *, gives_up: bool) -> None:
@@ -100,7 +100,7 @@ class Recorder:
     ) -> None:
         """Write the settings, after which no block of an earlier run can be committed.
 
-        They may overtake queued blocks. Give a `position` only if none is queued.
+        The write may overtake queued blocks. Give a `position` only if no block is queued.
         """
         async with self._writing:
             state = self.state
@@ -144,7 +144,7 @@ class Recorder:
         return self._sending is not None or bool(self._queued)
 
     def send(self) -> None:
-        """Start to send the queued blocks, unless others are being sent. Raises the error of those."""
+        """Start sending the queued blocks unless a batch is in flight. Raises the last batch's error."""
         if self._sending is not None and self._sending.done():
             self._sending.result()
             self._sending, self._sent = None, []
@@ -184,7 +184,7 @@ class Recorder:
             count = len(blocks) - len(errors)
             blocks = blocks[count:]
             if not errors or (count and isinstance(errors[0], ConditionFailed)):
-                continue  # A block that was repeated after a temporary error has failed its successors.
+                continue  # A block was retried after a temporary error, so later blocks' conditions failed.
             if not await self._left_out_absent(blocks[0], errors[0]):
                 self._check_refusal(blocks[0], errors[0])
                 await asyncio.sleep(wait_s)
@@ -239,7 +239,10 @@ class Recorder:
         _logger.warning("%s", text)
 
     async def _left_out_absent(self, block: Block, error: SteleError) -> bool:
-        """Remove the deletes of rows that the ledger lacks, as it does before a copy or after a gap."""
+        """After NotFound, drop the block's deletes of missing documents. True if any was dropped.
+
+        Documents can be missing before a copy or after a gap.
+        """
         if not isinstance(error, NotFound):
             return False
         exists: dict[tuple[str, str], bool] = {}
@@ -265,7 +268,7 @@ class Recorder:
 
 
 async def change_settings(ledger: Ledger, change: Callable[[Settings], Settings]) -> Settings:
-    """Change the settings from outside. A running source then reads them again."""
+    """Change the settings from another command. A running source then reloads them."""
     if (state := await read_state(ledger)) is None:
         raise NotFound(f"no source has written to ledger {ledger.name!r}")
     settings = change(state.settings)

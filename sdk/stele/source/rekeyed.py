@@ -1,6 +1,6 @@
-"""Keep rows apart between the change of a table's key and its reconcile.
+"""Avoid key collisions between a change of a table's key and its reconcile.
 
-Meanwhile, the key of one row can name the document of another. Such a row gets a provisional key.
+In that interval, a row's key can equal the key of another row's document. Such a row gets a provisional key.
 """
 
 from __future__ import annotations
@@ -17,7 +17,10 @@ Previous = Callable[[str], Awaitable[dict[str, Any] | None]]
 
 
 class Rekeyed(NamedTuple):
-    """`columns` tell rows apart. If `is_strict`, a document that lacks one belongs to another row."""
+    """Chooses document keys for a table whose key has changed and is not yet reconciled.
+
+    `columns` identify a row. If `is_strict`, a document that lacks one of them belongs to another row.
+    """
 
     converter: Converter
     columns: tuple[str, ...]
@@ -42,7 +45,10 @@ class Rekeyed(NamedTuple):
 
 
 def _is_same(recorded: str, streamed: str, field_type: str) -> bool:
-    """Compare texts, because a bigint is stored as a string. A migration may also change a number's scale."""
+    """Whether two key values are equal, as texts or else as numbers.
+
+    A bigint is stored as a string, and a migration may change a number's scale.
+    """
     if recorded == streamed or field_type == "STRING":
         return recorded == streamed
     try:

@@ -67,7 +67,10 @@ async def remove_tables(ledger: Ledger, dsn: str, tables: Sequence[str]) -> dict
 
 
 def _unpublish(dsn: str, settings: Settings, oids: set[int]) -> list[str]:
-    """A running source may do the same meanwhile."""
+    """Drop tables from the publications. Return the SQL that only another role can run.
+
+    A running source may drop the same tables concurrently.
+    """
     scope = Scope(oids=oids, publications=scope_of(settings).publications)
     for _ in range(_ATTEMPTS_MAX):
         with suppress(DatabaseDown), database_errors(), yielding(dsn) as connection:

@@ -45,14 +45,17 @@ def unreadable_slot(message: str | None) -> Gap:
 
 
 class Keepalive(NamedTuple):
-    """The server has sent every transaction before `lsn`. It `is_waiting` for a reply, as at a shutdown."""
+    """A keepalive message: the server has sent every transaction before `lsn`.
+
+    `is_waiting` means that the server wants a reply, as at a shutdown.
+    """
 
     lsn: int
     is_waiting: bool
 
 
 class Replication:
-    """The stream of a slot. Blocks until the stream has started."""
+    """A slot's replication stream. The constructor blocks until streaming has started."""
 
     def __init__(self, connection: Connection, slot: str, publications: list[str], start_lsn: int) -> None:
         query(connection, "SET wal_sender_timeout = '60s'")
@@ -108,7 +111,7 @@ class Replication:
 
     def acknowledge(self, lsn: int, *, wants_reply: bool = False) -> None:
         """Let the slot advance to `lsn`. Also serves as a keepalive. Raises DatabaseDown."""
-        # No commit waits for a standby without a flush position, so a new one is withdrawn at once.
+        # Report a new flush position, then reset it to 0: no commit waits for a standby that has none.
         for flushed_lsn in (0,) if lsn == self._flushed_lsn else (lsn, 0):
             status = _status(b"r", lsn, flushed_lsn, lsn, 0, wants_reply and not flushed_lsn)
             if _libpq.PQputCopyData(self._handle, status, len(status)) < 0:

@@ -21,7 +21,7 @@ _REASON_LENGTH_MAX = 500
 
 
 class MarkedBlocks:
-    """The blocks of one table. The stream must wait meanwhile."""
+    """Writes one table's reconcile in blocks marked with the reason. The stream must be paused."""
 
     def __init__(self, recorder: Recorder, name: str, reason: Reason, metrics: Metrics) -> None:
         self.recorder, self.name = recorder, name

@@ -1,6 +1,6 @@
-"""Which table of the ledger gets a change of the stream, and with which columns.
+"""Route each streamed change to a ledger table, and choose the columns to record.
 
-The stream describes a table as it was at the change. That may be long before the settings.
+The stream describes a table as it was at the change, which may be long before the current settings.
 """
 
 from __future__ import annotations
@@ -36,9 +36,9 @@ _logger = logging.getLogger("stele.source")
 
 
 class Target(NamedTuple):
-    """`columns` has the recorded columns by their places in the stream's rows.
+    """The ledger table that receives a relation's changes, and how to convert the rows.
 
-    There is no `converter` if the rows have no key.
+    `columns` maps positions in streamed rows to recorded columns. `converter` is None if rows have no key.
     """
 
     name: str
@@ -49,7 +49,7 @@ class Target(NamedTuple):
 
 
 class Routes:
-    """The targets of one stream. `connection` is an ordinary one."""
+    """Finds and caches each streamed relation's `Target`. `connection` is not for replication."""
 
     def __init__(
         self, connection: Connection, ledger: Ledger, watcher: Watcher, key_secret: bytes | None
@@ -60,7 +60,7 @@ class Routes:
         self._entries = watcher.settings.tables
         self._described_oid = 0
         self.known: dict[int, Target | None] = {}
-        """None for a table that is not followed."""
+        """The cached targets by relation OID; None for a table that is not followed."""
 
     def describe(self, relation: Relation) -> None:
         self._relations[relation.oid] = relation
@@ -75,7 +75,7 @@ class Routes:
             self.known.clear()
 
     def follower(self, oid: int) -> str | None:
-        """The table of the ledger that followed this one under the name that it had then."""
+        """The ledger table that mirrored relation `oid` when the change was made."""
         settings = self._watcher.settings
         if (name := _follower(self._watcher.catalogue, settings, self._relations[oid])) is None:
             return None
@@ -83,9 +83,12 @@ class Routes:
         return name if entry.is_recorded and not (entry.is_removed or entry.refusal) else None
 
     async def target(self, oid: int, xid: int, *, is_row: bool) -> Target | None:
-        """Find the target for a change of transaction `xid`, and note what the catalogue no longer shows."""
+        """Find the target for a change to relation `oid` in transaction `xid`.
+
+        Makes the table pending if the stream reveals a schema change that the catalogue no longer shows.
+        """
         watcher, relation = self._watcher, self._relations[oid]
-        # Before the first change of a row in a partition, the stream describes its root and then itself.
+        # Before a partition's first changed row, the stream describes the root and then the partition.
         partition_oid = self._described_oid if is_row and self._described_oid != oid else 0
         self._described_oid = 0
         is_seen = await watcher.catch_up(xid)
@@ -128,7 +131,7 @@ class Routes:
 def _follower(catalogue: Catalogue, settings: Settings, relation: Relation) -> str | None:
     then = f"{identifier(relation.schema)}.{identifier(relation.name)}"
     owners = [name for name, each in settings.tables.items() if each.oid == relation.oid]
-    # A former table has no changes after the reconcile that follows its end.
+    # A replaced or dropped table has no more changes once its entry is reconciled.
     former = [
         name for name, each in settings.tables.items() if each.reason and relation.oid in each.former_oids
     ]
@@ -145,7 +148,7 @@ def _table_of(
     relation: Relation,
     columns: tuple[Column, ...],
 ) -> Table:
-    """The table as it was when the rows that follow were written."""
+    """The table's definition at the time of the `relation` message."""
     table = present or Table(
         relation.oid, relation.schema, relation.name, False, relation.identity, entry.key, False, (),
         frozenset(), frozenset(entry.excluded), {}, catalogue.encoding, entry.type_map, entry.is_insert_only,
@@ -166,7 +169,7 @@ def _table_of(
 
 
 def _rekeyed(entry: Followed, relation: Relation, converter: Converter) -> Rekeyed | None:
-    """None if the documents have the key that identifies the stream's rows."""
+    """A `Rekeyed` if streamed rows and stored documents may use different keys; otherwise None."""
     recorded, key = entry.recorded_key or entry.key, converter.table.key
     columns = relation.key if relation.key and relation.identity != "f" else entry.key
     if entry.is_insert_only or (key == recorded == entry.key and {*columns} == {*key}):
@@ -181,7 +184,7 @@ def _rekeyed(entry: Followed, relation: Relation, converter: Converter) -> Rekey
 
 
 def _permitted(entry: Followed, relation: Relation, is_seen: bool) -> tuple[Column, ...]:
-    """The columns that cannot be an excluded one under another name."""
+    """The streamed columns that are safe to record: none can be a renamed excluded column."""
     # A name that the source has never seen may be one that an excluded column had for a while.
     names = {*entry.columns} - {*(entry.reason.withheld if entry.reason else ())}
     if relation.oid != entry.oid or not entry.is_published or not is_seen:
@@ -201,7 +204,10 @@ def _precedes_exclusions(entry: Followed, relation: Relation) -> bool:
 
 
 def _reason(then: Table, present: Table, relation: Relation) -> Reason | None:
-    """How rows of the stream differ from present ones. The change may have been undone since."""
+    """A reason to reconcile if the streamed definition, `then`, differs from the present one.
+
+    This also detects a schema change that has been undone since.
+    """
     if then.key != present.key:
         return of_keys("the key was changed")
     changed = {each.name for each in {*then.columns} ^ {*present.columns}}

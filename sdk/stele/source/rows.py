@@ -21,7 +21,10 @@ from stele.source.pgoutput import UNCHANGED, Column, Texts
 from stele.source.tables import UNFIT, Table, UnfitTable
 
 COMMAS_MAX = 300_000
-"""In the declared documents of one transaction. Nodes count values by their commas, also those in texts."""
+"""The limit of commas in one transaction's documents for declared tables.
+
+Nodes estimate the number of values by counting commas, including those in strings.
+"""
 
 
 class ValueMissing(InputError):
@@ -39,10 +42,9 @@ class Row(NamedTuple):
 
 
 class Converter:
-    """Converts the rows of one table. Raises UnfitTable.
+    """Converts one table's rows to keys and documents. Raises UnfitTable.
 
-    `columns` are those of the texts, by default the table's own. With a `key_secret`,
-    keys are keyed hashes.
+    `columns` describes the input rows, and defaults to the table's. With a `key_secret`, keys are HMACs.
     """
 
     def __init__(

@@ -19,7 +19,7 @@ _is_personal = re.compile("(?:^|_)(?:e?_?mail|phone|username|passport|iban)(?:_a
 
 
 def warnings(table: Table, *, has_key_secret: bool, known: Collection[str] = ()) -> Iterator[str]:
-    """What the ledger would record of a table, and probably should not. Skips `known` fields."""
+    """Yield warnings about columns and keys that look secret or personal. Skips `known` fields."""
     for column, (field, kind) in table.fields.items():
         name, shown = _snake_case(column), f"{table.sql_name}.{identifier(column)}"
         if field in known or kind.field.type in _HARMLESS_TYPES:
@@ -44,7 +44,7 @@ def is_secret_key(table: Table, key: Collection[str]) -> bool:
 
 
 def needs_acceptance(settings: Settings, entry: Followed, table: Table) -> bool:
-    """Whether a table of a whole schema must wait for a person, because its first or new key looks secret."""
+    """Whether a user must confirm a table of a followed schema, because its new key looks secret."""
     is_known = table.key in (entry.accepted_key, *entry.former_keys)
     if is_known or entry.is_removed or entry.is_insert_only or table.schema not in settings.schemas:
         return False

@@ -127,7 +127,7 @@ def flushed_lsn(connection: Connection) -> int:
 
 
 def gaps_of(state: State | None, server: Server, slot: Slot | None, name: str) -> list[Gap]:
-    """Why the slot with this name does not continue the ledger, if it does not."""
+    """The gap, if any, that keeps the slot `name` from resuming at the ledger's position."""
     if state is None:
         reason = (
             f"the replication slot {name} exists, and the ledger has no position: it was restored or "

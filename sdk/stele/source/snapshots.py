@@ -33,10 +33,10 @@ LEFT JOIN pg_stat_activity activity ON activity.pid = holder.pid
 WHERE waiting.pid = %s AND NOT waiting.granted
 """
 _OF_ONE_TABLE = ("3F000", "42501", "42703", "42809", "42P01", "55P03")
-"""Of SQLSTATE: the table is locked, or is no longer as in the snapshot."""
+"""SQLSTATEs that affect only one table: it is locked, or has changed since the snapshot."""
 
 OnBlocked = Callable[[str, int], Awaitable[None]]
-"""Gets a description of the transaction that delays a snapshot, and a position that precedes the snapshot."""
+"""A callback for a delayed snapshot. It gets the blocking transaction's description and an earlier LSN."""
 
 
 class Unread(DatabaseDown):
@@ -50,14 +50,14 @@ class _Lines(NamedTuple):
 
 
 class Snapshot:
-    """The database at `lsn`. `present` is another connection, which sees the catalogue as it is now."""
+    """A view of the database at `lsn`. `present` is a second connection, outside the snapshot."""
 
     def __init__(self, connection: Connection, present: Connection, lsn: int, catalogue: Catalogue) -> None:
         self.connection, self.lsn, self.catalogue = connection, lsn, catalogue
         self._present = present
 
     def table(self, entry: Followed) -> Table:
-        """The table of an entry. Raises Unread if the entry describes another state of it."""
+        """An entry's table in this snapshot. Raises Unread if its shape differs from the entry's."""
         if entry.oid in self.catalogue.tables and entry.shape is not None:
             table = self.catalogue.table(entry)
             if between(entry.shape, self.catalogue.shape(table)) is None:
@@ -75,9 +75,9 @@ class Snapshot:
         return found if may_read else []
 
     def read(self, entry: Followed, add: Callable[[Texts], None], *, with_partitions: bool = False) -> None:
-        """Give each row to `add`, possibly with its partition's OID at the end. Raises Unread and Yielded.
+        """Call `add` with each row of a table. Raises Unread and Yielded.
 
-        Only this table is locked, and only meanwhile.
+        `with_partitions` appends the partition's OID to each row. Locks only this table, during the read.
         """
         connection, table = self.connection, self.table(entry)
         names = [identifier(each.name) for each in table.columns] + ["tableoid"] * with_partitions
@@ -87,7 +87,8 @@ class Snapshot:
         lines = _Lines(lambda line: add(copied_texts(line, table.encoding)))
         query(connection, "SAVEPOINT reading")
         try:
-            # Names mean what they mean now, and TRUNCATE or a rewrite makes a table look empty.
+            # Lock, then check: names resolve in the current catalogue, not in the snapshot, and TRUNCATE or a
+            # rewrite makes a table look empty.
             query(connection, f"{rows} LIMIT 0")
             self._check_unchanged(entry, table)
             with connection.cursor() as cursor:
@@ -123,7 +124,7 @@ class Snapshot:
 async def snapshot(
     dsn: str, present: Connection, scope: Callable[[], Scope], on_blocked: OnBlocked, slot: str | None = None
 ) -> AsyncIterator[Snapshot]:
-    """The snapshot of a new `slot`, or else of a temporary one. Its use raises Yielded.
+    """Create `slot`, or a temporary slot, and yield its snapshot. Reading it can raise Yielded.
 
     PostgreSQL first waits for all transactions that have written, in any of its databases.
     """
@@ -133,7 +134,7 @@ async def snapshot(
             creating = asyncio.create_task(blocking(replication, slots.create_slot, slot))
             try:
                 while not (await asyncio.wait([creating], timeout=POLL_S))[0]:
-                    # The snapshot follows the end of a transaction that is still open after this position.
+                    # If a blocker is still open after this LSN is read, the snapshot will be later.
                     lsn = await blocking(present, slots.newest_lsn)
                     if blocker := await blocking(present, _blocker, pid):
                         await on_blocked(blocker, lsn)

@@ -1,4 +1,4 @@
-"""What a source would do with its options, and what stands in its way. Changes nothing."""
+"""Plan a source's start and find what prevents it, without changing anything."""
 
 from __future__ import annotations
 
@@ -22,9 +22,10 @@ from stele.source.upgrade import upgraded
 
 
 class Start(NamedTuple):
-    """`settings` has the options, among which the tables `added` are new. `surveyed` follows from them.
+    """The plan for a source's start.
 
-    `advice` has what the server, the role and those tables lack.
+    `settings` includes the options, and `added` has the tables that they name for the first time. `surveyed`
+    is the result of `survey`. `advice` has the SQL that the server, the role and the added tables need.
     """
 
     catalogue: Catalogue
@@ -48,7 +49,10 @@ def slot_name(connection: Connection, ledger: str, state: State | None, given: s
 def planned_start(
     connection: Connection, options: Options, name: str, slot: slots.Slot | None, state: State | None
 ) -> Start:
-    """Read the slot with this `name` before the state, because the slot follows the ledger."""
+    """Apply the options to the saved state, and check the server, the slot and the tables.
+
+    The caller must read `slot` before `state`, because the slot advances after the ledger.
+    """
     advice, gaps = checks.server_advice(connection, int(slot is None)), []
     if connection.server_version < checks.VERSION_MIN:
         raise NotReady(advice)
@@ -87,7 +91,7 @@ def planned_start(
 def _lacking(
     catalogue: Catalogue, surveyed: CatalogueState, added: set[str], state: State | None
 ) -> list[str]:
-    """What the start needs. The trouble of a table that it does not name must not stop the others."""
+    """The SQL that must run before the start. A table that is not in `added` does not block others."""
     settings = surveyed.settings
     preparation = publication.preparation(catalogue, settings, settings.slot)
     may_prepare = {*preparation} <= {each.statement for each in surveyed.changes}

@@ -21,11 +21,11 @@ POSITION = SOURCE_POSITION
 SETTINGS = "settings"
 NO_LSN = "0/0"
 FORM = 2
-"""Of the settings."""
+"""The current format version of the settings document."""
 
 
 class Position(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
-    """Every block of the source writes this document.
+    """How far the source has recorded the WAL. Every block of the source writes this document.
 
     The ledger has each transaction whose commit record starts before `lsn`. It has `parts` blocks with the
     first `changes` of the transaction at `lsn`. `commit_lsn` and `xid` name the last transaction recorded.
@@ -41,7 +41,7 @@ class Position(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
 
 class Followed(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A table of the ledger, and the table of the database that it follows. `oid` is 0 if it has none."""
+    """An entry: a ledger table and the PostgreSQL table that it follows. `oid` is 0 if there is none."""
 
     oid: int
     sql_name: str
@@ -54,10 +54,10 @@ class Followed(msgspec.Struct, frozen=True, omit_defaults=True):
     recorded_key: tuple[str, ...] = ()
     """The key that the documents have until the next reconcile, if `key` has changed."""
     accepted_key: tuple[str, ...] = ()
-    """The key with which a person has chosen the table. It is recorded even if it looks like a secret."""
+    """The key that a user has confirmed. It is recorded even if it looks like a secret."""
     former_keys: tuple[tuple[str, ...], ...] = ()
     excluded: tuple[str, ...] = ()
-    """Every name of the columns `excluded_numbers`."""
+    """The current and former names of the excluded columns."""
     excluded_numbers: tuple[int, ...] = ()
     former_excluded_numbers: dict[int, tuple[int, ...]] = {}
     columns: tuple[str, ...] = ()
@@ -66,23 +66,23 @@ class Followed(msgspec.Struct, frozen=True, omit_defaults=True):
     is_insert_only: bool = False
     is_removed: bool = False
     is_kept: bool = False
-    """Its table was dropped, and its documents stay. It is also `is_removed`, which release 0.4.0 obeys."""
+    """The table was dropped and its documents stay. `is_removed` is set too, for release 0.4.0."""
     is_recorded: bool = False
-    """The ledger has its table."""
+    """The table exists in the ledger."""
     is_published: bool = False
     membership: str = ""
-    """Identifies its row in pg_publication_rel."""
+    """The "oid:xmin" of the table's row in pg_publication_rel."""
     shape: Shape | None = msgspec.field(default=None, name="definition")
     reason: Reason | None = None
-    """Why it is pending, that is, awaits a reconcile."""
+    """Why the table is pending, that is, awaits a reconcile."""
     trouble: str = ""
-    """Comments and SQL, if it is not followed or cannot be reconciled."""
+    """SQL and comments that say what to fix, if the table is not followed or cannot be reconciled."""
     refusal: str = ""
-    """Why the last attempt to create or publish it has failed."""
+    """Why the last attempt to create or publish the table failed."""
     is_pending: bool = False
-    """For release 0.3.0."""
+    """Whether the table awaits a reconcile, in the form that release 0.3.0 uses."""
     shape_hash: str = msgspec.field(default="", name="shape")
-    """Of release 0.3.0."""
+    """The hash that release 0.3.0 saved in place of `shape`."""
 
     @property
     def names(self) -> tuple[str, str]:
@@ -90,7 +90,7 @@ class Followed(msgspec.Struct, frozen=True, omit_defaults=True):
         return self.first_name or self.sql_name, self.sql_name
 
     def has_had(self, oid: int) -> bool:
-        """Whether a table was this one, or one of its partitions."""
+        """Whether `oid` is this entry's current table, a former table, or a partition."""
         return oid in (self.oid, *self.former_oids) or (
             self.shape is not None and oid in self.shape.partitions
         )
@@ -103,18 +103,21 @@ class Followed(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Published(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A publication. The stream can name the one for inserts from `lsn` on, once that is known."""
+    """The saved state of a publication.
+
+    For the insert-only publication, `lsn` is the first position from which it can be streamed; 0 if unknown.
+    """
 
     oid: int
     version: str = ""
     owner: int = 0
     lsn: int = 0
     is_owned: bool = False
-    """By the source's role."""
+    """Whether the source's role owns the publication."""
 
 
 class Settings(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What the source follows. `slot` also names the publication. `tables` has the names in the ledger.
+    """A source's saved settings. `slot` also names the publication; `tables` is keyed by ledger table.
 
     `gap` is the reason of a gap that a reconcile has found. `is_rewound` is as in Gap, until all tables are
     reconciled. `publication_oid` and `cause` belong to `form` 1, which release 0.3.0 wrote.
@@ -165,12 +168,18 @@ class Settings(msgspec.Struct, frozen=True, omit_defaults=True):
         return self.inserts_publication if entry.is_insert_only else self.slot
 
     def publications_from(self, lsn: int) -> list[str]:
-        """Those that a stream can name. It fails at a transaction that began before one of them existed."""
+        """The publications that a stream starting at `lsn` can subscribe to.
+
+        A stream fails at a transaction that began before one of its publications existed.
+        """
         inserts = self.publications.get(self.inserts_publication)
         return [self.slot, self.inserts_publication] if inserts and 0 < inserts.lsn <= lsn else [self.slot]
 
     def with_inserts_from(self, before: Settings, lsn: int) -> Settings:
-        """After a snapshot at `lsn`, which was begun under the settings `before`."""
+        """Record that the insert-only publication can be streamed from a snapshot's `lsn` on.
+
+        Has no effect unless the publication was the same in `before`, the settings when the snapshot began.
+        """
         name = self.inserts_publication
         if (known := self.publications.get(name)) is None or known != before.publications.get(name):
             return self
@@ -178,7 +187,7 @@ class Settings(msgspec.Struct, frozen=True, omit_defaults=True):
         return replace(self, publications={**self.publications, name: known})
 
     def with_reason(self, reason: Reason) -> Settings:
-        """With all recorded tables pending, unless they are not followed."""
+        """A copy in which `reason` makes every followed, recorded table pending."""
         tables = {
             name: replace(each, reason=merged(each.reason and each.reason.after(reason), reason))
             for name, each in self.tables.items()
@@ -187,7 +196,7 @@ class Settings(msgspec.Struct, frozen=True, omit_defaults=True):
         return replace(self, tables=self.tables | tables)
 
     def with_reconciled(self, entries: Mapping[str, Followed]) -> Settings:
-        """After a reconcile of these entries. One that has changed meanwhile stays pending."""
+        """A copy with `entries` marked as reconciled. An entry that changed meanwhile stays pending."""
         tables = {
             name: replace(each, reason=None, recorded_key=(), columns=() if each.oid else each.columns)
             if self.tables[name] == each
@@ -204,13 +213,13 @@ class Settings(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def secret_check(secret: bytes | None) -> str:
-    """A value that recognizes a secret and does not reveal it. No key has a slash."""
+    """A fingerprint of the key secret. It equals no hashed key, because no key contains a slash."""
     return "" if secret is None else hmac.digest(secret, b"/check", "sha256").hex()[:16]
 
 
 @dataclass
 class State:
-    """Both documents, with their versions. The position is NO_LSN until the slot exists."""
+    """A source's settings and position, with their versions. The LSN is NO_LSN until the slot exists."""
 
     settings: Settings
     position: Position = field(default_factory=lambda: Position(NO_LSN))
@@ -222,7 +231,7 @@ class State:
         return parse_lsn(self.position.lsn)
 
     def conditions(self, ahead: int = 0) -> list[VersionIs]:
-        """The conditions of the block that follows the next `ahead` ones.
+        """The version conditions for a block that has `ahead` uncommitted blocks before it.
 
         Each run first writes the settings, so the blocks of two runs cannot interleave.
         """

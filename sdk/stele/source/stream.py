@@ -29,7 +29,7 @@ from stele.source.unchanged import completed, previous_document
 IDLE_WAL_BYTES = 16 << 20
 IDLE_INTERVAL_MIN_S = 10.0
 IDLE_INTERVAL_MAX_S = 3600.0
-"""Progress without changes is recorded after IDLE_WAL_BYTES, between these intervals."""
+"""An idle source saves its position after this long, or after the minimum if IDLE_WAL_BYTES have passed."""
 
 _MESSAGES_PER_TURN = 200
 _BUSY_WAIT_S = 0.005
@@ -40,7 +40,7 @@ _NO_END = 1 << 64
 
 
 class Stream:
-    """One reading of the slot, whose position is `slot_lsn`."""
+    """Records the transactions of one replication connection. `slot_lsn` is the slot's position."""
 
     _replication: Replication
 
@@ -51,7 +51,8 @@ class Stream:
         self._resumed = self._position = recorder.state.position
         self._resumed_lsn = self._queued_lsn = self._read_lsn = recorder.state.lsn
         self._queued_s = time.monotonic()
-        # A database that was restored from its files has the same identity. It lacks the last transaction.
+        # A database restored from its files keeps its identity. To detect a restore, expect the last recorded
+        # transaction to be sent again.
         last_lsn = parse_lsn(self._resumed.commit_lsn)
         self._expected_lsn = last_lsn if slot_lsn <= last_lsn else None
         self._slot_lsn = slot_lsn
@@ -60,7 +61,7 @@ class Stream:
         self._until_lsn = _NO_END
         self._begin: Begin | None = None
         self._held: Begin | None = None
-        """The first transaction that `read` has not recorded."""
+        """The Begin message of a transaction that was received but not yet started."""
         self._block = Block()
         self._notes: dict[str, Any] = {}
         self._changes = self._recorded_changes = self._parts = 0
@@ -68,7 +69,7 @@ class Stream:
 
     @asynccontextmanager
     async def reading(self, replication: Replication) -> AsyncIterator[None]:
-        """Acknowledge what the ledger has, also between the calls of `read`."""
+        """Use `replication`, and acknowledge the committed position periodically in the background."""
         self._replication = replication
 
         async def acknowledge() -> None:
@@ -90,7 +91,7 @@ class Stream:
         return self._recorder.state.lsn if self._expected_lsn is None else self._slot_lsn
 
     async def read(self, until_lsn: int | None, is_over: Callable[[], bool] = lambda: False) -> bool:
-        """Record the transactions before `until_lsn`. False if `is_over`, which is asked between them."""
+        """Record the transactions before `until_lsn`. Returns False if `is_over` stops it between two."""
         recorder, replication, count = self._recorder, self._replication, 0
         self._until_lsn = until_lsn = _NO_END if until_lsn is None else until_lsn
         replication.resume(self._committed_lsn)
@@ -149,10 +150,13 @@ class Stream:
         if lsn > self._queued_lsn and (is_urgent or is_due):
             await self._advance(lsn, complete_us)
         elif lsn == self._queued_lsn and is_due and complete_us and not self._position.parts:
-            await self._advance(lsn, complete_us)  # Queries by commit time need it of an idle database, too.
+            await self._advance(lsn, complete_us)  # Queries by commit time need `complete_at` when idle.
 
     async def _advance(self, lsn: int, complete_us: int) -> None:
-        """Record that no followed table has changed before `lsn`, and so up to `complete_us`, unless 0."""
+        """Queue an empty block that moves the position to `lsn`.
+
+        Unless it is 0, `complete_us` is a time up to which the ledger has all commits.
+        """
         complete_at = format_time(complete_us) if complete_us else ""
         self._position = msgspec.structs.replace(self._position, lsn=lsn_text(lsn), complete_at=complete_at)
         self._queued_lsn, self._queued_s = lsn, time.monotonic()
@@ -228,7 +232,7 @@ class Stream:
         self._begin = None
 
     async def _seal(self, end_lsn: int | None = None) -> None:
-        """Queue the open block: as the end of its transaction, or else as a part."""
+        """Queue the open block. With `end_lsn` it ends its transaction; otherwise more parts follow."""
         begin, block = self._open, self._block
         lsn = lsn_text(begin.commit_lsn)
         block.context = {"committed_at": _commit_time(begin), "lsn": lsn, "xid": begin.xid}

@@ -1,4 +1,4 @@
-"""Derive a source's settings from its earlier ones and the catalogue. Changes nothing."""
+"""Derive a source's new settings from the saved settings and the catalogue, without I/O."""
 
 from __future__ import annotations
 
@@ -29,11 +29,11 @@ _HELD = (
 
 
 class CatalogueState(NamedTuple):
-    """`tables` has those that are published or can be, by their names in the ledger.
+    """The result of `survey`: the updated settings, and the work that remains.
 
-    `changes` are those that the role may make. `troubles` has comments and SQL for each table of the database
-    that is not followed or cannot be reconciled, by its quoted name. `excluded` has the names of the tables
-    that the user has excluded.
+    `tables` has the published or publishable tables by ledger table name. `changes` are the publication
+    changes that the role may make. `troubles` maps the quoted name of each table that is not followed or
+    cannot be reconciled to SQL advice. `excluded` names the tables that the user has excluded.
     """
 
     settings: Settings
@@ -44,7 +44,7 @@ class CatalogueState(NamedTuple):
 
 
 def survey(catalogue: Catalogue, settings: Settings, refusals: Mapping[str, str] = {}) -> CatalogueState:
-    """Follow the catalogue. A table that is new or has changed gets a reason, and so becomes pending.
+    """Update the settings from the catalogue. New and changed tables become pending.
 
     `refusals` says why some tables cannot be created in the ledger.
     """
@@ -100,7 +100,7 @@ def _unfitness(catalogue: Catalogue, entry: Followed, table: Table) -> list[str]
 
 
 def _ended(before: Followed, entry: Followed) -> Followed:
-    """An entry without a table. A reconcile deletes or keeps its documents."""
+    """Update an entry whose PostgreSQL table is gone. A reconcile deletes or keeps its documents."""
     entry = replace(entry, is_removed=entry.is_removed or entry.is_kept)
     reason = entry.reason
     if before.oid:
@@ -154,7 +154,7 @@ def _excluded(catalogue: Catalogue, settings: Settings) -> list[str]:
 
 
 def _left_out(catalogue: Catalogue, settings: Settings) -> Iterator[tuple[str, str]]:
-    """The tables without an entry whose rows a user would expect in the ledger."""
+    """Yield the name and advice for each unfollowed table whose rows a user would expect in the ledger."""
     entries = settings.tables.values()
     covered = {each.oid for each in entries}
     covered |= {partition.oid for each in entries for partition in catalogue.partitions(each.oid)}

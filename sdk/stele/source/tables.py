@@ -86,7 +86,7 @@ class Table:
 
     @cached_property
     def declaration(self) -> Declaration:
-        """As many fields as a table can declare. All may be null, and none is a primary key."""
+        """The ledger table's declaration: nullable fields up to FIELDS_MAX, and no primary key."""
         fields: list[Field] = []
         count = 0
         for name, kind in self.fields.values():
@@ -109,7 +109,7 @@ class Table:
                 raise UnfitTable(f"column {name} in the key of {shown} is generated or new: use another key")
 
     def with_columns(self, connection: Connection, columns: Sequence[Column]) -> Table:
-        """The table as a Relation describes it, which may be a partition or older than the catalogue."""
+        """A copy with the columns of a Relation message, which may describe a partition or an older state."""
         places = {each.name: place for place, each in enumerate(self.columns)}
         kept = [
             each for each in columns if each.name not in self.generated and each.name not in self.excluded
@@ -120,7 +120,7 @@ class Table:
 
 
 def derived_types(connection: Connection, columns: Sequence[Column]) -> dict[int, Derived]:
-    """What the catalogue says about the types of columns, for `Table.derived_types`."""
+    """Look up the domains, arrays, enums and composite types that `columns` use, by OID."""
     with connection.cursor() as cursor:
         cursor.execute(_DERIVED_TYPES, ([each.type_oid for each in columns],))
         return {oid: Derived(*rest) for oid, *rest in cursor.fetchall()}

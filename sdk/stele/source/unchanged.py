@@ -42,7 +42,10 @@ async def _last_put(ledger: Ledger, table: str, key: str) -> dict[str, Any] | No
 def completed(
     converter: Converter, update: Update, columns: dict[int, str], previous: dict[str, Any] | None
 ) -> bytes:
-    """The document of an update whose unchanged `columns` are given by their places."""
+    """Build an update's document, taking omitted TOAST values from the `previous` document.
+
+    `columns` maps the positions of the unchanged columns to their names.
+    """
     texts, values, notes = [*update.new], {}, {}
     for at, column in columns.items():
         name, kind = converter.table.fields[column]
@@ -70,7 +73,10 @@ def completed(
 
 
 def _note(previous: dict[str, Any] | None, name: str) -> Any:
-    """What stands for a value in the previous document. An erased value may have had another name."""
+    """The note, such as ERASED, that replaces field `name` in the previous document, if any.
+
+    A missing field counts as erased if any field was erased, because the column may have been renamed.
+    """
     if previous is None:
         return ERASED
     notes = previous.get(UNFIT, {})
@@ -78,6 +84,6 @@ def _note(previous: dict[str, Any] | None, name: str) -> Any:
 
 
 def _are_stored(items: Field, value: object) -> bool:
-    """Whether an array has the column's present type."""
+    """Whether `value` is a list whose elements are null or in the stored form of `items`."""
     fits = is_stored(items)
     return isinstance(value, list) and all(each is None or fits(each) for each in value)

@@ -23,11 +23,11 @@ _VERSIONS = "SELECT attnum, xmin::text FROM pg_attribute WHERE attrelid = %s AND
 
 
 def upgraded(connection: Connection, settings: Settings) -> Settings:
-    """The settings in today's form. A table that has not changed needs no reconcile."""
+    """Convert settings to the current format. An unchanged table needs no reconcile."""
     if settings.form == FORM:
         return settings
     catalogue = read_catalogue(connection, scope_of(settings))
-    # Of two entries for one table, the first one goes on.
+    # If two entries name one table, the first in this order keeps following it.
     order = sorted(settings.tables.items(), key=lambda each: not _has_own_name(catalogue, *each))
     tables = {name: _entry(connection, catalogue, settings, each) for name, each in order}
     publications = {settings.slot: Published(settings.publication_oid)} if settings.publication_oid else {}

@@ -17,7 +17,7 @@ TYPE_MAP = 2
 """The version of the map of types that a new table gets. Version 1 does not declare PostgreSQL's types."""
 
 ARRAY_ELEMENTS_MAX = 300_000
-"""No document can have more, so a longer array is not parsed to its end."""
+"""No document can hold more elements, so parsing stops at this limit."""
 
 _EXPONENT_FROM = 1e21
 
@@ -31,9 +31,9 @@ class Derived(NamedTuple):
 
 
 class ValueType(NamedTuple):
-    """A field without a name, and the conversion to its stored form, which raises Unfit.
+    """How a PostgreSQL type is stored: a field without a name, and a conversion from text.
 
-    `convert` is None if the text is that form.
+    `convert` raises Unfit. It is None if the text is stored unchanged.
     """
 
     field: Field

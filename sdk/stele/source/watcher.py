@@ -30,21 +30,21 @@ from stele.source.yielding import Yielded, yielding
 INTERVAL_S = 1.0
 _INTERVAL_MAX_S = 10.0
 _RESTS_PER_READ = 20
-"""A large catalogue is read less often, so that this takes a twentieth of one core at most."""
+"""Wait this many times as long as a catalogue read took, so that reads use a twentieth of a core."""
 
 _REFUSAL_RETRY_S = 60.0
 _FILES_INTERVAL_S = 600.0
-"""Each TRUNCATE gives a table a new file. That alone is saved at most this often."""
+"""The minimum interval between saves in which only file numbers changed, as after each TRUNCATE."""
 
 _VISIBLE_WAIT_S = 1.0
 _ASYNCHRONOUS_COMMIT_US_MAX = 30_000_000
-"""PostgreSQL flushes such a commit within three times wal_writer_delay, which is at most 10 s."""
+"""PostgreSQL flushes an asynchronous commit within three times wal_writer_delay, which is at most 10 s."""
 _RESUMED_NAMES_MAX = 16
 _LOCK_NOT_AVAILABLE = "55P03"
 
 
 class Watcher:
-    """The only writer of a run's settings. Call `start` first."""
+    """Polls the catalogue, and is the only writer of a run's settings. Call `start` first."""
 
     catalogue: Catalogue
     surveyed: CatalogueState
@@ -67,13 +67,16 @@ class Watcher:
     async def start(
         self, catalogue: Catalogue, settings: Settings, position: Position | None, context: dict[str, Any]
     ) -> None:
-        """Take the ledger over with these settings, and publish their tables."""
+        """Save the settings, which fences out earlier runs, and publish their tables."""
         self.catalogue = catalogue
         await self._adopt(_without_refusals(settings), position, context, is_first=True)
         await self.publish()
 
     async def run(self) -> None:
-        """Raises Gap, NotReady and SettingsChanged. A failure ends the stream, which frees a shutdown."""
+        """Poll the database, and update the metrics, settings and publications until cancelled.
+
+        Raises Gap, NotReady and SettingsChanged. A failure ends the stream, so that PostgreSQL can shut down.
+        """
         metrics, connection, retried_s = self._metrics, self._connection, monotonic()
         while True:
             found = await blocking(connection, slots.find_slot, self.settings.slot)
@@ -92,7 +95,7 @@ class Watcher:
             await self.publish()
 
     async def refresh(self) -> None:
-        """Read the catalogue, and save what follows from it."""
+        """Read the catalogue, and update the settings if it has changed."""
         async with self._lock:
             started_s = monotonic()
             found = await blocking(self._connection, read_catalogue, scope_of(self.settings), self.catalogue)
@@ -108,7 +111,7 @@ class Watcher:
                 await self._adopt(self.settings)
 
     async def catch_up(self, xid: int) -> bool:
-        """Make the settings reflect a transaction of the stream. False if a standby delays its commit."""
+        """Refresh until the catalogue shows transaction `xid`. False if a standby delays its commit."""
         deadline_s = monotonic() + _VISIBLE_WAIT_S
         async with self._lock:
             is_seen = self.catalogue.sees(xid)
@@ -119,7 +122,7 @@ class Watcher:
         return is_seen
 
     async def change(self, change: Callable[[Settings], Settings], position: Position | None = None) -> None:
-        """Save other settings, and possibly the position of a new slot."""
+        """Apply `change` to the settings and save them, with a new slot's `position` if given."""
         async with self._lock:
             settings = change(self.settings)
             if settings != self.settings or position is not None:
@@ -161,7 +164,7 @@ class Watcher:
         await self.refresh()
 
     async def _applied(self, connection: Connection, change: Change) -> bool:
-        """False if the table is locked."""
+        """Apply a publication change, or record its refusal. Returns False if the table is locked."""
         try:
             await blocking(connection, publication.apply, change)
         except psycopg2.Error as error:
@@ -191,7 +194,7 @@ class Watcher:
         is_changed = is_first or position is not None or _without_files(after) != _without_files(before)
         if not is_changed and after != before and monotonic() >= self._files_due_s:
             is_changed, self._files_due_s = True, monotonic() + _FILES_INTERVAL_S
-        # Once they are saved, the columns are not new to a later run. A crash must not lose the warnings.
+        # Warn before saving: after a crash, the next run would not see saved columns as new.
         self._warn_of_new_columns(settings, surveyed)
         if is_changed:
             await self._recorder.save(after, position, context or None)
@@ -199,7 +202,7 @@ class Watcher:
         self._report(resumed)
 
     async def _prepare(self, before: Settings, surveyed: CatalogueState) -> dict[str, str]:
-        """Create the ledger's tables. Returns why it refuses some."""
+        """Create the ledger's tables. Return the error text for each table that the ledger refuses."""
         ledger, refusals = self._recorder.ledger, {}
         for name, table in surveyed.tables.items():
             entry = surveyed.settings.tables[name]

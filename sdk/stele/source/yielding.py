@@ -27,7 +27,7 @@ SELECT pid, pg_terminate_backend(%(own)s) FROM (
 
 
 class Yielded(DatabaseDown):
-    """Another session has waited for a lock of the source, which has therefore ended its own session."""
+    """The source ended its database session because another session was waiting for its lock."""
 
 
 @contextmanager
@@ -48,7 +48,10 @@ def yielding(dsn: str) -> Iterator[Connection]:
 
 
 def _guard(other: Connection, connection: Connection, is_over: Event) -> int | None:
-    """Returns the session that the connection was ended for. Runs in a thread, so that nothing delays it."""
+    """Terminate `connection` when it blocks another session, and return that session's pid.
+
+    Runs in a thread, so that the event loop cannot delay it.
+    """
     own = {"own": connection.get_backend_pid()}
     try:
         while not is_over.wait(_POLL_S):
