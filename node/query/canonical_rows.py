@@ -21,8 +21,11 @@ from stele.query.values.model import Value
 from stele.rules.value_types import EVERY, Types
 
 _Shape = Any
-"""The types in a value: None, the type of a text, a dict for an object, and for an array either a tuple
-with the shape of all elements or a list with that of each."""
+"""The type structure of a value.
+
+It is the type's name for a JSON string, None for other scalars, and a dict for an object. For an array, it is
+a 1-tuple with the shape that all elements share, or else a list with each element's shape.
+"""
 
 _TEXT = "text"
 _STATEMENTS_KEPT = 64
@@ -33,7 +36,7 @@ _changing_function = lru_cache(_STATEMENTS_KEPT)(changing_function)
 
 
 class _Conflict(Exception):
-    """Two values have different types at one place."""
+    """Two shapes cannot be merged, because they have different types at the same path."""
 
 
 def check_repeatable(statement: str, plan: Plan) -> None:
@@ -93,7 +96,7 @@ def _parts(columns: list[str], found: list[tuple[bytes, str]], shapes: dict[str,
 
 
 def _element(value: Any) -> bytes:
-    """The canonical JSON of a value that is nested as deeply as a row in a receipt."""
+    """Encode a value as canonical JSON, under the depth limit that a row has inside a receipt."""
     try:
         return canonicalize({"rows": [value]})[len(b'{"rows":[') : -len(b"]}")]
     except CanonicalError as error:
@@ -103,7 +106,7 @@ def _element(value: Any) -> bytes:
 
 
 def _plain(value: Value) -> tuple[Any, _Shape]:
-    """A value as JSON whose only numbers are integers that every reader keeps."""
+    """A value's JSON form and its shape. Numbers other than safe integers become strings."""
     kind = type(value)
     if kind is str:
         return value, _TEXT

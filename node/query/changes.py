@@ -26,7 +26,7 @@ _time_of = lru_cache(1_024)(Timestamp.at)
 
 
 class Commit(msgspec.Struct, frozen=True, array_like=True):
-    """What the changes of a block have in common. Times are microseconds since the epoch."""
+    """The metadata that all changes in a block share. Times are microseconds since the epoch."""
 
     seq: int
     tx: bytes
@@ -40,7 +40,7 @@ class Commit(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Side(msgspec.Struct, frozen=True, array_like=True):
-    """The contents before or after a change, with the place of their declaration in the page."""
+    """A document before or after a change. `declared_by` is an index into `Page.declarations`."""
 
     payload: bytes = b""
     declared_by: int = 0
@@ -48,7 +48,7 @@ class Side(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Change(msgspec.Struct, frozen=True, array_like=True):
-    """A side is None where the document does not exist."""
+    """One change of a document. `before` is None for an insert, and `after` for a delete."""
 
     commit: Commit
     ordinal: int
@@ -62,7 +62,7 @@ _decode = msgspec.msgpack.Decoder(Change).decode
 
 
 def read_changes(wanted: WalkChanges, link: Link, warn: Callable[[str], None]) -> Iterator[tuple[str, Value]]:
-    """Read pages that have the name of a table and a `Change` for each row."""
+    """Request the pages of `changes()` from the node, and yield each document key with its row."""
     for _, page in Pager(link).pages([wanted]):
         for warning in page.warnings:
             warn(warning)

@@ -34,7 +34,7 @@ class Codec(Protocol):
     def revision(
         self, payload: bytes, outlines: Mapping[int, str], declaration: Declaration | None = None
     ) -> Value:
-        """Decode a revision with its metadata. `outlines` come with its page."""
+        """Decode a revision with its metadata. `outlines` is `Page.outlines`."""
         ...
 
     def parameters(self, given: list[Any], types: Types = None) -> list[Value]:

@@ -1,4 +1,4 @@
-"""The plans and values whose cost is small enough for the node's event loop."""
+"""Limits that decide whether a statement is cheap enough to run on the node's event loop."""
 
 from __future__ import annotations
 
@@ -18,20 +18,20 @@ from stele.query.values.names import fold, words
 STATEMENT_LENGTH_MAX = 512
 TREE_NODES_MAX = 64
 LOWERED_NODES_MAX = 192
-"""In PostgreSQL's dialect, where `*` is expanded, and each column is a path with a name of its own."""
+"""Replaces TREE_NODES_MAX in PostgreSQL's dialect, which expands `*` and makes each column a named path."""
 
 DOCUMENTS_MAX = 8
 DOCUMENT_PARTS_MAX: Mapping[CodecName, int] = {"json": 128, "ion": 64}
-"""What a statement may read. Parts are commas and brackets, which bound the values before decoding."""
+"""The most commas and opening brackets in the documents read. They bound the values before decoding."""
 
 READ_SIZE_BYTES_MAX: Mapping[CodecName, int] = {"json": 8 << 10, "ion": 2 << 10}
 
 VALUES_MAX = 256
 TEXT_LENGTH_MAX = 32 << 10
-"""Values, and their characters, in the parameters of a run, and again in its documents and rows."""
+"""The limits of values and characters. They apply to the parameters, and again to documents and rows."""
 
 NUMBER_DIGITS_MAX = 40
-"""Before the point, and after it."""
+"""The most digits on each side of the decimal point."""
 
 _NUMBER_MAX = 10**NUMBER_DIGITS_MAX
 _NUMBER_MIN = 1 / _NUMBER_MAX
@@ -75,7 +75,7 @@ class ValueBudget:
                 each = each.whole
             if isinstance(each, str):
                 self._length -= len(each)
-                # Beside a decimal, a text can be a number.
+                # A string can be read as a number when the other operand is a decimal.
                 if _may_be_long(each) and (number := decimal_in(each.strip())):
                     _check_number(number)
             elif type(each) is dict:
@@ -145,7 +145,10 @@ def cheap_names(statement: str, plan: Plan) -> frozenset[str] | None:
 
 
 def _is_cheap_postgres(statement: str, parameter_types: Sequence[str]) -> bool:
-    """Judge functions and operators by the text, because planning already computes those of constants."""
+    """Whether a PostgreSQL statement uses only cheap functions, operators and types.
+
+    This checks the text rather than the plan, because planning already evaluates constant expressions.
+    """
     if any(each.startswith(("_", "json")) for each in parameter_types):
         return False
     tokens = tokenize(statement)

@@ -60,7 +60,7 @@ CONDITIONS_LENGTH_MAX = 200
 
 Sources = Mapping[str, Callable[[Row], Past]]
 Former = tuple[tuple[str, Declaration | None], ...]
-"""The past sources of a statement, and their declarations, by their names in its plan."""
+"""Pairs of a past source's name in the plan and its declaration. See `former_declarations`."""
 
 Send = Callable[[Lacks | Rows | Read], None]
 
@@ -68,7 +68,11 @@ codec_named = lru_cache(codec)
 
 
 class Prepared(NamedTuple):
-    """A plan, and its statement with the literals masked. One in PostgreSQL's dialect is described."""
+    """A planned statement.
+
+    `shown` is its text with literals masked. `postgres` is set only in PostgreSQL's dialect. `paths` are the
+    document paths that it names.
+    """
 
     plan: Plan
     shown: str
@@ -103,7 +107,7 @@ def _refusal_of(error: Exception) -> Refusal:
 
 
 def schemas_of(tables: Iterable[Table]) -> tuple[Table, ...]:
-    """The tables without what changes with their documents, on which no plan depends."""
+    """The tables without document counts and index statistics, for use as a plan cache key."""
     return tuple(
         [
             replace(
@@ -118,7 +122,7 @@ def schemas_of(tables: Iterable[Table]) -> tuple[Table, ...]:
 
 
 def former_declarations(ask: StatementRequest, sources: Sources, read_pages: ReadPages) -> Former:
-    """The declarations of a statement's past sources, at the moments that `ask` gives. Raises REFUSED."""
+    """Fetch the declaration for each AS OF or history source of a statement. Raises REFUSED."""
     parameters = codec_named(ask.codec).parameters(deepcopy(ask.parameters), ask.types)
     row = (Run({}, parameters, context_of(ask)),)
     found = []
@@ -132,7 +136,7 @@ def former_declarations(ask: StatementRequest, sources: Sources, read_pages: Rea
 def sources_of(
     statement: str, tables: Sequence[Table], codec_name: CodecName, postgres: Postgres | None = None
 ) -> Sources:
-    """The past sources of a statement. Raises REFUSED."""
+    """Find a statement's past sources, such as AS OF and `history()`. Raises REFUSED."""
     names = [each.name for each in tables if each.may_read and not each.is_dropped]
     dropped = [each.name for each in tables if each.may_read and each.is_dropped]
     if postgres is not None:
@@ -301,7 +305,7 @@ def execute(
 def _with_coverage(
     warnings: Iterable[str], sources: Iterable[Past], read_pages: ReadPages
 ) -> tuple[str, ...]:
-    """Add what `changes()` has left out. The warning with a count replaces the plain one."""
+    """Add warnings about rows that `changes()` omitted. A warning with a count replaces LEFT_OUT."""
     found = [*warnings]
     for past in sources:
         if isinstance(past, JournalRange):
@@ -351,7 +355,7 @@ class _PageFull(_TooLarge):
 
 
 class _Lines:
-    """Encodes the rows of one answer as in `Rows`, without their line feeds."""
+    """Encodes result rows in the line format of `messages.Rows`, without the line feeds."""
 
     def __init__(self, ask: StatementRequest, values: Codec) -> None:
         self._values = values
@@ -371,7 +375,7 @@ class _Lines:
 
 
 class _Found:
-    """Batches rows for the node."""
+    """Buffers result rows, enforces the result's limits, and sends the rows to the node in batches."""
 
     def __init__(self, ask: StatementRequest, values: Codec, send: Send, head: bytes) -> None:
         """`head` precedes the first rows."""

@@ -1,8 +1,8 @@
-"""Runs cheap statements in the node's process, with the code of the workers.
+"""Runs cheap statements in the node's process, with the same code as the workers.
 
-Most pages are read without waiting. The evaluator cannot wait for the others, so its run ends, and begins
-again when the page is there. A statement that exceeds a bound goes to a worker, with the pages that it has
-read.
+Most pages are available without waiting. The evaluator is synchronous, so if a read must wait, the statement
+is aborted and rerun once the page has arrived. A statement that exceeds a cost limit moves to a worker, with
+the pages already read.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ PLANNING_BURST_S = 0.01
 """The share of its time that the node may spend on planning, and how much of it can be saved up."""
 
 SCHEMAS_SIZE_BYTES_MAX = 4 << 10
-"""The declarations and indexes of the tables that a statement names."""
+"""The size limit for the declarations and indexes of the tables that a statement names."""
 
 PAGES_MAX = 6
 PARAMETERS_SIZE_BYTES_MAX: Mapping[CodecName, int] = {"json": 2 << 10, "ion": 512}
@@ -51,7 +51,7 @@ _Kept = TypeVar("_Kept")
 
 
 class InNode:
-    """The statements that a worker has found cheap, and their plans."""
+    """Caches the statements that workers have found cheap, and plans them to run in the node."""
 
     def __init__(self) -> None:
         self._names: OrderedDict[_Text, frozenset[str]] = OrderedDict()
@@ -59,7 +59,7 @@ class InNode:
         """The statements that have read by key. This is only a hint: each run finds its plan again."""
         self._plans: OrderedDict[_PlanKey, Prepared | None] = OrderedDict()
         self._planning_paid_s = 0.0
-        """The time at which the planning so far is within PLANNING_SHARE."""
+        """The monotonic time at which the planning done so far falls back within PLANNING_SHARE."""
 
     def admit(self, ask: StatementRequest, names: frozenset[str]) -> None:
         """Note a worker's `cheap_names`. The node plans the statement only if it comes again."""
@@ -132,7 +132,7 @@ def _has_long_parameters(ask: StatementRequest) -> bool:
 
 
 def _with_linked(named: Sequence[Table], tables: Sequence[Table]) -> list[Table]:
-    """Add the tables that references link to `named`: a write in PostgreSQL's dialect checks these."""
+    """Add the tables linked to `named` by foreign keys, which a write in PostgreSQL's dialect checks."""
     names = {each.name for each in named}
     wanted = names | {link.table for each in named for link in references_of(each.declaration)}
     return [
@@ -176,7 +176,10 @@ async def _raised(error: Exception) -> Page:
 
 
 class Attempt:
-    """One statement in the node. After `run`, `sent` has what a worker would send before its answer."""
+    """An attempt to run one statement in the node's process.
+
+    After `run`, `sent` has the messages that a worker would have sent before its result.
+    """
 
     def __init__(
         self, ask: StatementRequest, prepared: Prepared, tables: Sequence[Table], read_page: _ReadPage
@@ -191,7 +194,7 @@ class Attempt:
         self._replayed = 0
 
     async def run(self) -> Answer | Refusal | None:
-        """The result; None if a bound is exceeded. Raises what reading a page raises."""
+        """Run the statement. Returns None if it exceeds a cost limit. Errors of page reads propagate."""
         while True:
             try:
                 return self._run()
@@ -237,7 +240,7 @@ class Attempt:
             awaited = next(steps)
         except StopIteration as end:
             return cast(Page, end.value)
-        except Exception as error:  # It must not pass for an error of the statement.
+        except Exception as error:  # A read error must not be reported as the statement's error.
             raise _Interrupted(wanted, _raised(error)) from None
         raise _Interrupted(wanted, _resumed(steps, awaited))
 

@@ -30,7 +30,7 @@ ReadDocument = Callable[[str, str], bytes | None]
 
 
 class LookedUp(NamedTuple):
-    """As in Answer. `keys` are those of the documents that were read."""
+    """The result of a SELECT by key. `keys` lists the documents read; see also `messages.Answer`."""
 
     lines: bytes
     warnings: tuple[str, ...]
@@ -40,7 +40,7 @@ class LookedUp(NamedTuple):
 
 
 def is_lookup(cheap: Plan) -> bool:
-    """Whether a cheap plan only reads, and by key."""
+    """Whether a cheap plan is a read-only lookup by document key."""
     return cheap.changes is None and cheap.readings[0].access.index is None
 
 

@@ -22,13 +22,13 @@ HEAD = struct.Struct(">Q")
 
 
 class Postgres(msgspec.Struct, frozen=True):
-    """The statement is in PostgreSQL's dialect, with these types of parameters; None infers one."""
+    """Options of a statement in PostgreSQL's dialect. A parameter type of None is inferred."""
 
     parameter_types: tuple[str | None, ...] = ()
     time_zone: str = DEFAULT_ZONE
 
     def members(self) -> dict[str, Any]:
-        """The members of a request or receipt that say so."""
+        """The JSON members that state the dialect and these options in a request or receipt."""
         return dialect_members(self.parameter_types, self.time_zone)
 
 
@@ -48,10 +48,10 @@ class StatementRequest(msgspec.Struct, frozen=True, tag=True):
     writes_size_bytes_max: int = 0
     codec: CodecName = "json"
     scanned_max: int | None = None
-    """Documents that it may scan in a table that lacks an index. Beyond them, a query gets a warning."""
+    """How many documents may be scanned for lack of an index before a query gets a warning."""
 
     ledger_id: bytes = b""
-    """For the statistics; empty to omit them."""
+    """The ledger under which query statistics are kept; empty to keep none."""
 
     transaction: str | None = None
     """The transaction's id, for TXID()."""
@@ -88,10 +88,10 @@ class StatementRequest(msgspec.Struct, frozen=True, tag=True):
     """Whether a query is refused beyond `scanned_max`, as a statement that writes always is."""
 
     prefers_speed: bool = False
-    """Whether it may read more documents to save time, because they enter neither a read set nor proofs."""
+    """Whether the statement may read extra documents to save time: they enter no read set or proof."""
 
     timeout_s: float | None = None
-    """How long it may run; None for the default."""
+    """The statement's time limit; None for the default."""
 
     user: str = ""
     ledger: str = ""
@@ -108,7 +108,7 @@ class Wants(msgspec.Struct, frozen=True, tag=True):
 
 
 class Given(msgspec.Struct, frozen=True, tag=True):
-    """Node to worker: the first requested pages, at least one."""
+    """Node to worker: the pages for the first one or more requests of a `Wants`."""
 
     pages: list[Page]
 
@@ -133,7 +133,7 @@ class Read(msgspec.Struct, frozen=True, tag=True):
 
 
 class Lacks(msgspec.Struct, frozen=True, tag=True):
-    """Worker to node: statements that create the indexes which the query lacks, before it begins."""
+    """Worker to node, before a query runs: CREATE INDEX statements for its missing indexes."""
 
     indexes: list[str]
 
@@ -171,7 +171,7 @@ class Answer(msgspec.Struct, frozen=True, tag=True):
     """If the plan is cheap (cost_limits.py): the names in the statement, which may be those of tables."""
 
     sources: tuple[Past, ...] | None = None
-    """The tables that it reads. A statement that writes has them only in PostgreSQL's dialect."""
+    """The tables that the statement reads. For a write, this is set only in PostgreSQL's dialect."""
 
     tag: str = ""
     """The command tag of a statement in PostgreSQL's dialect."""

@@ -1,4 +1,8 @@
-"""Warns of documents that a statement reads but misses. It searches bytes, and decodes only suspects."""
+"""Warn when a statement's paths miss data that documents store under another spelling.
+
+For example, `a.b` does not read a field named "a.b". Pages are searched as bytes, and only possible matches
+are decoded.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,7 @@ from stele.query.values.names import fold
 
 
 class Missed:
-    """Examines the pages of one run of a statement that names these `paths`."""
+    """Checks one statement's pages for data that its `paths` miss, and warns once per path."""
 
     def __init__(self, paths: Iterable[Names], warn: Callable[[str], None]) -> None:
         self._paths, self._warn = sorted(paths), warn
@@ -43,7 +47,7 @@ class Missed:
 
 
 def _signs(path: Names) -> Iterator[bytes]:
-    """Canonical JSON has one of these if it has the path with a dot in another place."""
+    """Byte patterns that suggest another nesting of `path` in JSON, such as `a.b` for ("a", "b")."""
     joined = [f"{left}.{right.partition('.')[0]}" for left, right in pairwise(path)]
     split = [part + '":{' for name in path for part in name.split(".")[:-1]]
     return map(str.encode, sorted({*joined, *split, *map(fold, joined + split)}))

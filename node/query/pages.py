@@ -30,7 +30,7 @@ class _Read(_Request, frozen=True, kw_only=True):
 
 
 class ByKey(_Read, frozen=True):
-    """The document with `key`. In a history: one `version`, or the revisions behind a page's `after`."""
+    """Requests the document with `key`; in a history, one `version` or the revisions after `after`."""
 
     key: str
     version: int | None = None
@@ -38,7 +38,7 @@ class ByKey(_Read, frozen=True):
 
 
 class Scan(_Read, frozen=True):
-    """The documents behind a page's `after` whose keys begin with `prefix`."""
+    """Requests the documents whose keys begin with `prefix`, continuing from the cursor `after`."""
 
     prefix: str = ""
     after: str = ""
@@ -48,7 +48,7 @@ class Scan(_Read, frozen=True):
 
 
 class ByIndex(_Read, frozen=True):
-    """The documents in a range of an index, behind the entry `place`."""
+    """Requests the documents in an index range, continuing after the index entry `place`."""
 
     index: str
     low: bytes
@@ -58,13 +58,13 @@ class ByIndex(_Read, frozen=True):
 
 
 class HasTarget(_Request, frozen=True):
-    """Whether a reference may name `key`."""
+    """Asks whether `key` is a valid target for a foreign key."""
 
     key: str
 
 
 class SurveyIndex(_Request, frozen=True):
-    """The contents of an index, for which the node may read `rows` documents."""
+    """Asks which special kinds of values an index has (`Contents`). The node may read `rows` documents."""
 
     index: str
     rows: int
@@ -85,7 +85,7 @@ class HoldIndex(_Request, frozen=True):
 
 
 class WeighRanges(_Request, frozen=True):
-    """Whether a scan costs less than ranges of an index, the first from `place` on."""
+    """Asks whether a table scan is cheaper than reading `ranges`. The first range resumes at `place`."""
 
     index: str
     ranges: _Ranges
@@ -94,14 +94,14 @@ class WeighRanges(_Request, frozen=True):
 
 
 class Total(_Request, frozen=True):
-    """The count and the sum of ranges of an index."""
+    """Requests the count and the sum over ranges of an index."""
 
     index: str
     ranges: _Ranges
 
 
 class GroupTotals(_Request, frozen=True):
-    """As `Total`, for each value of so many first `fields`. A `place` continues the previous request."""
+    """Requests counts and sums grouped by an index's first `fields` fields. `place` is the cursor."""
 
     index: str
     ranges: _Ranges
@@ -110,13 +110,13 @@ class GroupTotals(_Request, frozen=True):
 
 
 class PastDeclaration(_Request, frozen=True):
-    """The declaration by which a statement binds `past`."""
+    """Requests the table declaration that gives `past` its column types."""
 
     past: Past
 
 
 class WalkChanges(_Request, frozen=True):
-    """At most `rows` rows of `changes()` behind a page's `after`, with the used `columns`."""
+    """Requests up to `rows` rows of `changes()` with these `columns`, from the cursor `after`."""
 
     past: JournalRange
     walk: Walk
@@ -126,13 +126,13 @@ class WalkChanges(_Request, frozen=True):
 
 
 class CoverageWarnings(_Request, frozen=True):
-    """Warnings about what the finished walks of `changes()` have left out."""
+    """Requests warnings about the rows that completed reads of `changes()` have omitted."""
 
     past: JournalRange
 
 
 class LagWarnings(_Request, frozen=True):
-    """Warnings about commits of a source that `past` may lack."""
+    """Requests warnings that a mirrored table may lack commits of its source database at `past`."""
 
     past: Snapshot | JournalRange
     is_cosigned: bool
@@ -163,19 +163,19 @@ Wanted = (
     | LagWarnings
     | TakeNumbers
 )
-"""`StatementReads.page` answers each of these. They pass only between a node and its own workers."""
+"""Any request. `StatementReads.page` answers it. Requests pass only between a node and its workers."""
 
 
 def history_after(key: str, seq: int = INTEGER_MAX, leaf_index: int = 0) -> str:
-    """`after` of a history that continues behind a revision; by default behind all those of the key."""
+    """The history cursor that resumes after a revision; by default after all revisions of `key`."""
     return f"{seq} {leaf_index} {key}"
 
 
 class Page(msgspec.Struct, frozen=True):
-    """Keys and documents.
+    """The node's response to one request: keys and documents, or the fields for that kind of request.
 
     The next page begins after the key `after` or the index entry `place`. `outlines` are only for revisions
-    in QLDB's format (qldb_blocks.py). A survey has `contents` if it is complete, or `after` if it can go on.
+    in QLDB's format (qldb_blocks.py). `SurveyIndex` gets `contents` if complete, or `after` if it can go on.
     """
 
     documents: list[tuple[str, bytes]]
@@ -186,13 +186,13 @@ class Page(msgspec.Struct, frozen=True):
     declarations: Sequence[Declaration | None] = ()
     """For the past: the declarations that give the documents their types."""
     declared_by: Sequence[int] = ()
-    """In a history: for each revision, the place of its declaration."""
+    """In a history: each revision's index into `declarations`."""
     is_held: bool = False
-    """Whether the index can show the past."""
+    """For `HoldIndex`: whether the index can be read at the requested moment."""
     total: tuple[int, str] | None = None
     """The count and the sum in units, if the index has them. MessagePack has no integers beyond 64 bits."""
     subtotals: list[tuple[bytes, int, str]] | None = None
-    """Addends of groups: encoded values, count and sum. None if the documents must be read after all."""
+    """Partial totals: encoded group values, count and sum. None if the documents must be read instead."""
     has_key: bool = False
     is_key_taken: bool = False
     """Whether an erased document keeps the wanted key."""
@@ -211,7 +211,7 @@ class Page(msgspec.Struct, frozen=True):
 
 
 ReadPages = Callable[[Sequence[Wanted]], Sequence[Page]]
-"""Returns the first requested pages, at least one."""
+"""Fetches the pages for the first one or more of the given requests."""
 
 ReadAhead = Callable[[Wanted], None]
 """Announces the next request, so that the node reads that page while the statement evaluates this one."""

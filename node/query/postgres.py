@@ -22,7 +22,7 @@ from stele.wire.problem_rules import GRAMMAR_RULE
 
 
 class Described(NamedTuple):
-    """A description, the first line of an answer, and the warnings that do not depend on rows."""
+    """A PostgreSQL statement's description, its encoded column header, and its planning warnings."""
 
     description: Description
     columns_line: bytes
@@ -58,7 +58,7 @@ def prepare_postgres(
 
 
 def _untyped_mirrors(declarations: Mapping[str, Declaration | None]) -> tuple[str, ...]:
-    """The warnings for declarations like those that a source makes with version 1 of its map of types."""
+    """Warnings for tables that may be mirrored with type map 1, which lacks PostgreSQL's types."""
     return tuple(
         f"{name} lacks PostgreSQL's types. If it is mirrored, the answer may be wrong: "
         "numeric, char(n) and jsonb may be texts, bigint is numeric, and NaN and infinity are null"
@@ -68,7 +68,10 @@ def _untyped_mirrors(declarations: Mapping[str, Declaration | None]) -> tuple[st
 
 
 def with_sqlstate(refusal: Refusal, error: Exception) -> Refusal:
-    """Add what the error knows. Other refusals get the SQLSTATE of their kind when they become problems."""
+    """Copy the error's SQLSTATE, position and constraint details to the refusal.
+
+    A refusal without a SQLSTATE gets the default for its kind when it becomes an error response.
+    """
     if isinstance(error, Unparsable):
         refusal = replace(refusal, rule=GRAMMAR_RULE)
     if isinstance(error, Invalid):

@@ -235,7 +235,7 @@ _WRITTEN_SIZE_BYTES = 400
 
 
 class MakeInformation(msgspec.Struct, frozen=True, tag=True):
-    """The information of a transaction's block: the outline of QLDB's block."""
+    """Builds a transaction's block information, which holds the QLDB block without its documents."""
 
     transaction_id: str
     at_us: int

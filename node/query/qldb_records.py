@@ -26,16 +26,17 @@ SEPARATORS: dict[OutputFormat, bytes] = {"ION_TEXT": b" ", "ION_BINARY": b"", "J
 """Between blocks. AWS's sample splits Ion text at `} {`."""
 
 _HASHES_SIZE_BYTES = 400
-"""What every block has."""
+"""The estimated size of the hashes that every block has."""
 
 _AGGREGATED_SIZE_BYTES = 50 << 10
 _AGGREGATED_MAGIC = b"\xf3\x89\x9a\xc2"
 
 
 class WholeBlock(msgspec.Struct, frozen=True):
-    """A block with `native` and its tables' declarations, unless it has an outline.
+    """A block with the extra data that an export or a stream needs.
 
-    Then `tables` has name and id of each revision's table, and `erased` the indexes of erased revisions.
+    A block without a QLDB outline has `native` and `declarations`. A block with an outline has `tables`, the
+    name and id of each revision's table, and `erased`, the indexes of erased revisions.
     """
 
     block: Block
@@ -46,7 +47,7 @@ class WholeBlock(msgspec.Struct, frozen=True):
 
     @property
     def size_bytes(self) -> int:
-        """An estimate, which every erasure lowers."""
+        """The block's estimated size. Every erasure lowers it."""
         revisions = () if self.native is None else self.native.revisions
         return (
             _HASHES_SIZE_BYTES
@@ -119,7 +120,7 @@ class _OfBlocks(msgspec.Struct, frozen=True, tag=True):
 
 
 class ExportBlocks(_OfBlocks, frozen=True):
-    """The blocks as a part of an export's object."""
+    """Encodes blocks as part of an export file."""
 
     output_format: OutputFormat
 
@@ -172,7 +173,7 @@ decode_records = msgspec.msgpack.Decoder(list[Record]).decode
 
 
 class StreamBlocks(_OfBlocks, frozen=True):
-    """The Records of the blocks, as MessagePack. `arn` is that of QLDB's stream."""
+    """Encodes blocks as a MessagePack list of Kinesis records. `arn` names the QLDB stream."""
 
     arn: str
     aggregates: bool

@@ -47,17 +47,17 @@ from stele.rules.index_layout import Layout, layout_of
 from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
 
 REQUEST_DOCUMENTS = 64
-"""A request to the node takes about as long as scanning so many documents."""
+"""One request to the node takes about as long as scanning this many documents."""
 
 QUICK_REQUESTS = 100
-"""So many requests are not worth a scan, which the log of reads would note without keys."""
+"""Up to this many lookups are never replaced by a scan, which the read log would record without keys."""
 
 KEPT_DOCUMENTS_MAX = 100_000
 """A larger table is read again for each of a few uses in a statement, instead of being kept in memory."""
 
 
 def declaration_of(past: Past, read_pages: ReadPages) -> Declaration | None:
-    """The declaration by which a statement binds a source of the past. Reads no documents.
+    """Fetch the declaration that gives a past source its column types. Reads no documents.
 
     A snapshot has the declaration in force at its moment. A history has an open one, with today's fields that
     never had another type; a revision from before a field was declared may hold any value in it. None also if
@@ -72,7 +72,7 @@ class IndexMissing(Exception):
 
 
 class Tables(dict[str | Past, Documents]):
-    """The tables for a plan, by name, or by what is read of the past."""
+    """Maps table names and past sources (`Past`) to the readers that a plan uses."""
 
     def __init__(
         self,
@@ -201,7 +201,7 @@ def _reads_all(wanted: Wanted) -> bool:
 
 
 class _Indexes:
-    """What the node knows of a table's indexes, as of one statement."""
+    """One statement's access to a table's index metadata and totals, requested from the node."""
 
     def __init__(self, table: Table, ask: ReadPages, past: Past | None) -> None:
         self._table = table
@@ -211,7 +211,7 @@ class _Indexes:
         self._indexes = {each.name: each for each in table.indexes}
         self._contents = {each.name: each.contents for each in table.indexes}
         self._can_survey: dict[str, bool] = {}
-        """For the indexes whose contents were requested: whether another request can help."""
+        """For each surveyed index: whether another `SurveyIndex` request can make progress."""
         self._declared: dict[str, list[Declared]] = {}
 
     def declared(self, index: str) -> list[Declared]:
@@ -229,7 +229,10 @@ class _Indexes:
         return [IndexField(each, partial(self._contents_of, index, place)) for place, each in found]
 
     def _contents_of(self, index: str, place: int, is_needed: bool) -> Contents:
-        """Each statement advances an incomplete survey by one page, or to its end if it needs the result."""
+        """The kinds of values in field `place` of an index; ANYTHING if they are not yet known.
+
+        Each statement advances an incomplete survey by one page, or to its end if `is_needed`.
+        """
         while (found := self._contents[index]) is None:
             if index in self._can_survey and not (is_needed and self._can_survey[index]):
                 return ANYTHING

@@ -22,11 +22,11 @@ _OF_AUTHOR = ("principal", "context", "context_erased")
 MEMBERS = frozenset((*_OF_REVISION, *_OF_METADATA, "author"))
 
 _time_of = lru_cache(1_024)(Timestamp.parse)
-"""The revisions of a block have one time."""
+"""Parses a timestamp. It is cached because all revisions of a block share one time."""
 
 
 def members_in(paths: Paths) -> frozenset[str]:
-    """The optional members that have these paths."""
+    """The optional members of a revision that are needed to read `paths`."""
     metadata = below(paths, "metadata")
     found = [each for each in _OF_REVISION if below(paths, each)]
     found += [each for each in _OF_METADATA if below(metadata, each)]

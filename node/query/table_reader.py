@@ -53,14 +53,14 @@ LONG_READ_DOCUMENTS = 2_000
 LONG_READ_PAGE_ROWS = 1_000
 
 COMPLETION_REVISIONS = 16
-"""Requesting the members of one revision costs about as much as sending those of so many unasked."""
+"""Fetching one revision's optional members costs about as much as including them for this many."""
 
 _Pair = tuple[str, Value]
 _Paged = TypeVar("_Paged", bound=DocumentRead | WalkChanges)
 
 
 class Link(NamedTuple):
-    """How a statement gets pages from the node, and decodes them."""
+    """A statement's callbacks for fetching pages from the node, and the codec that decodes them."""
 
     read_pages: ReadPages
     read_ahead: ReadAhead
@@ -71,12 +71,12 @@ class IndexKeys(Protocol):
     def declared(self, index: str) -> Sequence[Declared]: ...
 
     def layout(self, index: str, fields: int) -> Layout:
-        """The layout of so many first fields."""
+        """The key layout of the index's first `fields` fields."""
         ...
 
 
 class Pager:
-    """Follows requests to their last pages, which grow on the way."""
+    """Fetches all pages of a request, with a growing page size."""
 
     def __init__(self, link: Link) -> None:
         self._read_pages, self._read_ahead = link.read_pages, link.read_ahead
@@ -143,7 +143,7 @@ class TableReader(Pager):
         if projection is not None and isinstance(past, History):
             self._first_members = members_in(projection.first)
         self._revisions = self._completed = 0
-        """Those of the latest page of a history, and how many of them the statement has completed."""
+        """The number of revisions in the latest history page, and how many needed their remaining members."""
 
     def all(self) -> Iterator[_Pair]:
         return self._documents([self._wanted])
@@ -179,7 +179,7 @@ class TableReader(Pager):
             if len(seen) < LONG_READ_DOCUMENTS:
                 continue
             if self._prefers_scan(parts, request, page):
-                # Other documents could fail or warn, although the conditions drop them.
+                # Filter by the index ranges first: evaluating other documents could fail or warn.
                 fields = max(len(each.equal) + (each.span != ranges.ANY) for each in wanted)
                 layout = self._indexes.layout(index, max(fields, 1))
                 for own, found in self.pages([self._wanted]):
@@ -285,7 +285,7 @@ def is_key(text: str) -> bool:
 
 
 def _within_index(page: Page, layout: Layout, parts: Sequence[ByIndex], seen: Container[str]) -> Page:
-    """A page of a scan, with the unseen documents that these ascending ranges of an index have."""
+    """Filter a scan's page to the documents that are in the ascending index ranges and not in `seen`."""
     lows = [each.low for each in parts]
     keys = keys_in(layout, [payload for _, payload in page.documents])
     places = {key: bisect_right(lows, key) - 1 for key in {*keys}}

@@ -51,13 +51,13 @@ STATEMENT_KEPT_LENGTH_MAX = 4_096
 """Cached plans, and the longest statement whose plan is cached."""
 
 TABLES_KEPT = 10_000
-"""In the different schemas of the cached plans."""
+"""The limit of tables across all cached schemas. Exceeding it clears the plan cache."""
 
 PAGES_AHEAD_MAX = 4
-"""Pages that were read ahead for scans which have paused or ended."""
+"""How many unused read-ahead pages are kept for scans that have paused or ended."""
 
 GARBAGE_THRESHOLD_OBJECTS = 50_000
-"""More objects than a page has, so that the collector rarely sees those of a scan."""
+"""The garbage collector's threshold. It exceeds a page's objects, so scans rarely trigger a collection."""
 
 _decode_request = msgspec.msgpack.Decoder(StatementRequest | Given).decode
 
@@ -79,7 +79,7 @@ class _Node:
         self._awaited: Wanted | None = None
         """The request that was sent ahead, until its page is received."""
         self._received: dict[Wanted, Sequence[Page]] = {}
-        """Its page, if another request came first."""
+        """Read-ahead pages that were received but not yet used, by request."""
 
     def send(self, message: msgspec.Struct) -> None:
         self._answers.write(framed(message))
@@ -173,7 +173,7 @@ _schemas: dict[tuple[Table, ...], tuple[Table, ...]] = {}
 
 
 def _shared(schemas: tuple[Table, ...]) -> tuple[Table, ...]:
-    """One copy for all cached plans. Each request has its own, with all tables of the ledger."""
+    """Intern `schemas`, so that cached plans share one copy. Each request brings all of a ledger's tables."""
     if (known := _schemas.get(schemas)) is not None:
         return known
     if sum(map(len, _schemas)) + len(schemas) > TABLES_KEPT:
