@@ -39,7 +39,7 @@ from stele.query.values.order import order_key, unique
 from stele.query.values.routines import Routine
 
 Order = Sequence[tuple[Typed, bool, bool]]
-"""Keys, each with whether it descends and whether nulls are first."""
+"""Sort keys as (expression, descending, nulls first)."""
 
 _TRUTHS = {"bool_and": "EVERY", "every": "EVERY", "bool_or": "ANY"}
 _SPREADS = ("variance", "var_samp", "var_pop", "stddev", "stddev_samp", "stddev_pop")
@@ -117,7 +117,7 @@ class _Call:
         return self.of_rows(name, computed, [value], result)
 
     def of_sum(self, add_up: Callable[[list[Any]], Value], value: Typed) -> Typed:
-        """A sum from left to right, in which the sum of the first values can take their place."""
+        """Build a left-to-right sum. Where possible, the engine folds values into a running total."""
         if self.distinct or self.order or self.over is not None:
             return self.of_known("sum", add_up, value, value.type)
         routine = Routine(f"sum({value.type})", lambda values: add_up(values) if values else None)
@@ -226,7 +226,7 @@ def _collected(name: str, arguments: Sequence[Typed], call: _Call) -> Typed:
 
 
 def _of_window(name: str, arguments: Sequence[Typed], at: int) -> tuple[Sequence[Typed], Type]:
-    """The arguments and the result's type."""
+    """Type-check a window function. Return its coerced arguments and its result type."""
     match name, arguments:
         case _, [] if name in _RANKS:
             return (), _RANKS[name]

@@ -50,4 +50,4 @@ def encoded(value: str, encoding: str) -> str:
     lines = base64.encodebytes(data).decode()
     return (
         lines.removesuffix("\n") if len(data) % _BASE64_LINE_SIZE_BYTES else lines
-    )  # Only a full line ends.
+    )  # Only a full line ends with a line feed.

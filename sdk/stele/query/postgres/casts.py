@@ -42,7 +42,7 @@ Convert = Callable[[Value], Value]
 
 NUMBERS = (*INTEGERS, "numeric", *FLOATS)
 TIMES = ("date", "timestamp", "timestamptz")
-"""In both, a type is implicitly cast to the later ones."""
+"""In NUMBERS and TIMES, each type is implicitly cast to the types after it."""
 
 PREFERRED = frozenset(("bool", "float8", "text", "timestamptz", "interval"))
 _CONTEXTS = ("implicit", "assignment", "explicit")
@@ -56,7 +56,10 @@ def applied(
     at: int = 0,
     passing: Passing = "known",
 ) -> Typed:
-    """A call of `compute`, which `name` and the types must identify. With constants, it is made at once."""
+    """Build an expression that calls `compute`, or evaluate it now if all arguments are constants.
+
+    `name` and the types must identify `compute` uniquely.
+    """
     nodes = tuple([each.node for each in arguments])
     values = [each.value for each in nodes if isinstance(each, Literal_)]
     try:
@@ -81,7 +84,7 @@ def then(first: Callable[..., Value], second: Convert) -> Callable[..., Value]:
 
 
 def for_each(convert: Convert) -> Convert:
-    """Convert the elements of an array."""
+    """Return a function that applies `convert` to each non-null element of an array."""
     if convert is same:
         return same
     return lambda items: [None if each is None else convert(each) for each in items]
@@ -178,7 +181,7 @@ def _cast(source: Type, target: Type, context: Context) -> Convert | None:
 
 
 def _fitting(target: Type, context: Context) -> Convert:
-    """Applies a modifier."""
+    """Return a function that fits a value to the target's modifier, such as the 10 of varchar(10)."""
     if target.is_array:
         return for_each(_fitting(target.element, context))
     if not target.arguments or (target.category == "D" and target.modifier == SECOND_DIGITS):
@@ -195,7 +198,7 @@ def can_coerce(source: Type, target: Type, context: Context = "implicit") -> boo
 
 
 def coerce(value: Typed, target: Type, context: Context = "implicit") -> Typed:
-    """Convert an expression. Raises Invalid."""
+    """Cast an expression to `target`. Raises Invalid if `context` does not allow the cast."""
     if value.type == target:
         return value
     at = value.node.at
@@ -218,7 +221,7 @@ def coerce(value: Typed, target: Type, context: Context = "implicit") -> Typed:
 
 
 def settled(value: Typed) -> Typed:
-    """An expression of unknown type as text."""
+    """Resolve an expression of unknown type to text. Other expressions are unchanged."""
     return coerce(value, TEXT) if value.type == UNKNOWN else value
 
 
@@ -267,7 +270,7 @@ def unified(values: Sequence[Typed], construct: str) -> list[Typed]:
 
 
 def number_literal(text: str, at: int = 0) -> Typed:
-    """An integer is of the narrower of int4 and int8 that holds it. Any other number is numeric."""
+    """Type a number literal: int4 or else int8 for an integer that fits, otherwise numeric."""
     found = applied("numeric", partial(numeric.read_numeric, text), (), NUMERIC, at)
     if text.removeprefix("-").isdigit():
         for type_ in (INT4, INT8):
@@ -278,7 +281,10 @@ def number_literal(text: str, at: int = 0) -> Typed:
 
 
 def column(node: Node, type_: Type, *, may_be_older: bool = False) -> Typed:
-    """A field of a stored document. `may_be_older`: it may have been written under another declaration."""
+    """Build the expression that reads a stored field as a column of `type_`.
+
+    `may_be_older` adds a type check, for a document that may have been written under another declaration.
+    """
     found = Typed(node, type_)
     if type_.name != "jsonb" and not may_be_older:
         return found
@@ -295,7 +301,7 @@ def _stored_float(value: float) -> float:
 
 
 def stored(value: Typed) -> Node:
-    """The value for a field of the expression's type."""
+    """Build the expression that converts a value for storage in a document. Raises Invalid."""
     name = value.type.element.name
     if name == "interval":
         raise unsupported("storing an interval", value.node.at)

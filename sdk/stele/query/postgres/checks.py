@@ -53,7 +53,10 @@ class _Analyzer(ExpressionAnalyzer):
 def condition_of(
     node: syntax.Node, table: str, fields: Sequence[Field], warn: Callable[[str], None]
 ) -> Condition:
-    """Calls `warn` if PostgreSQL could judge a row differently. Raises Invalid."""
+    """Convert a CHECK expression to a declaration's condition. Raises Invalid.
+
+    Calls `warn` if PostgreSQL could judge a row differently.
+    """
     columns = tuple([Column(each.name, Typed(exact(each.name), of_field(each))) for each in fields])
     scope = Scope(Namespace((Range(table, columns),), columns), clause="check constraints")
     return _term(_Analyzer("").condition(node, scope, "CHECK"), {each.name: each for each in fields}, warn)
@@ -65,7 +68,7 @@ def _term(
     warn: Callable[[str], None],
     compared: Sequence[tree.Node] = (),
 ) -> Condition:
-    """`compared` are the operands of the operation to which the node belongs."""
+    """Convert one node of a CHECK to a condition. `compared` has all operands of the node's parent."""
 
     def operation(name: str, operands: Sequence[tree.Node]) -> Condition:
         terms = [_term(each, fields, warn, operands) for each in operands]

@@ -16,7 +16,7 @@ from stele.rules.declaration import Field
 
 
 def type_of(name: syntax.TypeName) -> Type:
-    """Raises Invalid."""
+    """Resolve a parsed type name. Raises Invalid, also for serial types."""
     if name.name in SERIALS:
         raise unsupported(f"type {name.name} in this place", name.at)
     found = type_named(name.name, name.modifiers, name.at)
@@ -36,7 +36,7 @@ def constant(node: syntax.Node) -> Typed | None:
 
 
 def default_of(field: Field) -> Typed:
-    """The value of a column that a statement does not give, before its assignment. Raises Invalid."""
+    """A column's DEFAULT expression, or NULL, before the cast to the column's type. Raises Invalid."""
     parser = ExpressionParser(as_applied(field).default or "NULL")
     node = parser.expression()
     parser.finish()
@@ -48,12 +48,12 @@ def default_of(field: Field) -> Typed:
 
 
 def assigned(value: Typed, field: Field) -> Typed:
-    """A value after the cast to its column. Raises Invalid."""
+    """Apply the assignment cast to a column's type. Raises Invalid."""
     return casts.coerce(value, of_field(field), "assignment")
 
 
 def without_unfit_default(field: Field) -> Field:
-    """The field without a default or counter that its type cannot take."""
+    """Remove the field's default or identity counter if it does not fit the field's type."""
     if identity_of(field) is not None:
         return field if field.type in ("INT", "DECIMAL") else with_identity(field, None)
     try:

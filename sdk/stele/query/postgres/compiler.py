@@ -16,7 +16,7 @@ ARRAY_OF_QUERY = "COLL_ARRAY"
 
 class TypedCompiler(Compiler):
     def path(self, node: Path, scope: Scope) -> Evaluate:
-        """A column. It is null if the document lacks it."""
+        """Compile a column reference. A missing field reads as null."""
         variable = scope.variable(node.root)
         if variable is None or len(node.steps) > 1 or not isinstance(node.steps[0], Field):
             evaluate = super().path(node, scope)

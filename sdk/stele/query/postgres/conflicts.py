@@ -22,14 +22,20 @@ _Stored = tuple[str, Value] | None
 
 @dataclass(frozen=True)
 class Insertion:
-    """`arbiters` are the constraints whose conflicts are no errors. `updates`: DO UPDATE."""
+    """Runs an INSERT's constraint checks and its ON CONFLICT clause.
+
+    `arbiters` are the unique constraints that ON CONFLICT handles. `updates` is true for DO UPDATE.
+    """
 
     constraints: Constraints
     arbiters: Sequence[Unique] = ()
     updates: bool = False
 
     def changes(self, rows: Iterable[Value], row: Row, updated: Updated) -> Iterator[Change]:
-        """Each of the `rows` has a value for each column, and what `numbered` needs. Raises Failed."""
+        """Turn inserted rows into checked document changes. Raises Failed.
+
+        Each row has a value per column. With identity columns, it ends with the text that `numbered` expects.
+        """
         table = self.constraints.table
         if table.declaration is not None and has_identity(table.declaration):
             rows = numbered(
@@ -38,7 +44,7 @@ class Insertion:
         return self.constraints.checked_further(self._resolved(rows, row, updated), row, None)
 
     def _looked_up(self, rows: Iterator[Value], row: Row) -> Iterator[tuple[Change, Valid, _Stored]]:
-        """Validate the rows, and read the documents of many keys at once. An error keeps its row's turn."""
+        """Validate rows and fetch their existing documents in batches. Errors are raised in row order."""
         constraints, table = self.constraints, self.constraints.table
         has_key = any(each.is_key for each in constraints.uniques)
         while True:

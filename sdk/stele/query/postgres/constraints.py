@@ -74,20 +74,20 @@ def uniques_of(table: Table) -> list[Unique]:
 
 
 def columns_in(paths: Iterable[str], declaration: Declaration | None) -> tuple[str, ...]:
-    """The columns of an index; none if it has other fields too."""
+    """The column names for an index's paths; empty unless every path is a declared column."""
     fields = () if declaration is None else declaration.fields
     found = [field_named(fields, steps[0]) if len(steps) == 1 else None for steps in map(path_of, paths)]
     return () if None in found else tuple([each.name for each in found if each])
 
 
 def mark_of(unique: Unique, document: Mapping[str, Value]) -> object:
-    """Equal for documents that conflict in a unique index; None with a null, which conflicts with nothing."""
+    """A document's hashable key in a unique index; None if it has a null, which never conflicts."""
     values = [*map(document.get, unique.columns)]
     return None if None in values else (unique.name, *map(order_key, values))
 
 
 class Constraints:
-    """Those of one table."""
+    """Checks a statement's changes against the constraints of one table."""
 
     def __init__(self, table: Table, tables: Iterable[Table]) -> None:
         self.table = table
@@ -102,12 +102,12 @@ class Constraints:
 
     @property
     def related(self) -> list[str]:
-        """The tables that it references, and one that references it."""
+        """The targets of this table's foreign keys, and the first table that refers to this table."""
         referrers = self._references.referrers.get(self.table.name, ())[:1]
         return [*[each.table for each in self._declaration.references], *[each.name for each, _ in referrers]]
 
     def valid(self, document: Value) -> Valid:
-        """Check what depends on a document alone. Raises Failed."""
+        """Encode a document and check its types, NOT NULL and CHECK constraints. Raises Failed."""
         try:
             payload = document_of(document, self._declaration)
             stored = rules_of(self._declaration).check_payload(payload)
@@ -145,13 +145,13 @@ class Constraints:
     def checked(
         self, changes: Iterable[Change], row: Row, columns: Collection[str] | None
     ) -> Iterator[Change]:
-        """Pass on changes that set these columns; None for all. Raises Failed."""
+        """Check and yield each change. `columns` are the assigned columns; None means all. Raises Failed."""
         return self.checked_further(((each, None) for each in changes), row, columns)
 
     def checked_further(
         self, changes: Iterable[tuple[Change, Valid | None]], row: Row, columns: Collection[str] | None
     ) -> Iterator[Change]:
-        """As `checked`. Each change has the result of `valid`, if that is known."""
+        """Like `checked`, but each change is paired with its result of `valid`, or None to compute it."""
 
         def is_set(names: Iterable[str]) -> bool:
             return columns is None or any(each in columns for each in names)
@@ -200,7 +200,7 @@ class Constraints:
             raise self._failed(error) from None
 
     def _check_moved(self, key: str | None, valid: Valid, row: Row) -> None:
-        """A row gets another primary key by a delete and an insert."""
+        """Check an update of a row's primary key, which becomes a delete and an insert."""
         if self._references.referrers.get(self.table.name):
             raise Failed(NOT_SUPPORTED, "the primary key of a referenced table cannot be updated")
         if any(row[0].tables[self.table.name].document(key)):

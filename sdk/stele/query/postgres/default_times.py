@@ -1,4 +1,4 @@
-"""The literal of a timestamptz in a DEFAULT means one instant, whichever session applies it."""
+"""Pin a timestamptz literal in a DEFAULT to one instant, whatever the session's time zone."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from stele.rules.declaration import Field
 
 
 def as_defined(field: Field) -> Field:
-    """A field whose DEFAULT the session has just given, in the form to store. Raises Invalid."""
+    """Convert a new DEFAULT's timestamptz literal from the session's zone to UTC. Raises Invalid."""
     return field if zones.session() is UTC else _with_offset(field)
 
 
 def as_applied(field: Field) -> Field:
-    """A stored field for the session. A literal without an offset was defined in UTC. Raises Invalid."""
+    """Make a stored DEFAULT mean the same in this session: no offset means UTC. Raises Invalid."""
     return field if zones.session() is UTC else _restated(field, "UTC")
 
 
@@ -33,7 +33,7 @@ def _restated(field: Field, zone_name: str) -> Field:
 
 
 def _with_offset(field: Field, zone_name: str = "UTC") -> Field:
-    """Read the literal in the session's zone, and write it in another."""
+    """Parse the DEFAULT's timestamptz literal in the session's zone, and rewrite it in `zone_name`."""
     parser = ExpressionParser(field.plain_default or "NULL")
     node, type_ = parser.expression(), of_field(field).bare
     while isinstance(node, syntax.Cast):

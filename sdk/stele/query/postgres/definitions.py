@@ -59,7 +59,7 @@ class _Parser(IdentityParser):
         super().__init__(text)
         self._tables = {each.name: each for each in tables if not each.is_dropped}
         self._constraints: list[Callable[[], None]] = []
-        """They are added last, because they may name later columns. A primary key comes first."""
+        """Callbacks that add constraints, primary key first. They run last: they may name later columns."""
         self._parts = 0
         self.warnings: list[str] = []
         self.ignored: CreateTable | None = None
@@ -360,7 +360,7 @@ class _Parser(IdentityParser):
         return True
 
     def _referential_actions(self) -> str:
-        """The codes of ON UPDATE and ON DELETE."""
+        """Parse ON UPDATE and ON DELETE. Return their two letters in `ACTIONS`, in that order."""
         self.take_all("MATCH", "SIMPLE")
         codes = dict(zip(("UPDATE", "DELETE"), NO_ACTIONS, strict=True))
         while self.take("ON"):
@@ -443,7 +443,7 @@ class _Parser(IdentityParser):
 
 
 class _AnyTable(TableDraft):
-    """A table that has every column."""
+    """A stand-in table for syntax checks, in which every column name resolves."""
 
     def column(self, name: Identifier) -> Field:
         return Field("STRING", name.text)

@@ -42,7 +42,7 @@ _CLOCK_TYPES = {
     "CURRENT_TIME": "timetz",
     "LOCALTIME": "time",
 }
-"""These take a precision."""
+"""The types of the clock keywords that take a precision, as in CURRENT_TIMESTAMP(3)."""
 _LONG_TYPES = words("TIMESTAMP TIME DOUBLE CHAR CHARACTER VARCHAR NUMERIC DECIMAL DEC FLOAT PG_CATALOG")
 """Words that can begin a type of several tokens."""
 
@@ -60,7 +60,7 @@ class ExpressionParser(TokenReader):
 
     @cached_property
     def _closing(self) -> dict[int, int]:
-        """The place of each closing parenthesis, by that of the opening one."""
+        """Maps the token index of each opening parenthesis to that of its closing parenthesis."""
         found: dict[int, int] = {}
         opened: list[int] = []
         for place, token in enumerate(self.tokens):
@@ -302,7 +302,7 @@ class ExpressionParser(TokenReader):
         return Cast(Constant(value, at=text.at), TypeName(name, modifiers, at=at), at=at)
 
     def _named(self) -> Node:
-        """A column or a call."""
+        """Parse a column reference or a function call."""
         is_qualified = self.next_is("(", ahead=3) and self.take_schema("pg_catalog")
         _, _, at, word = self.token
         if self.next_is("(", ahead=1) and (word not in RESERVED or word == "CAST" or is_qualified):

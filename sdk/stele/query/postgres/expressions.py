@@ -16,7 +16,7 @@ from stele.query.syntax import tree
 
 EXPRESSIONS_FREE = 10_000
 EXPRESSIONS_PER_CHARACTER = 2
-"""BETWEEN, CASE and the names of WITH repeat expressions. Nested, their number would grow exponentially."""
+"""Limits the expanded statement. BETWEEN, CASE and WITH copy expressions, exponentially if nested."""
 
 
 def joined(operator: str, conditions: Sequence[tree.Node]) -> tree.Node:
@@ -101,7 +101,7 @@ class ExpressionAnalyzer:
         return found.array if node.is_array else found
 
     def parameter_types(self) -> tuple[Type, ...]:
-        """Those of the whole statement, once it is analyzed."""
+        """The types of all parameters, after analysis. Raises Invalid if a type is still unknown."""
         found = [self.parameters.get(each, UNKNOWN) for each in range(max(self.parameters, default=-1) + 1)]
         if UNKNOWN in found:
             raise _undetermined(found.index(UNKNOWN), 0)
@@ -110,7 +110,7 @@ class ExpressionAnalyzer:
     # Queries as sources.
 
     def source(self, expression: tree.Node, name: str, *, has_key: bool = False) -> tree.Source:
-        """A source whose variables have names, and an origin, that no other one has."""
+        """Wrap an expression as a FROM source with unique variable names and a unique position."""
         # The columns of a result are named by numbers, and ORDER BY prefers them to variables.
         own, number = f"{name}_" if name.isdigit() else name, len(self._variables)
         while not self._variables.isdisjoint((own, f"{own}.key")):
@@ -120,7 +120,7 @@ class ExpressionAnalyzer:
         return tree.Source(expression, exact(own), key=key, at=len(self.text) + len(self._variables))
 
     def opened(self, relation: Relation, name: str = "row") -> tuple[tree.Source, list[Typed]]:
-        """A query as a source, and its columns."""
+        """Wrap a query as a FROM source. Return the source and the expressions that read its columns."""
         source = self.source(relation.node, name)
         return source, [
             each.value
@@ -130,7 +130,7 @@ class ExpressionAnalyzer:
         ]
 
     def projected(self, source: tree.Source, values: Sequence[Typed]) -> tree.Node:
-        """The query of an `opened` source, with a new value for each column."""
+        """Build `SELECT values FROM source`, or reuse the source's query if its columns are unchanged."""
         nodes = [each.node for each in values]
         if nodes == [read(source, column_key(place)) for place in range(len(nodes))]:
             return source.expression
@@ -321,7 +321,7 @@ class ExpressionAnalyzer:
         return self._aggregated(node, inner, self.window(over, inner))
 
     def window(self, node: syntax.Window, scope: Scope) -> tree.Window:
-        """The window without a function."""
+        """Analyze an OVER clause. The caller fills in the function and its arguments."""
         node = with_base(node, scope)
         partition = [casts.groupable(each).node for each in self.each(node.partition, scope)]
         keys = [casts.settled(self.expression(each.expression, scope)) for each in node.order]
@@ -373,7 +373,7 @@ class ExpressionAnalyzer:
 
 
 def shared(values: Sequence[Typed]) -> Type:
-    """The type of unified values. It has a modifier if all have the same."""
+    """The common type of values from `casts.unified`. It keeps a modifier only if all share it."""
     types = {each.type for each in values}
     return types.pop() if len(types) == 1 else types.pop().bare
 

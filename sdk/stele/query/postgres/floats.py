@@ -18,7 +18,7 @@ from stele.query.postgres.types import Type
 from stele.query.values.decimals import DIGITS_MAX, is_numeric
 
 DIGITS = {"float4": 6, "float8": 15}
-"""A cast to numeric keeps so many, and the text of a number with more before the point has an exponent."""
+"""Significant digits in a cast to numeric. With more before the point, a float prints with an exponent."""
 
 _SINGLE = struct.Struct("f")
 _BITS = {"float4": 24, "float8": 53}
@@ -41,12 +41,12 @@ def _single(value: float) -> float:
 
 
 def real(value: float) -> float:
-    """The nearest real."""
+    """Round to single precision. Raises Failed on overflow or underflow."""
     return checked(_single(value), not value)
 
 
 def _shortest(name: str, value: float) -> Decimal:
-    """The fewest digits that are nearer to this value than to its neighbours. Unlike `repr`, ties are not."""
+    """The shortest decimal strictly nearer to `value` than to adjacent floats. `repr` also allows ties."""
     if not value or (name == "float8" and abs(value) < 1 << _BITS[name]):
         return Decimal(repr(value))
     fraction, exponent = math.frexp(abs(value))
@@ -80,7 +80,7 @@ def read(name: str, text: str) -> float:
 
 
 def nearest_real(exact: str | int, near: float) -> float:
-    """The real for a number whose nearest float is `near`. Rounding twice could go the wrong way at a tie."""
+    """Round `exact`, whose nearest double is `near`, to single precision without double rounding."""
     up, down = math.nextafter(near, math.inf), math.nextafter(near, -math.inf)
     if near and _single(up) != _single(down) and Decimal(exact) != Decimal(near):
         near = up if Decimal(exact) > Decimal(near) else down

@@ -276,7 +276,7 @@ def _format(name: str, arguments: Sequence[Typed], at: int) -> Typed:
 
 
 def to_jsonb(type_: Type) -> Convert:
-    """Converts a known value for a JSON array or object."""
+    """Return a function that converts a non-null value of `type_` to a jsonb element."""
     if type_.is_array:
         return for_each(to_jsonb(type_.element))
     if type_.name in ("jsonb", "bool"):
@@ -292,7 +292,7 @@ def to_jsonb(type_: Type) -> Convert:
 
 
 def to_json(type_: Type) -> Convert:
-    """Gives the text of a known value in JSON."""
+    """Return a function that converts a non-null value of `type_` to JSON text."""
     if type_.is_array:
         return then(for_each(to_json(type_.element)), partial(json_texts.array, between=","))
     if type_ in (JSON, JSONB) or type_.category == "N":
@@ -380,7 +380,7 @@ GENERIC: dict[str, tuple[int, int, Callable[[str, Sequence[Typed], int], Typed]]
         (2, 2, _of_array),
     ),
 }
-"""The least and most arguments of a function, and what resolves it."""
+"""The polymorphic functions: minimum and maximum number of arguments, and the resolver."""
 
 
 def call(name: str, arguments: Sequence[Typed], at: int = 0) -> Typed:
@@ -407,9 +407,9 @@ def call(name: str, arguments: Sequence[Typed], at: int = 0) -> Typed:
 
 
 def default_call(name: str) -> Typed:
-    """A function without arguments as a DEFAULT.
+    """Resolve a function without arguments in a DEFAULT, including gen_random_uuid().
 
-    Only that can be random, because the engine may evaluate other expressions once, or several times a row.
+    Only a DEFAULT may be random: the engine may evaluate other expressions once, or several times per row.
     """
     if name == "gen_random_uuid":
         return Typed(Call.of(Routine(name, lambda: str(uuid.uuid4())), ()), UUID)

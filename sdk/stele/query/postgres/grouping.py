@@ -26,7 +26,7 @@ def group_keys(
             message = f'column "{holder.name}.{name}" must appear in GROUP BY or be used in an aggregate'
             raise Invalid("42803", message, at)
         keys[node] = None
-    # The engine takes a number for the place of a column.
+    # The engine would read a literal number as a column position.
     nodes = [tree.Literal_(None) if isinstance(each, tree.Literal_) else each for each in keys]
     return tuple(map(tree.GroupKey, nodes))
 

@@ -21,13 +21,13 @@ WIDENING = (
 )
 
 _DEFAULT = "nextval()"
-"""Nodes that do not know the note fail at this default, instead of storing null."""
+"""An identity column's stored default. Nodes without identity support fail on it instead of storing null."""
 
 _ROWS_AT_ONCE = 1_000
 
 
 class Identity(NamedTuple):
-    """How a column gets its numbers. It is a note of the field."""
+    """The sequence settings of a serial or identity column, stored in the field's "identity" note."""
 
     kind: Kind
     start: int
@@ -70,9 +70,9 @@ def next_numbers(table: str, column: str, count: int, context: RunContext) -> Se
 def numbered(
     table: str, columns: Sequence[str], rows: Iterable[Value], context: RunContext
 ) -> Iterator[Value]:
-    """Fill in the numbers of new rows, and take no more than they need. Raises Failed.
+    """Fill in the serial and identity columns of new rows, taking no spare numbers. Raises Failed.
 
-    After its values, each row has a text with the places of the columns that need a number.
+    Each input row ends with a string of the column positions that need a number, such as "0 3".
     """
     rest = iter(rows)
     while some := [[*each] for each in islice(rest, _ROWS_AT_ONCE)]:

@@ -13,14 +13,14 @@ SERIALS = {
     **dict.fromkeys(("serial", "serial4"), "int4"),
     **dict.fromkeys(("bigserial", "serial8"), "int8"),
 }
-"""The types of their columns."""
+"""The integer type behind each serial type."""
 
 _NUMBER_LENGTH_MAX = 20
 
 
 class IdentityParser(QueryParser):
     def generated(self) -> Kind:
-        """Parse what follows GENERATED."""
+        """Parse ALWAYS or BY DEFAULT after GENERATED."""
         if self.take_all("BY", "DEFAULT"):
             return "default"
         self.need("ALWAYS")

@@ -24,7 +24,7 @@ DAY_S = 86_400
 DAY_US = DAY_S * SECOND_US
 MONTH_DAYS = 30
 TEXT_LENGTH_MAX = 128
-"""Of a time or an interval."""
+"""The longest input text for a date, timestamp or interval."""
 
 UNITS = {
     spelling: spellings.split()[0]

@@ -45,7 +45,7 @@ def _parts(text: str) -> list[str]:
 
 
 def _below(text: str, name: str | None, place: int | None) -> list[str]:
-    """The members with a name, or the element at a place."""
+    """The JSON texts of an object's members called `name`, or of an array's element at `place`."""
     if text[0] == "{" and name is not None:
         parts = _parts(text)
         return [value for key, value in zip(parts[::2], parts[1::2], strict=True) if json.loads(key) == name]

@@ -50,7 +50,7 @@ def _outer(value: Value) -> Value:
 
 
 def inner(value: Value) -> Value:
-    """A value for an array or object."""
+    """Convert a jsonb value for use inside an array or object, where JSON null is None."""
     return None if type(value) is JsonNull else value
 
 
@@ -64,7 +64,7 @@ def _mapped(convert: Callable[[Value], Value], value: Value, depth: int = 0) -> 
 
 
 def of_document(value: Value) -> Value:
-    """A document or a part of it. Declared decimals and times are texts again, as they are stored."""
+    """Convert a document's value to jsonb. Declared decimals and times become their stored strings."""
 
     def scalar(each: Value) -> Value:
         if type(each) is DeclaredDecimal:
@@ -75,7 +75,7 @@ def of_document(value: Value) -> Value:
 
 
 def for_document(value: Value) -> Value:
-    """Raises Failed for a value that would not be read back the same."""
+    """Convert jsonb for storage. Raises Failed for a value that would not be read back the same."""
 
     def scalar(each: Value) -> Value:
         if type(each) is JsonNull:
@@ -134,7 +134,7 @@ def member(value: Value, name: str) -> Value:
 
 
 def element(value: Value, place: int) -> Value:
-    """From 0, or from the end if negative. A scalar counts as an array of itself."""
+    """`value -> place`: an array element, from 0 or from the end. A scalar acts as a one-element array."""
     items = value if type(value) is list else [] if type(value) is dict else [value]
     return _outer(items[place]) if -len(items) <= place < len(items) else None
 
@@ -151,7 +151,7 @@ def at_path(value: Value, path: Sequence[str | None]) -> Value:
 
 
 def place_of(step: str) -> int | None:
-    """The place in an array that a step of a path names."""
+    """Parse a path step as an array index; None if it is not an integer."""
     signed = step.lstrip(" \t\n\r\v\f")
     digits = signed[1:] if signed[:1] in ("+", "-") else signed
     return int(signed) if digits.isascii() and digits.isdigit() and len(digits) < 100 else None
@@ -207,7 +207,7 @@ def array_length(value: Value) -> int:
 
 
 def scalar(wanted: str, value: Value) -> Value:
-    """The number or boolean for a cast."""
+    """Extract a jsonb "number" or "boolean" for a cast. Raises Failed if the kind is not `wanted`."""
     if kind(value) != wanted:
         raise Failed(INVALID_ARGUMENT, f"cannot cast jsonb {kind(value)} to a {wanted}")
     return value if wanted == "boolean" else DeclaredDecimal(write(value))

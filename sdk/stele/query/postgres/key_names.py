@@ -1,4 +1,4 @@
-"""The names of a table's constraints that are notes of their first columns."""
+"""Read constraint names and foreign key actions, stored as notes on a constraint's first column."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from stele.rules.field_notes import NoteName
 from stele.rules.keys import key_fields
 
 ACTIONS = {"a": "NO ACTION", "r": "RESTRICT", "c": "CASCADE", "n": "SET NULL", "d": "SET DEFAULT"}
-"""A foreign key's actions never run, because a referenced table refuses deletes and changes of keys."""
+"""Foreign key actions by code. They never run: a referenced table refuses deletes and key changes."""
 NO_ACTIONS = "aa"
 
 

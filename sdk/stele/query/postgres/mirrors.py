@@ -1,6 +1,7 @@
-"""Read the fields that mirror columns of PostgreSQL, with those columns' types.
+"""Read the fields that mirror PostgreSQL columns, with those columns' types.
 
-A source sets a value that a field cannot hold aside, in the member UNFIT, and leaves the field null.
+If a value does not fit its field, the source leaves the field null and sets the value aside in the document's
+member UNFIT.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ _CONVERTED = ("float4", "numeric", "bpchar", "interval", "jsonb")
 
 @dataclass(eq=False, kw_only=True)
 class _Reading(Routine):
-    """Converts a field. The member UNFIT is a second argument, if values can be set aside."""
+    """Converts a stored field to its mirrored type. Takes UNFIT too, if values can be set aside."""
 
     field: Field
     keeps_order: bool
@@ -73,7 +74,7 @@ def column(stored: Typed, field: Field, unfit: Node) -> Typed:
 
 
 def with_texts_set_aside(cast: Typed) -> Typed:
-    """Let the cast of a column to text give the values that are set aside as texts, such as NaN."""
+    """Make a mirrored column's cast to text also return values set aside in UNFIT, such as NaN."""
     match cast.node:
         case Call(_, (Call(_, (_, _), routine=_Reading() as reading),), routine=Routine() as write) if (
             cast.type == TEXT
@@ -98,7 +99,7 @@ def with_texts_set_aside(cast: Typed) -> Typed:
 
 
 def stored_key(node: Node) -> Node:
-    """The field of a column, if it sorts as the column does in every row. An index can answer a field."""
+    """Replace a mirrored column with its stored field if both sort alike, so that an index applies."""
     match node:
         case Call(_, (stored,), routine=_Reading(keeps_order=True)):
             return stored
@@ -106,7 +107,7 @@ def stored_key(node: Node) -> Node:
 
 
 def indexable(condition: Node) -> Node:
-    """An equal condition for WHERE or ON, whose mirrored columns indexes can answer."""
+    """Rewrite a WHERE or ON condition to an equivalent that can use indexes on mirrored columns."""
     match condition:
         case Operation("AND" | "OR" as operator):
             first, *others = map(indexable, chain(condition))
@@ -133,7 +134,10 @@ def indexable(condition: Node) -> Node:
 
 
 def _narrowed(condition: Node, operand: Node, test: Callable[[Node], Node]) -> Node:
-    """Add the test of a column's field. It keeps the nulls, whose values may be set aside."""
+    """Add an indexable filter: `(test(field) OR field IS NULL) AND condition`.
+
+    Nulls pass the filter because their real values may be in UNFIT.
+    """
     match operand:
         case Call(_, (stored, _), routine=_Reading(keeps_order=True)) if not has_query(condition):
             return Operation("AND", (Operation("OR", (test(stored), IsType(stored, "NULL"))), condition))

@@ -27,10 +27,10 @@ EXACT = Context(prec=5 * DIGITS_MAX, Emin=MIN_EMIN, Emax=MAX_EMAX, rounding=ROUN
 """Wide enough for any result of two numbers within the limits."""
 
 _SIGNIFICANT_DIGITS = 16
-"""A quotient or root has at least so many."""
+"""The minimum number of significant digits in a quotient or square root."""
 
 _SCALE_MAX = 1000
-"""Of a quotient or root."""
+"""The maximum scale of a quotient or square root."""
 
 _GROUP_DIGITS = 4
 """PostgreSQL computes with digits to the base 10,000, which shows in the scales that it chooses."""
@@ -41,7 +41,7 @@ _is_integer = re.compile(r"([+-]?)0*([0-9]+)").fullmatch
 
 
 def in_range(name: str) -> Callable[[int], int]:
-    """The check of a result of this integer type."""
+    """Return a function that raises Failed for a value outside the integer type `name`."""
     bound = 1 << BITS[name] - 1
 
     def checked(value: int) -> int:
@@ -79,7 +79,7 @@ def scale_of(value: Decimal) -> int:
 
 
 def numeric(value: Decimal | int) -> Decimal:
-    """A result, whose exponent must not be positive."""
+    """Make a range-checked numeric value, without negative zero. The exponent must not be positive."""
     made = DeclaredDecimal(value)
     if not -DIGITS_MAX < made.adjusted() < DIGITS_MAX:
         raise unsupported_value(_TOO_LONG)
@@ -135,7 +135,7 @@ def _leading(value: Decimal) -> tuple[int, int]:
 
 
 def quotient(left: Decimal, right: Decimal) -> Decimal:
-    """With the scale of PostgreSQL's `select_div_scale`."""
+    """Divide, and round to the scale that PostgreSQL's `select_div_scale` chooses."""
     (weight, first), (other_weight, other_first) = _leading(left), _leading(nonzero(right))
     weight -= other_weight + (first <= other_first)
     scale = min(
@@ -160,7 +160,7 @@ def square_root(value: Decimal, scale: int | None = None) -> Decimal:
 
 
 def variance(values: Sequence[Any], *, is_sample: bool, is_root: bool) -> Decimal | None:
-    """The variance, or its root."""
+    """The variance, or with `is_root` the standard deviation."""
     count = len(values)
     if count <= is_sample:
         return None

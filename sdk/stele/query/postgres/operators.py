@@ -76,7 +76,7 @@ _COMPARISONS: dict[str, Binary] = {"=": eq, "<>": ne, "<": lt, "<=": le, ">": gt
 _DISTINCT = "IS DISTINCT FROM"
 _LIKES = {"~~": False, "~~*": True}
 _SELF_JOINING = {JSONB, BYTEA, Type("varbit")}
-"""Their `||` takes a constant as their own type, and not as text."""
+"""Types whose `||` reads an untyped constant as the same type rather than as text."""
 _COMPARED = [
     signature(f"{left} {right} -> bool", None)
     for names in (
@@ -189,7 +189,7 @@ _STORED_AS_TEXT = Routine(
 )
 
 OPERATORS: dict[str, list[Signature]] = defaultdict(list)
-"""Besides comparisons, LIKE, and the operators of arrays."""
+"""The signatures of each operator, except comparisons, LIKE and array operators."""
 
 for _name, _text, _compute in (*_of_numbers(), *_of_times(), *_of_texts_and_jsonb()):
     OPERATORS[_name].append(signature(_text, _compute))
@@ -248,7 +248,7 @@ def padded(value: Typed) -> Typed:
 
 
 def compared_types(left: Typed, right: Typed, at: int, name: str = "=") -> tuple[Type, ...]:
-    """The parameters of the comparison that PostgreSQL chooses."""
+    """The operand types of the comparison operator that PostgreSQL would choose."""
     if not (left.type.is_array or right.type.is_array):
         return chosen(name, _COMPARED, (left, right), at).parameters
     types = {left.type.bare, right.type.bare} - {UNKNOWN}
@@ -266,7 +266,11 @@ def comparable(left: Typed, right: Typed, at: int = 0, name: str = "=") -> tuple
 
 
 def _for_comparison(value: Typed, type_: Type, other: Type) -> Typed:
-    """The engine compares integers with decimals, and a cast would keep it from using an index."""
+    """Cast a comparison's operand to `type_`.
+
+    An integer is not cast to numeric: the engine compares the two directly, and a cast would prevent the use
+    of an index.
+    """
     is_exact = value.type.name in INTEGERS and type_.name == "numeric"
     found = value if is_exact else coerce(value, type_)
     return coerce(found, TIMESTAMPTZ) if is_local(type_, other) else found
@@ -278,7 +282,7 @@ def _compare(name: str) -> Binary:
 
 
 def _is_scalar(type_: Type) -> bool:
-    """Whether the engine's own operators take it."""
+    """Whether the engine's built-in comparison operators support the type."""
     return not type_.is_array and type_.name not in ("interval", "jsonb")
 
 

@@ -33,7 +33,7 @@ from stele.query.syntax.recursion import Recursion
 from stele.query.values.routines import Routine
 
 COLUMNS_MAX = 1664
-"""Of a select list, as in PostgreSQL."""
+"""The most entries in a select list, as in PostgreSQL."""
 
 _POSITION_DIGITS_MAX = 9
 _STAR = (syntax.Target(syntax.ColumnName(None, None)),)
@@ -41,7 +41,7 @@ _STAR = (syntax.Target(syntax.ColumnName(None, None)),)
 
 class QueryAnalyzer(SourceAnalyzer):
     def query(self, node: syntax.Query, scope: Scope, *, keeps_unknown: bool = False) -> Relation:
-        """With `keeps_unknown`, the caller decides the types of columns that are bare texts or parameters."""
+        """Analyze a query. `keeps_unknown` leaves bare strings and parameters for the caller to type."""
         scope, body = self.with_queries(node.named, scope), node.body
         if isinstance(body, syntax.Select):
             source, own = self.from_list(body.sources, scope) if body.sources else (None, Namespace())
@@ -84,7 +84,7 @@ class QueryAnalyzer(SourceAnalyzer):
         *,
         keeps_unknown: bool = False,
     ) -> Relation:
-        """Analyze the clauses in PostgreSQL's order, which decides the types of parameters."""
+        """Analyze a SELECT's clauses in PostgreSQL's order, which decides the types of parameters."""
         scope = self._with_windows(node, scope).within("", allows_aggregates=True)
         columns = self.targets(node.targets, scope)
         where = self.optional(node.where, scope.within("WHERE"), "WHERE")
@@ -123,7 +123,7 @@ class QueryAnalyzer(SourceAnalyzer):
             where and mirrors.indexable(where),
             None if has_aggregates and not group else group,
             having=having,
-            # The engine takes a number for the place of a column.
+            # The engine would read a literal number as a column position.
             order=tuple([each for each in order if not isinstance(each.expression, tree.Literal_)]),
             limit=limit,
             offset=offset,
@@ -144,7 +144,10 @@ class QueryAnalyzer(SourceAnalyzer):
         return scope
 
     def _key(self, node: syntax.Node, columns: list[Column], scope: Scope, clause: str) -> Typed:
-        """A key of `clause`. If it names one of the `columns`, that gets a known type."""
+        """Resolve a key of ORDER BY, GROUP BY or DISTINCT ON.
+
+        If the key names a result column of unknown type, that entry of `columns` becomes text.
+        """
         place = _place(node, columns, scope, clause)
         if place is None:
             return casts.settled(self.expression(node, scope))
@@ -157,7 +160,7 @@ class QueryAnalyzer(SourceAnalyzer):
         return found
 
     def _count(self, node: syntax.Node | None, clause: str, scope: Scope) -> tree.Node | None:
-        """The number of LIMIT or OFFSET."""
+        """Analyze the argument of LIMIT or OFFSET."""
         if node is None:
             return None
         given = self.expression(node, scope.within(clause))
@@ -212,7 +215,7 @@ class QueryAnalyzer(SourceAnalyzer):
     # WITH.
 
     def with_queries(self, node: syntax.With | None, scope: Scope) -> Scope:
-        """The scope in which the queries of a WITH have their names."""
+        """Analyze a WITH clause, and return a scope in which its queries are visible."""
         if node is None:
             return scope
         names = [each.name.text for each in node.queries]
@@ -230,7 +233,7 @@ class QueryAnalyzer(SourceAnalyzer):
         return scope
 
     def _recursive(self, node: syntax.NamedQuery, scope: Scope) -> Relation:
-        """A query that may name itself."""
+        """Analyze one query of WITH RECURSIVE."""
         query, body, name = node.query, node.query.body, node.name.text
         if not isinstance(body, syntax.SetOperation) or query != syntax.Query(body, query.named):
             return self.query(query, scope)
@@ -304,7 +307,7 @@ def _check_locked(
 
 
 def _checked_count(clause: str, count: int | None) -> int:
-    """Null means no LIMIT or OFFSET."""
+    """Validate a LIMIT or OFFSET at run time. Null acts as if the clause were absent."""
     if count is None:
         return ROWS_MAX if clause == "LIMIT" else 0
     if count < 0:

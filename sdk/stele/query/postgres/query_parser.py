@@ -12,7 +12,7 @@ from stele.query.postgres.syntax import Alias, Identifier, Node, Query, Target
 from stele.query.values.names import words
 
 LABEL_SIZE_BYTES_MAX = 63
-"""PostgreSQL cuts names off here. Those of tables and columns stay whole: they may be longer."""
+"""Select-list aliases are truncated here, as in PostgreSQL. Table and column names may be longer."""
 
 _NEED_AS = words(
     "ARRAY AS CHAR CHARACTER CREATE DAY EXCEPT FETCH FILTER FOR FROM GRANT GROUP HAVING HOUR INTERSECT INTO "
@@ -26,10 +26,10 @@ class QueryParser(ExpressionParser):
     def __init__(self, text: str) -> None:
         super().__init__(text)
         self.past_tables: dict[str, syntax.PastTable] = {}
-        """Those read so far, by their names in the plan."""
+        """The AS OF, history() and changes() sources parsed so far, by their names in the plan."""
 
     def query(self, named: syntax.With | None = None) -> Query:
-        """`named` is the query's WITH, if the caller has read it."""
+        """Parse a query. `named` is its WITH clause, if the caller has already parsed that."""
         self.enter()
         named = named or self.with_clause()
         found = self._combined(("UNION", "EXCEPT"), lambda: self._combined(("INTERSECT",), self._term))

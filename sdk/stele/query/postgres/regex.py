@@ -28,7 +28,7 @@ _END = 0
 
 
 class _State(NamedTuple):
-    """`test` takes a character; "^" and "$" test the position, and "" nothing."""
+    """A state of the automaton. `test` is a character predicate, "^", "$", or "" for no condition."""
 
     test: Callable[[str], object] | str
     following: list[int]

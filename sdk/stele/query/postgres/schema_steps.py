@@ -1,4 +1,4 @@
-"""What a node does for one CREATE, ALTER or DROP of the PostgreSQL dialect."""
+"""The steps that a node executes for a CREATE, ALTER or DROP in PostgreSQL's dialect."""
 
 from __future__ import annotations
 
@@ -69,13 +69,13 @@ class Redeclare(msgspec.Struct, frozen=True, tag=True):
     write_once: bool | None = None
 
     def applied(self, current: Declaration | None) -> Declaration | None:
-        """Raises QueryInvalid if the table has changed since the statement was planned."""
+        """Return the new declaration. Raises QueryInvalid if the table changed after planning."""
         if current != self.before:
             raise QueryInvalid(f"table {self.table!r} was altered meanwhile: repeat the statement")
         return self.after
 
     def protecting(self) -> Redeclare:
-        """The step for a table that is write-once or needs approvals: it can lose only empty columns."""
+        """Add a check that dropped columns are empty, for a table that is write-once or needs approvals."""
         kept, tested = (self.after or Declaration()).fields, self.tested or Declaration()
         dropped = [each for each in (self.before or Declaration()).fields if not field_named(kept, each.name)]
         if not dropped or tested.closed:  # A closed table refuses the values of undeclared fields anyway.
@@ -99,7 +99,7 @@ class Redeclare(msgspec.Struct, frozen=True, tag=True):
 
 
 class Restart(msgspec.Struct, frozen=True, tag=True):
-    """Continue the counter of a column at a number."""
+    """Restart the counter of a serial or identity column at `number`."""
 
     table: str
     column: str

@@ -16,7 +16,10 @@ from stele.query.values.names import fold
 
 
 class Column(NamedTuple):
-    """`members` are those of a revision's `data` and `metadata`, by their names in lower case."""
+    """A named column and the expression that reads it.
+
+    For a revision's `data` and `metadata`, `members` has the nested fields by lower-case name.
+    """
 
     name: str
     value: Typed
@@ -34,9 +37,10 @@ class Relation(NamedTuple):
 
 
 class Range(NamedTuple):
-    """An entry of FROM. `variables` are its names in the engine, where no other entry has them.
+    """One table, subquery or function in FROM.
 
-    `key` has the reads of its primary key, on which its other columns depend.
+    `variables` are its unique names in the engine's tree. `key` has the expressions that read its primary
+    key, on which its other columns depend.
     """
 
     name: str
@@ -49,7 +53,7 @@ class Range(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Namespace:
-    """The entries of one FROM. `columns` are those of `*`, which need no table before them."""
+    """The entries of one FROM clause. `columns` are those that `*` and unqualified names see."""
 
     ranges: tuple[Range, ...] = ()
     columns: tuple[Column, ...] = ()
@@ -74,19 +78,22 @@ class NamedQuery(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """`clause` is what the expression is a part of, if that allows no window functions."""
+    """The names visible to an expression, and whether it may use aggregates and window functions.
+
+    `clause` names the enclosing clause for errors. It is empty where window functions are allowed.
+    """
 
     own: Namespace = Namespace()
     outer: Scope | None = None
     queries: Mapping[str, NamedQuery | None] = field(default_factory=dict)
-    """Those of WITH. None for one that cannot be named yet."""
+    """The WITH queries by name. None marks a query that cannot be referenced yet."""
 
     windows: Mapping[str, syntax.Window] = field(default_factory=dict)
     clause: str = "this clause"
     allows_aggregates: bool = False
 
     def nested(self, own: Namespace) -> Scope:
-        """The scope of a query here that has these entries in FROM."""
+        """The scope of a subquery whose FROM entries are `own`."""
         return Scope(own, self, self.queries)
 
     def within(self, clause: str, *, allows_aggregates: bool = False) -> Scope:
@@ -110,7 +117,7 @@ class Scope:
         return self.own.columns
 
     def value(self, node: syntax.ColumnName) -> Typed:
-        """Raises Invalid unless the name means exactly one column."""
+        """Resolve a column reference. Raises Invalid unless it names exactly one column."""
         table: str | None = node.table
         name, members = node.name or "", node.members
         if not name or (table is None and self._bare(name, node) is None and self.range(name)):
@@ -160,12 +167,12 @@ def renamed(columns: Sequence[Column], names: Sequence[syntax.Identifier]) -> tu
 
 
 def exact(text: str, at: int = 0) -> tree.Name:
-    """A name of the engine that matches only in this case."""
+    """Build a case-sensitive name for the engine's tree."""
     return tree.Name(text, is_quoted=True, text=text, at=at)
 
 
 def column_key(place: int) -> str:
-    """The field of a row that holds the column at this place, from 0."""
+    """The field name of a result column in the engine's rows: position 0 is "1"."""
     return str(place + 1)
 
 
@@ -174,7 +181,7 @@ def result_columns(nodes: Sequence[tree.Node]) -> tuple[tree.Column, ...]:
 
 
 def read(source: tree.Source, *fields: str) -> tree.Node:
-    """The element of a source, or a field in it."""
+    """Build the expression that reads a source's current row, or the path `fields` in that row."""
     name = source.name.text if source.name else ""
     root = tree.Name(name, is_quoted=True, scoped=True, text=name, origin=source.at)
     # No two fields differ only in case, and an index answers a name without quotes more cheaply.

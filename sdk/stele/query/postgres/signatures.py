@@ -25,12 +25,15 @@ Compute = Callable[..., Value] | Zoned | None
 
 
 def zoned(type_name: str, compute: Callable[..., Value]) -> Compute:
-    """Give a computation the zone of a type: only timestamptz has that of the session."""
+    """Bind `compute`'s first argument: the session's time zone for timestamptz, otherwise UTC."""
     return Zoned(compute) if type_name == "timestamptz" else partial(compute, UTC)
 
 
 class Signature(NamedTuple):
-    """Without `compute`, it is refused. It is listed so that no other signature is chosen in its place."""
+    """One overload of a function or operator.
+
+    If `compute` is None, the overload is unsupported. It is listed so that no other is chosen in its place.
+    """
 
     parameters: tuple[Type, ...]
     result: Type
@@ -39,7 +42,7 @@ class Signature(NamedTuple):
 
 
 def signature(text: str, compute: Compute, passing: Passing = "known") -> Signature:
-    """`text` is like `text int4 -> text`."""
+    """Build a signature from a text such as `text int4 -> text`."""
     *parameters, _, result = map(Type, text.split())
     return Signature(tuple(parameters), result, compute, passing)
 
@@ -71,7 +74,10 @@ def _is_preferred(given: Type, wanted: Type) -> bool:
 
 
 def _for_unknowns(candidates: list[Signature], given: Sequence[Type]) -> list[Signature]:
-    """An unknown is a text if any candidate takes one. Otherwise, all must agree on its category."""
+    """Narrow the overloads for arguments of unknown type.
+
+    A string type wins if any candidate takes one. Otherwise, all candidates must agree on the category.
+    """
     found = candidates
     for place in [place for place, each in enumerate(given) if each == UNKNOWN]:
         types = {each.parameters[place] for each in candidates}
@@ -104,7 +110,7 @@ def chosen(name: str, signatures: Sequence[Signature], arguments: Sequence[Typed
 
 
 def resolved(name: str, signatures: Sequence[Signature], arguments: Sequence[Typed], at: int) -> Typed:
-    """The call of the chosen signature."""
+    """Choose an overload, cast the arguments, and build the call. Raises Invalid."""
     found = chosen(name, signatures, arguments, at)
     if found.compute is None:
         raise unsupported(described(name, arguments), at)

@@ -66,7 +66,7 @@ class SourceAnalyzer(ExpressionAnalyzer):
         writable: Collection[str] = (),
         dropped: Collection[str] = (),
     ) -> None:
-        """`tables` may be read. `declarations` also has those of past tables, by their names in the plan."""
+        """`tables` are the readable tables. `declarations` also covers past sources, by name in the plan."""
         super().__init__(text, parameter_types)
         self.tables = tables
         self.writable = writable
@@ -74,7 +74,7 @@ class SourceAnalyzer(ExpressionAnalyzer):
         self.declarations = declarations
         self.past_tables: dict[str, tree.PastTable] = {}
         self.reads: dict[tree.Node, tree.Node] = {}
-        """By the value of a table's column, the field that it is converted from."""
+        """Maps each table column's expression to the stored field that it converts."""
         self._composites: list[syntax.Node] = []
 
     def expression(self, node: syntax.Node, scope: Scope) -> Typed:
@@ -86,7 +86,7 @@ class SourceAnalyzer(ExpressionAnalyzer):
         return found
 
     def each(self, nodes: Sequence[syntax.Node], scope: Scope) -> list[Typed]:
-        """Operands and arguments, none of which may have an opaque type."""
+        """Analyze operands or arguments, and reject those of an opaque type."""
         found = super().each(nodes, scope)
         for node, value in zip(nodes, found, strict=True):
             casts.check_transparent(value.type, node.at)
@@ -96,7 +96,7 @@ class SourceAnalyzer(ExpressionAnalyzer):
         return mirrors.with_texts_set_aside(super()._cast(node, scope))
 
     def from_list(self, nodes: Sequence[syntax.Node], scope: Scope) -> tuple[From, Namespace]:
-        """`scope` is that around the query."""
+        """Analyze a FROM list as a cross join. `scope` is the scope outside the query."""
         left, names = self._from(nodes[0], scope, Namespace())
         for each in nodes[1:]:
             right, others = self._from(each, scope, names)
@@ -146,7 +146,7 @@ class SourceAnalyzer(ExpressionAnalyzer):
         raise Invalid("42P01", f'relation "{name.text}" does not exist{hint}', name.at)
 
     def table(self, name: syntax.Identifier, alias: syntax.Alias | None) -> tuple[tree.Source, Namespace]:
-        """A table that exists. Without declared fields, its columns are `key` and `data`."""
+        """Build an existing table's source and columns: its declared fields, or else `key` and `data`."""
         alias = alias or syntax.Alias(name.text)
         declaration = self.declarations.get(name.text) or Declaration()
         source = self.source(exact(name.text, name.at), alias.name, has_key=not declaration.fields)
@@ -171,7 +171,7 @@ class SourceAnalyzer(ExpressionAnalyzer):
     # The past.
 
     def note_past(self, node: syntax.PastTable) -> None:
-        """Add an entry to `past_tables`."""
+        """Analyze an AS OF, history() or changes() source, and add it to `past_tables`."""
         is_changes = node.kind == "CHANGES"
         if not is_changes:
             self._check_readable(node.name, (*self.tables, *self.dropped))

@@ -32,7 +32,7 @@ class Unparsable(Invalid):
 
 
 class Failed(EvaluationFailed):
-    """A value does not fit an operation."""
+    """A run-time error caused by a value, such as an overflow or a division by zero."""
 
     def __init__(self, sqlstate: str, message: str) -> None:
         super().__init__(message)

@@ -46,7 +46,10 @@ _OTHER_COMMANDS = words(
 
 
 class ResultColumn(NamedTuple):
-    """`type` is a name in pg_type, and `modifier` as in pg_attribute."""
+    """A column of a statement's result.
+
+    `type` is a name in pg_type, and `modifier` as in pg_attribute.
+    """
 
     name: str
     type: str
@@ -62,10 +65,10 @@ class PostgresPlan(Plan):
     columns: tuple[ResultColumn, ...] = ()
     readers: _Readers = ()
     texts: Callable[[Value], Texts] = lambda row: []
-    """Converts a row of the engine."""
+    """Converts a row of the engine to PostgreSQL's text format."""
 
     moments: tuple[tree.Node, ...] = ()
-    """The expressions that choose the `past_tables`."""
+    """The time and block arguments of AS OF, history() and changes()."""
 
     def check_parameters(self, count: int) -> None:
         _check_count(self.readers, count)
@@ -99,7 +102,10 @@ def plan(
     dropped: Iterable[str] = (),
     declarations: Mapping[str, Declaration | None] | None = None,
 ) -> PostgresPlan:
-    """As stele.query.plan.statement.plan. `parameter_types` has None for a type to infer."""
+    """Plan a statement in PostgreSQL's dialect.
+
+    The arguments are as in stele.query.plan.statement.plan. A None in `parameter_types` is inferred.
+    """
     tables, declarations = tuple(tables), declarations or {}
     writable = tables if writable is None else tuple(writable)
     analyzer = QueryAnalyzer(
@@ -218,7 +224,7 @@ def _statement(parser: WriteParser) -> syntax.Query | Insert | Update:
 
 
 def _skip_explain_options(parser: WriteParser) -> None:
-    """Accept the options that leave a plan without costs as it is."""
+    """Skip the EXPLAIN options that do not affect the output here, and reject the others."""
 
     def option() -> None:
         if parser.take("ANALYZE", "ANALYSE", "BUFFERS", "TIMING", "WAL", "SUMMARY", "SETTINGS"):
@@ -240,7 +246,7 @@ def _skip_explain_options(parser: WriteParser) -> None:
 
 
 def _explained(planned: PostgresPlan, steps: Steps) -> PostgresPlan:
-    """A plan whose rows describe another plan, and which runs nothing of it."""
+    """Build the plan of EXPLAIN, whose rows describe `planned` without running it."""
     lines: list[Value] = []
     for each in steps.rows():
         lines.append(each["step"])
@@ -296,7 +302,7 @@ def _described(
 
 
 def _past(analyzer: QueryAnalyzer) -> dict[str, Callable[[Row], Past]]:
-    """Each takes a run whose parameters are texts."""
+    """For each past source, a function that computes its `Past` from a run's text parameters."""
     if not analyzer.past_tables:
         return {}
     compiler, scope = _planner(analyzer, {}).compiler, EngineScope(tuple(analyzer.tables))
@@ -305,7 +311,7 @@ def _past(analyzer: QueryAnalyzer) -> dict[str, Callable[[Row], Past]]:
     def past(source: Callable[[Row], Past], node: tree.PastTable, row: Row) -> Past:
         given = row[0].parameters
         if not given and any(tree.outermost(node.moments, tree.Parameter)):
-            # A description has no values, and assumes the present declaration.
+            # A request to describe has no parameter values, so assume the current declaration.
             return past_of(replace(node, moments=()), compiler, scope, analyzer.dropped)(row)
         values = [each if each is None else known.get(index, str)(each) for index, each in enumerate(given)]
         return source((Run({}, values, row[0].context),))

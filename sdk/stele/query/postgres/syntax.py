@@ -8,7 +8,7 @@ from typing import Literal
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Node:
-    """`at` is the node's position in the text."""
+    """A node of the syntax tree. `at` is its position in the statement's text."""
 
     at: int = field(default=0, compare=False)
 
@@ -22,7 +22,7 @@ class Identifier(Node):
 
 @dataclass(frozen=True, slots=True)
 class TypeName(Node):
-    """`name` is as in pg_type: int4 for INTEGER."""
+    """A type as written in a cast or column definition. `name` is as in pg_type: int4 for INTEGER."""
 
     name: str
     modifiers: tuple[int, ...] = ()
@@ -43,7 +43,7 @@ class Number(Node):
 
 @dataclass(frozen=True, slots=True)
 class Parameter(Node):
-    """`$1` has the index 0."""
+    """A parameter placeholder. `$1` has the index 0."""
 
     index: int
 
@@ -159,7 +159,10 @@ class Sort(Node):
 
 @dataclass(frozen=True, slots=True)
 class FrameBound(Node):
-    """`side` is -1 for PRECEDING, 0 for CURRENT ROW, and 1 for FOLLOWING. No distance is UNBOUNDED."""
+    """The start or end of a window frame.
+
+    `side` is -1 for PRECEDING, 0 for CURRENT ROW, and 1 for FOLLOWING. No distance is UNBOUNDED.
+    """
 
     side: int
     distance: Node | None = None
@@ -205,7 +208,7 @@ class Alias(Node):
 
 @dataclass(frozen=True, slots=True)
 class Table(Node):
-    """A table or a query of WITH. `is_qualified`: with its schema, so that it is a table."""
+    """A reference to a table or a WITH query. A name that `is_qualified` by a schema is a table."""
 
     name: Identifier
     alias: Alias | None = None
@@ -288,9 +291,10 @@ class With(Node):
 
 @dataclass(frozen=True, slots=True)
 class Query(Node):
-    """`locked` has the tables of FOR UPDATE or FOR SHARE, and None for all.
+    """A query with its WITH, ORDER BY, LIMIT, OFFSET and locking clauses.
 
-    Transactions are serializable, so nothing needs a lock.
+    `locked` has the tables of FOR UPDATE or FOR SHARE; a None means all. Transactions are serializable, so
+    nothing needs a lock.
     """
 
     body: Select | Values | SetOperation

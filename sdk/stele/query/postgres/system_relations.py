@@ -18,5 +18,5 @@ _OTHERS = words(
 
 
 def is_lacking(name: str) -> bool:
-    """Whether this is such a name of pg_catalog. A table of the ledger may have it, too."""
+    """Whether `name` is a pg_catalog relation that the gateway lacks. A ledger table may share the name."""
     return name.startswith(_STATISTICS) or (name.startswith("pg_") and name[3:] in _OTHERS)

@@ -72,7 +72,7 @@ def constraint_indexes(table: Table) -> set[str]:
 
 
 def table_named(tables: Tables, name: Identifier) -> Table:
-    """Raises Invalid."""
+    """Look up a table. Raises Invalid if it does not exist."""
     if name.text not in tables:
         raise Invalid("42P01", f'relation "{name.text}" does not exist', name.at)
     return tables[name.text]
@@ -83,7 +83,7 @@ def exists(name: Identifier) -> Invalid:
 
 
 class TableDraft:
-    """Its methods raise Invalid."""
+    """Collects one statement's changes to a table, and turns them into steps. Methods raise Invalid."""
 
     def __init__(self, table: Table, tables: Tables) -> None:
         self.table = table
@@ -133,7 +133,7 @@ class TableDraft:
         self._put(_checked(new, name.at))
 
     def change_default(self, name: Identifier, expression: str) -> None:
-        """A serial column loses its counter."""
+        """Set or drop a column's default. A serial column loses its counter."""
         if self.is_identity(name):
             raise self._wrong_column("42601", name, "is an identity column")
         self.change_column(name, as_defined(with_identity(self.column(name), None).with_default(expression)))
@@ -189,7 +189,7 @@ class TableDraft:
         self._restarts.append(Restart(self.table.name, name.text, number))
 
     def drop_column(self, name: Identifier) -> None:
-        """Also drop its constraints and indexes. Documents keep their values."""
+        """Drop a column with its constraints and indexes. Documents keep their values."""
         field, declared = self.column(name), self.declared
         if name.text in declared.primary_key or len(declared.fields) == 1:
             raise unsupported("dropping the only column, or a column of the primary key,", name.at)
@@ -336,7 +336,7 @@ class TableDraft:
         return [f"UNIQUE ({', '.join(each.fields)})" for each in lacking]
 
     def ignore_taken_names(self) -> None:
-        """Let the draft repeat existing indexes and keys, to be compared with them."""
+        """Allow names that already exist, so that IF NOT EXISTS can compare the draft with the table."""
         self._relations.clear()
 
     def creation(self, is_optional: bool) -> list[Step]:
@@ -393,7 +393,7 @@ def _noted(declared: Declaration, note: NoteName, added: Mapping[str, str]) -> D
 
 
 def _retyped(identity: Identity, old: Type, new: Type, at: int) -> Identity:
-    """The sequence of an identity column follows its type. That of a serial column never gets wider."""
+    """Adjust a sequence's maximum to its column's new type. A serial column's never grows."""
     if (limit := MAXIMA.get(new.name)) is None:
         raise unsupported("a serial or identity column that is not an integer", at)
     follows = identity.kind != "serial" and identity.most == MAXIMA[old.name]
@@ -418,7 +418,10 @@ def _columns(condition: Condition) -> set[str]:
 
 
 def _tested(declared: Declaration, added: Sequence[Field]) -> Declaration:
-    """What existing documents must obey: new columns are null in all of them, so none can have a default."""
+    """The declaration that existing documents must satisfy before columns are added.
+
+    New columns must be null in every document. If a new column has a default, the table must be empty.
+    """
     if any(each.plain_default for each in added):
         return without_documents(EMPTY, added[0])
     absent = [without_values(ABSENT, added)] if added else []

@@ -101,7 +101,7 @@ _HELD_AS: dict[str, tuple[type, ...]] = {
 
 
 def checked(type_: Type, value: Value) -> Value:
-    """Raise Failed for a value of another type, which is older than the declaration of its field."""
+    """Return `value` if it has `type_`, or raise Failed. A value may predate its field's declaration."""
     if type_.name != "jsonb" and type(value) not in _HELD_AS.get(type_.name, (list,)):
         raise Failed(WRONG_TYPE, f"a value of type {type_} is stored as {kind_of(value)}")
     return value

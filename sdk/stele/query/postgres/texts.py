@@ -17,7 +17,7 @@ from stele.query.values.operators import TEXT_SIZE_MAX
 from stele.rules.declaration import folded
 
 STEPS_MAX = 20_000_000
-"""For one call of a function whose work is the product of two sizes."""
+"""The work limit for one call of a function whose cost is the product of two sizes, such as LIKE."""
 
 _COMPARISONS_PER_STEP = 100
 _WORD = re.compile(r"[A-Za-z0-9]+")
@@ -66,7 +66,7 @@ def substring(text: str, start: int, length: int | None = None) -> str:
 
 
 def last(text: str, count: int) -> str:
-    """A negative count is that of the characters to leave out."""
+    """SQL's `right`: the last `count` characters, or all but the first `-count` if negative."""
     if count == -(1 << 31):
         raise unsupported_value("this count, which overflows in PostgreSQL,")
     return text[-count:] if count else ""

@@ -129,7 +129,7 @@ def date_part(type_name: str, zone: tzinfo, text: str, value: Timestamp | Interv
 
 
 def truncated(zone: tzinfo, text: str, value: Timestamp) -> Timestamp:
-    """Units below a day keep the value's offset."""
+    """SQL's `date_trunc` in a time zone. Units below a day keep the value's offset."""
     unit, clock = _unit(text), local(zone, value)
     if unit not in truncation.UNITS.values():
         raise _wrong_unit(text)

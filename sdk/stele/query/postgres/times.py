@@ -51,7 +51,7 @@ _may_be_time = re.compile(r"\d|now|today|tomorrow|yesterday|infinity|epoch", re.
 
 
 def clock_of(value: Timestamp) -> datetime:
-    """The time in UTC."""
+    """Convert a Timestamp to a naive datetime in UTC."""
     found = datetime(
         value.year, value.month, value.day, value.hour, value.minute, value.second, value.nanosecond // 1000
     )
@@ -74,7 +74,7 @@ def day(clock: datetime) -> Timestamp:
 
 
 def local(zone: tzinfo, value: Timestamp) -> datetime:
-    """The time that the clocks of a zone show."""
+    """Convert an instant to a naive datetime in the local time of `zone`."""
     if zone is UTC:
         return clock_of(value)
     return shown(zone, clock_of(value)).replace(tzinfo=None, fold=0)
@@ -93,7 +93,7 @@ def east_s(aware: datetime) -> int:
 
 
 def _east_us(zone: tzinfo, clock: datetime) -> int:
-    """The offset of a local time. One that is skipped or repeated means the later of its two instants."""
+    """A local time's UTC offset. A skipped or repeated time means the later of its two instants."""
     if zone is UTC:
         return 0
     return min(east_s(clock.replace(tzinfo=zone, fold=fold)) for fold in (0, 1)) * SECOND_US
@@ -117,7 +117,7 @@ def to_instant(zone: tzinfo, value: Timestamp) -> Timestamp:
 
 
 def beyond_offsets(side: int, value: Timestamp) -> Timestamp:
-    """A bound of the local times of an instant in all zones: the lower for -1, and the upper for 1."""
+    """The time a day earlier (`side` -1) or later (1), which bounds its local time in every zone."""
     clock, span = clock_of(value), timedelta(days=1)
     return timestamp(
         min(clock, datetime.max - span) + span if side > 0 else max(clock, datetime.min + span) - span
@@ -137,7 +137,7 @@ def midnight(year: int, month: int, day_of_month: int) -> datetime:
 def read(name: str, zone: tzinfo, text: str) -> Timestamp:
     """Parse ISO 8601. Only timestamptz heeds the text's offset or zone, or else `zone`."""
     if name == "date" and _is_plain_date(text):
-        with suppress(ValueError):  # The general way gives the error.
+        with suppress(ValueError):  # The general parser below reports the error.
             return Timestamp.declared(text)
     if text.strip(SPACES).lower() == "epoch":
         return day(EPOCH) if name == "date" else timestamp(EPOCH)
@@ -176,7 +176,10 @@ def write(name: str, zone: tzinfo, value: Timestamp) -> str:
 
 
 def _with_offset(zone: tzinfo, clock: datetime) -> str:
-    """The first and last instants, which often stand for "always", can be in the local years 0 and 10000."""
+    """Format a UTC time in `zone`, with its offset.
+
+    The first and last instants, which often stand for "always", can fall in the local years 0 and 10000.
+    """
     years = {1: _CYCLE_YEARS, date.max.year: -_CYCLE_YEARS}.get(clock.year, 0)
     aware = shown(zone, clock.replace(clock.year + years))
     rest = f"{aware:%m-%d %H:%M:%S}{fraction_text(aware.microsecond)}{zones.offset_text(east_s(aware))}"
@@ -209,7 +212,7 @@ def minus(zone: tzinfo, value: Timestamp, span: Interval) -> Timestamp:
 
 
 def _plus(clock: datetime, span: Interval) -> datetime:
-    """A day beyond the end of the month becomes its last day."""
+    """Add an interval to a naive time. A day beyond the end of the month becomes its last day."""
     if span.months:
         year, month = divmod(clock.year * 12 + clock.month - 1 + span.months, 12)
         if not 1 <= year <= date.max.year:

@@ -12,7 +12,7 @@ from stele.query.postgres.tokens import FUNCTION_WORDS, RESERVED, tokenize
 from stele.query.syntax.tokens import Token
 
 DEPTH_MAX = 100
-"""Nested expressions and queries."""
+"""The nesting limit of expressions and queries."""
 
 _DIGITS_MAX = 9
 _FLOAT4_BITS, _FLOAT8_BITS = 24, 53
@@ -35,13 +35,13 @@ _UNSUPPORTED = (
     "IS DOCUMENT", "NOT DOCUMENT", "IS NORMALIZED", "NOT NORMALIZED", "NFC NORMALIZED", "NFD NORMALIZED",
     "NFKC NORMALIZED", "NFKD NORMALIZED", "BIT VARYING", "NATIONAL CHARACTER", "NATIONAL CHAR",
 )  # fmt: skip
-"""Valid phrases, at or within which the parser stops."""
+"""Valid PostgreSQL phrases that are reported as unsupported rather than as syntax errors."""
 
 _Item = TypeVar("_Item")
 
 
 class TokenReader:
-    """Its methods raise QueryInvalid."""
+    """A cursor over a statement's tokens, and the base of the parsers. Methods raise QueryInvalid."""
 
     def __init__(self, text: str) -> None:
         self.text = text
@@ -87,7 +87,7 @@ class TokenReader:
         return tuple(found)
 
     def enclosed(self, item: Callable[[], _Item]) -> tuple[_Item, ...]:
-        """As `listed`, in parentheses."""
+        """Parse a comma-separated list in parentheses."""
         self.need("(")
         found = self.listed(item)
         self.need(")")
@@ -134,7 +134,7 @@ class TokenReader:
         return self.label()
 
     def label(self) -> Identifier:
-        """A name where it may also be a reserved word."""
+        """Parse a name, allowing reserved words."""
         if self.token.kind not in ("name", "quoted"):
             raise self.wrong()
         token = self.advance()

@@ -29,7 +29,7 @@ UNREADABLE = "syntax error: this token is invalid or does not end"
 
 _LETTER = r"A-Za-z_\x80-\U0010ffff"
 _CONTINUED = r"'[ \t\f]*(?:--[^\n\r]*)?[\n\r](?:[ \t\n\r\f]|--[^\n\r]*[\n\r])*'"
-"""Two texts with a line break between them are one."""
+"""Matches the line break between two string literals that SQL joins into one."""
 
 # No group is repeated possessively: early releases of Python 3.11 match those wrongly.
 _TOKEN = re.compile(

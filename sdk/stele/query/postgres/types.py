@@ -43,13 +43,16 @@ LISTED: Final = {
 OIDS: Final = {name: each[0] for name, each in LISTED.items()} | {
     f"_{name}": each[1] for name, each in LISTED.items() if each[1]
 }
-"""By the name in pg_type."""
+"""Type OIDs by their names in pg_type, including array types."""
 
 _ONLY_SCALAR = {
     "cidr": 650, "macaddr": 829, "time": 1083, "timetz": 1266, "varbit": 1562, "int4range": 3904,
     "daterange": 3912, "int8range": 3926,
 }  # fmt: skip
-"""Nodes of 0.4.0 take these for `other`, and can read their arrays only under the name `_other`."""
+"""Mirrored types whose arrays are declared as `_other`, the only name that nodes of 0.4.0 can read.
+
+Those nodes treat the scalar types as `other`.
+"""
 _ONLY_MIRRORED = _ONLY_SCALAR | {
     "oid": 26, "xml": 142, "money": 790, "inet": 869, "record": 2249, "anyenum": 3500, "other": 0
 }  # fmt: skip
@@ -59,7 +62,7 @@ _NAMES |= {19: "text", 1560: "varbit"}  # name and bit
 
 MIRRORED_ORDERED: Final = ("time", "money", "oid", "macaddr", "varbit")
 MIRRORED_UNORDERED: Final = ("anyenum", "inet", "cidr", "timetz", "int4range", "int8range", "daterange")
-"""Equal values of these have the same stored form, but the forms sort differently than the values."""
+"""Mirrored types whose stored forms can be tested for equality, but sort differently than the values."""
 
 _ALIASES = {each[2]: name for name, each in LISTED.items()} | {
     "int": "int4",
@@ -78,7 +81,10 @@ SECOND_DIGITS = 6
 
 
 class Type(NamedTuple):
-    """`name` is as in pg_type, and `modifier` as in pg_attribute. An array has its elements' modifier."""
+    """A PostgreSQL type.
+
+    `name` is as in pg_type, and `modifier` as in pg_attribute. An array has its elements' modifier.
+    """
 
     name: str
     modifier: int = -1
@@ -97,14 +103,14 @@ class Type(NamedTuple):
 
     @property
     def array(self) -> Type:
-        """Raises Invalid for an array."""
+        """The array type with this element type. Raises Invalid if this is already an array."""
         if self.is_array:
             raise unsupported("an array with several dimensions")
         return Type("_text" if self.name == "unknown" else f"_{self.name}", self.modifier)
 
     @property
     def bare(self) -> Type:
-        """Without the modifier."""
+        """The type without its modifier: varchar for varchar(10)."""
         return Type(self.name)
 
     @property
@@ -133,7 +139,7 @@ class Type(NamedTuple):
         return (self.modifier - _HEADER if self.element.category == "S" else self.modifier,)
 
     def __str__(self) -> str:
-        """As `format_type` writes it."""
+        """The type's SQL name, as PostgreSQL's `format_type` writes it."""
         if self.is_array:
             return f"{self.element}[]"
         if self.name not in LISTED:
@@ -280,7 +286,7 @@ def mirroring_field(type_: Type) -> Field:
 
 
 def mirrors_text(type_: Type) -> str:
-    """A type as in `Field.mirrors`."""
+    """Format a type for `Field.mirrors`, such as `numeric(10,2)`."""
     if type_.is_array and type_.element.name in _ONLY_SCALAR:
         return OTHER.array.name
     return f"{type_.name}({','.join(map(str, type_.arguments))})" if type_.arguments else type_.name

@@ -14,7 +14,7 @@ Assignment = tuple[Identifier, Node | None]
 
 @dataclass(frozen=True, slots=True)
 class OnConflict(Node):
-    """Without `assignments`, it is DO NOTHING."""
+    """An ON CONFLICT clause: DO UPDATE, or DO NOTHING if it has no `assignments`."""
 
     columns: tuple[Identifier, ...]
     constraint: Identifier | None
@@ -31,20 +31,20 @@ class Write(Node):
 
 @dataclass(frozen=True, slots=True)
 class Insert(Write):
-    """In the rows of VALUES, None is DEFAULT."""
+    """An INSERT statement. In the rows of VALUES, None is DEFAULT."""
 
     columns: tuple[Identifier, ...]
     rows: syntax.Query | tuple[tuple[Node | None, ...], ...]
     on_conflict: OnConflict | None
     overriding: str = ""
-    """SYSTEM or USER."""
+    """"SYSTEM" or "USER" from OVERRIDING … VALUE; empty without that clause."""
 
     command = "INSERT"
 
 
 @dataclass(frozen=True, slots=True)
 class Update(Write):
-    """Without `assignments`, it is a DELETE."""
+    """An UPDATE statement, or a DELETE if it has no `assignments`."""
 
     assignments: tuple[Assignment, ...]
     sources: tuple[Node, ...]
@@ -57,7 +57,7 @@ class Update(Write):
 
 class WriteParser(QueryParser):
     def write(self, named: syntax.With | None = None) -> Insert | Update:
-        """`named` is the statement's WITH, which the caller has read."""
+        """Parse INSERT, UPDATE or DELETE. `named` is the WITH clause that the caller has parsed."""
         _, _, at, verb = self.need("INSERT", "UPDATE", "DELETE")
         if verb == "INSERT":
             return self._insert(named, at)
@@ -88,7 +88,7 @@ class WriteParser(QueryParser):
         return Insert(table, named, self._returning(), columns, rows, on_conflict, overriding, at=at)
 
     def _rows(self) -> syntax.Query | tuple[tuple[Node | None, ...], ...]:
-        """The values of a plain VALUES are cast to their columns one by one, unlike those of a query."""
+        """Parse an INSERT's rows. Plain VALUES is not a query: each value is cast to its column alone."""
         begin = self.place
         if self.take("VALUES"):
             rows = self.listed(lambda: self.enclosed(self._value))

@@ -57,7 +57,7 @@ class _Writes:
             raise Invalid("42501", f"permission denied for table {self._table.name}", self._node.table.at)
 
     def _columns(self, names: Sequence[Identifier], twice: str) -> list[Field]:
-        """`twice` is the SQLSTATE for a repeated name."""
+        """Resolve target columns to fields. `twice` is the SQLSTATE for a repeated name."""
         found: dict[str, Field] = {}
         for each in names:
             if each.text not in self._fields:
@@ -69,7 +69,7 @@ class _Writes:
         return [*found.values()]
 
     def _stored(self, value: Typed | None, field: Field) -> tree.Node:
-        """The value of a column in a document. None is DEFAULT."""
+        """Build the expression that casts a value for storage in `field`. None means DEFAULT."""
         if value is None and field.name in self._identities:
             take = partial(_next_number, self._table.name, field.name)
             return tree.Call.of(Routine(f"nextval({field.name})", take, "context"), ())
@@ -123,7 +123,7 @@ class _Writes:
         return Relation(found, columns)
 
     def _rows(self, node: Insert) -> tree.Node:
-        """A collection of arrays, each with a value for each column."""
+        """Build the expression for an INSERT's rows: arrays with a value for each column of the table."""
         fields = self._columns(node.columns, "42701") or [*self._fields.values()]
 
         def whole(values: Sequence[Typed | None]) -> tree.Node:
@@ -190,7 +190,7 @@ class _Writes:
     # UPDATE and DELETE.
 
     def update(self, node: Update) -> Relation:
-        """Analyze the clauses in PostgreSQL's order, which decides the types of parameters."""
+        """Analyze UPDATE or DELETE in PostgreSQL's clause order, which decides the parameters' types."""
         self._require(self._table.may_read)
         others, names = (
             self._analyzer.from_list(node.sources, self._outer) if node.sources else (None, Namespace())

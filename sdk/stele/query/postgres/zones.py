@@ -89,7 +89,7 @@ def is_known(text: str) -> bool:
 
 
 def offset_text(east_s: int) -> str:
-    """As +05, +05:30 or -04:56:02."""
+    """Format a UTC offset, such as +05, +05:30 or -04:56:02."""
     minutes, seconds = divmod(abs(east_s), 60)
     text = f"{'-' if east_s < 0 else '+'}{minutes // 60:02}:{minutes % 60:02}:{seconds:02}"
     return text.removesuffix(":00").removesuffix(":00")
@@ -109,13 +109,13 @@ def _fixed(east_s: int, abbreviation: str | None = None) -> timezone:
 
 @cache
 def _listed() -> dict[str, str]:
-    """The database's names, by their lower case. `localtime` differs between machines."""
+    """The IANA zone names, keyed in lower case. Omits `localtime`, which differs between machines."""
     return {each.lower(): each for each in available_timezones() - {"localtime"}}
 
 
 @lru_cache(maxsize=1024)
 def named(text: str) -> tzinfo:
-    """A zone of the database, or a POSIX offset. Only listed names reach the file system."""
+    """Resolve an IANA zone name or a POSIX offset. Only listed names reach the file system."""
     if text == "UTC":
         return UTC
     if text.isascii() and text.lower() in _listed():
