@@ -18,9 +18,9 @@ from node.query.canonical_rows import canonical_pieces, check_repeatable
 from node.query.changes import LEFT_OUT
 from node.query.codec import Codec, CodecName, codec
 from node.query.messages import Answer, Lacks, Postgres, Read, Refusal, Rows, StatementRequest, Write
-from node.query.missed import Missed
+from node.query.missed import MissedFieldCheck
 from node.query.pages import CoverageWarnings, LagWarnings, ReadAhead, TakeNumbers
-from node.query.postgres import Described, check_repeatable_postgres, prepare_postgres, with_sqlstate
+from node.query.postgres import PostgresMetadata, check_repeatable_postgres, prepare_postgres, with_sqlstate
 from node.query.reading import IndexMissing, Page, ReadPages, Tables, Wanted, declaration_of
 from stele.format.errors import CanonicalError, InvalidName
 from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX
@@ -76,7 +76,7 @@ class Prepared(NamedTuple):
 
     plan: Plan
     shown: str
-    postgres: Described | None = None
+    postgres: PostgresMetadata | None = None
     paths: frozenset[Names] = frozenset()
 
 
@@ -202,9 +202,9 @@ def execute(
     planned, shown, postgres, paths = prepared
     if postgres is not None and ask.describes:
         return Answer(msgspec.json.encode(postgres.description))
-    found = _Found(ask, values, send, b"" if postgres is None else postgres.columns_line)
+    found = _RowBatcher(ask, values, send, b"" if postgres is None else postgres.columns_line)
     context = context_of(ask)
-    missed = Missed(paths, context.warn)
+    missed = MissedFieldCheck(paths, context.warn)
 
     def read_on(wanted: Sequence[Wanted]) -> Sequence[Page]:
         found.send()
@@ -354,7 +354,7 @@ class _PageFull(_TooLarge):
     """The answer is too large only because it is not streamed."""
 
 
-class _Lines:
+class _RowEncoder:
     """Encodes result rows in the line format of `messages.Rows`, without the line feeds."""
 
     def __init__(self, ask: StatementRequest, values: Codec) -> None:
@@ -374,7 +374,7 @@ class _Lines:
         return row if self._types == before else row + b"\t" + msgspec.json.encode(self._types)
 
 
-class _Found:
+class _RowBatcher:
     """Buffers result rows, enforces the result's limits, and sends the rows to the node in batches."""
 
     def __init__(self, ask: StatementRequest, values: Codec, send: Send, head: bytes) -> None:
@@ -382,7 +382,7 @@ class _Found:
         self._head = head
         self._rows_max = inf if ask.rows_max is None else ask.rows_max
         self._size_bytes_max = inf if ask.size_bytes_max is None else ask.size_bytes_max
-        self._line_of = values.row if ask.is_cosigned else _Lines(ask, values).of
+        self._line_of = values.row if ask.is_cosigned else _RowEncoder(ask, values).of
         self._less = _LESS if ask.is_cosigned else f"{_LESS}, or have it streamed"
         self._send = send
         self._waiting: list[bytes] = []
@@ -437,7 +437,7 @@ def _changed(
     lines: list[bytes] = []
     unnamed: list[int] = []
     size_bytes = 0
-    line_of = _Lines(ask, values).of
+    line_of = _RowEncoder(ask, values).of
     declarations = {each.name: each.declaration for each in ask.tables}
     for table, given_key, value, returned in changes:
         if len(writes) == ask.writes_max:

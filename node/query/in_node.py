@@ -18,7 +18,7 @@ from msgspec import msgpack
 from node.query.codec import Codec, CodecName
 from node.query.cost_limits import TooCostly, ValueBudget, cheap_names, check_documents
 from node.query.execution import REFUSED, Prepared, codec_named, execute, prepare, refusal_of, schemas_of
-from node.query.lookup import LookedUp, ReadDocument, is_lookup, look_up
+from node.query.lookup import LookupResult, ReadDocument, is_lookup, look_up
 from node.query.messages import Answer, Lacks, Postgres, Read, Refusal, Rows, StatementRequest
 from node.query.reading import Page, Wanted
 from stele.query.syntax.schema import Table
@@ -84,7 +84,7 @@ class InNode:
 
     def look_up(
         self, ask: StatementRequest, named: Callable[[frozenset[str]], tuple[Table, ...]], read: ReadDocument
-    ) -> LookedUp | None:
+    ) -> LookupResult | None:
         """Run a SELECT by key at once; None if it needs the general path. Raises what `read` raises.
 
         `named` gives the sender's tables that have these folded names, as `schemas_of` would.

@@ -15,7 +15,7 @@ from node.query.codec import Codec
 from node.query.cost_limits import TooCostly, check_documents
 from node.query.execution import Prepared, context_of, observed
 from node.query.messages import StatementRequest
-from node.query.missed import Missed
+from node.query.missed import MissedFieldCheck
 from node.query.pages import ByKey, Page
 from node.query.table_reader import is_key
 from stele.query.execute import run
@@ -29,7 +29,7 @@ ReadDocument = Callable[[str, str], bytes | None]
 """The content of a document, by table and key."""
 
 
-class LookedUp(NamedTuple):
+class LookupResult(NamedTuple):
     """The result of a SELECT by key. `keys` lists the documents read; see also `messages.Answer`."""
 
     lines: bytes
@@ -46,7 +46,7 @@ def is_lookup(cheap: Plan) -> bool:
 
 def look_up(
     ask: StatementRequest, prepared: Prepared, tables: Sequence[Table], values: Codec, read: ReadDocument
-) -> LookedUp:
+) -> LookupResult:
     """Run a plan for which `is_lookup` holds. Raises TooCostly, REFUSED, and what `read` raises."""
     planned, _, postgres, paths = prepared
     (reading,) = planned.readings
@@ -62,7 +62,7 @@ def look_up(
             return ()
         check_documents([payload], ask.codec)
         keys.append(key)
-        Missed(paths, context.warn).examine(ByKey(reading.table, key), Page([(key, payload)]))
+        MissedFieldCheck(paths, context.warn).examine(ByKey(reading.table, key), Page([(key, payload)]))
         return [(key, values.document(payload, declaration))]
 
     planned.check_parameters(len(ask.parameters))
@@ -82,7 +82,7 @@ def look_up(
             lines += b"\t" + encode(types)
         lines += b"\n"
     tag = "" if postgres is None else command_tag(postgres.description.command, len(rows))
-    return LookedUp(lines, tuple(context.warnings), tag, keys, observed(reading, None, len(keys)))
+    return LookupResult(lines, tuple(context.warnings), tag, keys, observed(reading, None, len(keys)))
 
 
 def _refuse(key: str = "") -> NoReturn:

@@ -17,7 +17,7 @@ from stele.query.plan.past import History, Snapshot
 from stele.query.values.names import fold
 
 
-class Missed:
+class MissedFieldCheck:
     """Checks one statement's pages for data that its `paths` miss, and warns once per path."""
 
     def __init__(self, paths: Iterable[Names], warn: Callable[[str], None]) -> None:

@@ -21,7 +21,7 @@ from stele.wire.postgres import Column, Description
 from stele.wire.problem_rules import GRAMMAR_RULE
 
 
-class Described(NamedTuple):
+class PostgresMetadata(NamedTuple):
     """A PostgreSQL statement's description, its encoded column header, and its planning warnings."""
 
     description: Description
@@ -31,7 +31,7 @@ class Described(NamedTuple):
 
 def prepare_postgres(
     statement: str, tables: Sequence[Table], postgres: Postgres, former: Mapping[str, Declaration | None]
-) -> tuple[Plan, str, Described]:
+) -> tuple[Plan, str, PostgresMetadata]:
     """A plan, its statement with the literals masked, and its description. Raises QueryError."""
     # Imported on demand: not all nodes need it, and it loads slowly.
     from stele.query.postgres.statement import plan
@@ -54,7 +54,11 @@ def prepare_postgres(
     description = Description(planned.command, parameters, columns)
     read = {each.name: each.declaration for each in tables if each.name in planned.from_tables} | dict(former)
     warnings = _untyped_mirrors(read) if any(each.is_beside_source for each in tables) else ()
-    return planned, without_literals(statement), Described(description, encode(columns) + b"\n", warnings)
+    return (
+        planned,
+        without_literals(statement),
+        PostgresMetadata(description, encode(columns) + b"\n", warnings),
+    )
 
 
 def _untyped_mirrors(declarations: Mapping[str, Declaration | None]) -> tuple[str, ...]:

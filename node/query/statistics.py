@@ -18,11 +18,11 @@ QUERY_WAY_SIZE_BYTES_MAX = 512
 QUERY_WAYS_KEPT = 1_000
 """Access patterns that a node remembers for advice on indexes."""
 
-_Way = tuple[bytes, str, str, str | None, tuple[str, ...]]
+_AccessPattern = tuple[bytes, str, str, str | None, tuple[str, ...]]
 
 
 @dataclass(slots=True)
-class _Seen:
+class _PatternUsage:
     observed: Observed
     last_us: int
 
@@ -35,7 +35,7 @@ class QueryStatistics:
 
     def __init__(self) -> None:
         self._since_us = _now_us()
-        self._seen: OrderedDict[_Way, _Seen] = OrderedDict()
+        self._seen: OrderedDict[_AccessPattern, _PatternUsage] = OrderedDict()
 
     @property
     def since_us(self) -> int:
@@ -55,7 +55,7 @@ class QueryStatistics:
                     statements=before.observed.statements + each.statements,
                     documents=before.observed.documents + each.documents,
                 )
-            self._seen[way] = _Seen(each, now_us)
+            self._seen[way] = _PatternUsage(each, now_us)
         while len(self._seen) > QUERY_WAYS_KEPT:
             _, forgotten = self._seen.popitem(last=False)
             self._since_us = forgotten.last_us

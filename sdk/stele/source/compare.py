@@ -83,7 +83,7 @@ class Comparison:
     not_compared: dict[str, str] = field(default_factory=dict)
 
 
-class _Look(NamedTuple):
+class _Readiness(NamedTuple):
     """The source's state at one moment, with its tables grouped by readiness for comparison.
 
     `ready` tables should equal the database. `awaited` tables await a reconcile, and `stuck` tables need an
@@ -132,7 +132,7 @@ class _Run:
                 result.not_compared[entry.sql_name if entry else name] = why
         return result
 
-    async def _settled(self) -> _Look:
+    async def _settled(self) -> _Readiness:
         """Wait until the source has reconciled its tables, or the time is over."""
         end_s = monotonic() + self._left_s
         look = await self._look()
@@ -142,7 +142,7 @@ class _Run:
         self._left_s = max(0.0, end_s - monotonic())
         return look
 
-    async def _look(self) -> _Look:
+    async def _look(self) -> _Readiness:
         connection, state = self._connection, await self._state()
         state.settings.check_key_secret(self._key_secret)
         # Retry until the settings are stable: the source changes the ledger and the publication in either
@@ -166,7 +166,7 @@ class _Run:
         names = {each.sql_name for each in entries.values() if each.oid}
         others = {table: why for table, why in surveyed.troubles.items() if table not in names}
         others |= dict.fromkeys(surveyed.excluded, "it is excluded")
-        look = _Look(state, surveyed.settings, gap, {}, {}, {}, others)
+        look = _Readiness(state, surveyed.settings, gap, {}, {}, {}, others)
         for name, now in entries.items():
             _classify(look, catalogue, name, known.tables.get(name, now), now)
         return look
@@ -177,14 +177,14 @@ class _Run:
             raise NotFound(f"no source has written to ledger {name}: run `stele source postgres` first")
         return state
 
-    async def _compare(self, look: _Look, tables: dict[str, Followed]) -> dict[str, str]:
+    async def _compare(self, look: _Readiness, tables: dict[str, Followed]) -> dict[str, str]:
         """Compare tables with one snapshot. Return the reason for each table that was skipped."""
         result = self._result
         with Differences(sparse=look.settings.sparse_fields) as differences:
             lsn, failed = await self._read_database(look, tables, differences)
             if look.gap is None:
                 await self._await_source(lsn)
-            cut = _Cut(look.state, lsn)
+            cut = _JournalCutoff(look.state, lsn)
             names = {*tables, *(name for each in tables.values() for name in each.relatives)}
             seq = await read_journal(self._ledger, differences, names, cut.is_later)
             if result.gap is None:
@@ -204,7 +204,7 @@ class _Run:
         return failed
 
     async def _read_database(
-        self, look: _Look, tables: dict[str, Followed], differences: Differences
+        self, look: _Readiness, tables: dict[str, Followed], differences: Differences
     ) -> tuple[int, dict[str, str]]:
         pasts = {
             name: await erasures.past_of(self._ledger, name, each.relatives) for name, each in tables.items()
@@ -256,7 +256,7 @@ class _Run:
         self._left_s = max(0.0, min(self._left_s, end_s - monotonic()))
 
 
-def _classify(look: _Look, catalogue: Catalogue, name: str, known: Followed, now: Followed) -> None:
+def _classify(look: _Readiness, catalogue: Catalogue, name: str, known: Followed, now: Followed) -> None:
     """Add a table to `ready`, `awaited`, `stuck` or `not_followed` of `look`.
 
     `known` is the saved entry, and `now` is derived from the catalogue. The saved trouble takes precedence,
@@ -326,7 +326,7 @@ def _copy_of(connection: Connection, slot: str) -> Iterator[str]:
     slots.drop_slot(connection, copy)
 
 
-class _Cut:
+class _JournalCutoff:
     """Finds the first block with a change after a snapshot, and the settings before that block."""
 
     def __init__(self, before: State, lsn: int) -> None:

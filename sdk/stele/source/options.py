@@ -74,7 +74,7 @@ def with_options(connection: Connection, settings: Settings, options: Options) -
 
     scope = scope_of(settings)
     names = {*scope.names, *keyed, *insert_only, *removed, *(each[0] for each in (*excluded, *included))}
-    choice = _Choice(read_catalogue(connection, scope._replace(names=names)), settings)
+    choice = _EntryEditor(read_catalogue(connection, scope._replace(names=names)), settings)
     for name, entry in choice.entries.items():
         if entry.names[0].startswith(tuple(prefixes)):
             choice.entries[name] = replace(entry, is_removed=True, is_kept=False)
@@ -91,7 +91,7 @@ def with_options(connection: Connection, settings: Settings, options: Options) -
     return Chosen(replace(settings, tables=choice.entries), named - known, choice.warnings)
 
 
-class _Choice:
+class _EntryEditor:
     """Applies table and column options to a copy of the entries. Methods take quoted table names."""
 
     def __init__(self, catalogue: Catalogue, settings: Settings) -> None:

@@ -27,7 +27,7 @@ _CONVERTED = ("float4", "numeric", "bpchar", "interval", "jsonb")
 
 
 @dataclass(eq=False, kw_only=True)
-class _Reading(Routine):
+class _MirrorRead(Routine):
     """Converts a stored field to its mirrored type. Takes UNFIT too, if values can be set aside."""
 
     field: Field
@@ -69,14 +69,14 @@ def column(stored: Typed, field: Field, unfit: Node) -> Typed:
     if is_held and convert is same:
         return Typed(stored.node, type_)
     name = f"mirrored({stored.type} {field.name}) {type_}"
-    reading = _Reading(name, compute, "all", field=field, keeps_order=convert in (same, int))
+    reading = _MirrorRead(name, compute, "all", field=field, keeps_order=convert in (same, int))
     return Typed(Call.of(reading, (stored.node,) if is_held else (stored.node, unfit)), type_)
 
 
 def with_texts_set_aside(cast: Typed) -> Typed:
     """Make a mirrored column's cast to text also return values set aside in UNFIT, such as NaN."""
     match cast.node:
-        case Call(_, (Call(_, (_, _), routine=_Reading() as reading),), routine=Routine() as write) if (
+        case Call(_, (Call(_, (_, _), routine=_MirrorRead() as reading),), routine=Routine() as write) if (
             cast.type == TEXT
         ):
             field = reading.field
@@ -101,7 +101,7 @@ def with_texts_set_aside(cast: Typed) -> Typed:
 def stored_key(node: Node) -> Node:
     """Replace a mirrored column with its stored field if both sort alike, so that an index applies."""
     match node:
-        case Call(_, (stored,), routine=_Reading(keeps_order=True)):
+        case Call(_, (stored,), routine=_MirrorRead(keeps_order=True)):
             return stored
     return node
 
@@ -116,7 +116,7 @@ def indexable(condition: Node) -> Node:
             return first
         case Operation("NOT", (operand,)):
             return replace(condition, operands=(indexable(operand),))
-        case IsType(Call(_, (stored, *unfit), routine=_Reading() as reading)):
+        case IsType(Call(_, (stored, *unfit), routine=_MirrorRead() as reading)):
             is_null = replace(condition, operand=stored)
             holds = Routine(
                 f"holds {reading.name}", lambda each: _set_aside(reading.field, each) is None, "all"
@@ -139,6 +139,6 @@ def _narrowed(condition: Node, operand: Node, test: Callable[[Node], Node]) -> N
     Nulls pass the filter because their real values may be in UNFIT.
     """
     match operand:
-        case Call(_, (stored, _), routine=_Reading(keeps_order=True)) if not has_query(condition):
+        case Call(_, (stored, _), routine=_MirrorRead(keeps_order=True)) if not has_query(condition):
             return Operation("AND", (Operation("OR", (test(stored), IsType(stored, "NULL"))), condition))
     return condition

@@ -33,11 +33,11 @@ _KEY_AND_DATA = (Field("STRING", "key"), Field("OBJECT", "data"))
 
 def write(analyzer: QueryAnalyzer, node: Insert | Update, tables: Iterable[Table]) -> Relation:
     """The statement for the engine, and the columns of its RETURNING. Raises QueryInvalid."""
-    writes = _Writes(analyzer, node, {each.name: each for each in tables if not each.is_dropped})
+    writes = _WriteAnalyzer(analyzer, node, {each.name: each for each in tables if not each.is_dropped})
     return writes.insert(node) if isinstance(node, Insert) else writes.update(node)
 
 
-class _Writes:
+class _WriteAnalyzer:
     def __init__(self, analyzer: QueryAnalyzer, node: Write, tables: Mapping[str, Table]) -> None:
         self._analyzer = analyzer
         self._node = node
