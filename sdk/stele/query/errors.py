@@ -37,9 +37,9 @@ class EvaluationFailed(QueryError):
 
 
 class KeyExists(EvaluationFailed):
-    """INSERT gives a document the key of another one."""
+    """An INSERT uses a key that another document already has."""
 
 
 def suggestion(name: str, known: Iterable[str]) -> str:
-    """The end of the error for a misspelt name; empty if no known one is similar."""
+    """A "; did you mean …?" suffix for an error; empty if no known name is similar."""
     return "".join(f"; did you mean {each}?" for each in get_close_matches(name, [*known], 1))

@@ -1,4 +1,7 @@
-"""Documents that a condition misses: records without fields, and paths with their dots in other places."""
+"""Warn of documents that a condition silently misses.
+
+These are unparsed log records, and documents that have `"a.b"` where the query reads `a.b`, or the reverse.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ def dotted_warning(written: Names, stored: Names) -> str:
 
 
 def named_paths(tree: object) -> frozenset[Names]:
-    """The paths that a statement may read in documents, without their variables."""
+    """The field paths that a statement may read: `t.a.b` gives ("a", "b")."""
     sources = [each.name or each.expression for each in sources_in(tree)]
     variables = {fold(each.text) for each in sources if isinstance(each, Name)}
     return frozenset([each[fold(each[0]) in variables :] for each in _paths(tree)]) - {()}
@@ -53,7 +56,10 @@ def _paths(tree: object) -> Iterator[Names]:
 
 
 def spellings_in(value: object, dotted: str) -> Iterator[Names]:
-    """The paths in a value whose names, joined by dots, are the folded text `dotted`."""
+    """Yield each path in `value` that spells the lower-case text `dotted`.
+
+    For "a.b", these can be ("a", "b") and ("a.b",).
+    """
     for name, inner in value.items() if isinstance(value, dict) else ():
         if fold(name) == dotted:
             yield (name,)

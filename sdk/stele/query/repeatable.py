@@ -1,4 +1,4 @@
-"""Find calls that keep a statement from giving the same rows at any time."""
+"""Find calls, such as UTCNOW(), whose results differ between runs of a statement."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from stele.query.values.functions import FUNCTIONS
 
 
 def changing_function(statement: str) -> str | None:
-    """A function in the statement that reads the clock or the transaction. Raises QueryInvalid."""
+    """The name of a called function that reads the clock or transaction, if any. Raises QueryInvalid."""
     tree, _, past_tables = parse(statement)
     return changing_call((tree, *past_tables.values()))
 

@@ -54,7 +54,10 @@ def json_of(value: Value) -> bytes:
 
 
 def types_of(value: Value) -> Any:
-    """Which texts in `json_of(value)` stand for declared decimals and times (stele.rules.value_types)."""
+    """Describe which strings in `json_of(value)` are declared decimals or times.
+
+    For example `{"price": "decimal"}`; None if there are none. See stele.rules.value_types.
+    """
     if type(value) is dict:
         if _UNTYPED.issuperset(map(type, value.values())):
             return None
@@ -69,7 +72,7 @@ def types_of(value: Value) -> Any:
 
 
 def undeclared_decimals(value: Value, fields: Sequence[Field], path: str = "") -> Iterator[str]:
-    """The paths at which a new document has a declared decimal outside of `fields`, and so stores a text."""
+    """Yield the paths of undeclared fields that would store a decimal as a string."""
     if type(value) is DeclaredDecimal:
         yield path
     elif isinstance(value, list):
@@ -88,7 +91,7 @@ def undeclared_decimals(value: Value, fields: Sequence[Field], path: str = "") -
 
 
 class Encoded(dict[str, Value]):
-    """A new document that a check has encoded for its table, so that it need not be encoded again."""
+    """A new document with its encoded `payload`, cached by a constraint check."""
 
     def __init__(self, document: dict[str, Value], payload: bytes) -> None:
         super().__init__(document)
@@ -114,7 +117,7 @@ def document_of(value: Value, declaration: Declaration | None = None) -> bytes:
 
 
 def _storable(value: Value, field: Field | None) -> Value:
-    """Replace times and MISSING, recursively. `field` is the declared one that gets the value."""
+    """Replace times by strings and MISSING by null, recursively. `field` declares `value`."""
     if isinstance(value, dict):
         return {
             name: each
@@ -130,7 +133,7 @@ def _storable(value: Value, field: Field | None) -> Value:
 
 
 def _without_decimals(value: Value, entry: Entry, path: str) -> tuple[Value, Entry]:
-    """Replace decimals in place. Returns the value, and its entry of `$ion`, which was `entry`."""
+    """Replace decimals by JSON values in place. Return the value and its updated `$ion` entry."""
     if isinstance(value, dict | list):
         entries = entry if type(entry) is dict else {}
         changed = {}

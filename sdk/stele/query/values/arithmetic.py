@@ -72,7 +72,7 @@ def whole(value: Any, rounding: Callable[[Any], int] = int) -> int:
 
 
 def _result_type(types: Collection[type]) -> type[Decimal]:
-    """The type of a result from numbers of these types, which are not all int."""
+    """The result type of arithmetic on operands of `types`, which are not all int."""
     for each in DECIMAL_TYPES:
         if each in types:
             return each
@@ -80,7 +80,7 @@ def _result_type(types: Collection[type]) -> type[Decimal]:
 
 
 def as_type(kind: type, value: Decimal) -> Value:
-    """An exact result as a number of this type. Raises EvaluationFailed if it is too long."""
+    """Convert an exact result to `kind`. Raises EvaluationFailed if it has too many digits."""
     if kind is Wide:
         return narrowed(value)
     if kind in (DeclaredDecimal, IonDecimal) and not is_bounded(value):
@@ -89,7 +89,10 @@ def as_type(kind: type, value: Decimal) -> Value:
 
 
 def _of_json_numbers(exact: Decimal, operands: Sequence[Any], *, is_product: bool = False) -> Value:
-    """The result of exact arithmetic with these numbers of JSON, which are not all int."""
+    """Choose the type for the `exact` result of arithmetic on JSON numbers.
+
+    The result is a float if that loses no digit. The operands must not all be int.
+    """
     found = float_of(exact)
     if found is not None:
         return found
@@ -100,7 +103,10 @@ def _of_json_numbers(exact: Decimal, operands: Sequence[Any], *, is_product: boo
 
 
 def nearest(type_: Type, value: Value) -> Value:
-    """The value of a whole expression of this type. With numbers of JSON alone, it may be rounded."""
+    """Round an expression's final result to a float, if the result is approximate.
+
+    `type_` is the inferred type of the expression. Only results from JSON numbers alone are rounded.
+    """
     kind = type(value)
     if kind is Approximate:
         return narrowed(value) if type_.is_cast else float(value)
@@ -118,9 +124,10 @@ def _arithmetic(
     of_json: Binary | None = None,
     divides: bool = False,
 ) -> Binary:
-    """An operator. `of_floats` computes it for the floats of Ion, `exactly` for decimals.
+    """Build a binary operator that dispatches on the numeric types of its operands.
 
-    `of_json` computes it for the numbers of JSON, which otherwise count as decimals.
+    `of_floats` handles Ion floats, and `exactly` decimals. `of_json` handles JSON numbers, which otherwise
+    count as decimals.
     """
 
     def compute(left: Value, right: Value) -> Value:
@@ -154,7 +161,7 @@ def _arithmetic(
 
 
 def _divide(left: int, right: int) -> int:
-    """Divide integers, as in SQL."""
+    """Divide integers, truncating toward zero as in SQL."""
     quotient = abs(left) // abs(right)
     return quotient if (left < 0) == (right < 0) else -quotient
 
@@ -178,7 +185,7 @@ def remainder(left: Any, right: Any) -> Any:
 
 
 def _of_json(of_integers: Binary, exactly: Callable[[Any, Any], Decimal], *, divides: bool = False) -> Binary:
-    """An exact operator. It computes with the digits of floats, so that 19.99 * 100 is 1999."""
+    """Build an operator that treats floats as decimals, so that 19.99 * 100 is 1999."""
     is_product = of_integers is mul
 
     def of_json(left: Value, right: Value) -> Value:
@@ -189,9 +196,10 @@ def _of_json(of_integers: Binary, exactly: Callable[[Any, Any], Decimal], *, div
 
 
 def _with_dates(operator: str, compute: Binary) -> Binary:
-    """`+` or `-`, also for dates and days: a date plus a whole number, or the days between two dates.
+    """Extend `+` or `-` to dates: `date ± days` and `date - date`.
 
-    Dates can be texts, and the result is one, as in documents. Raises EvaluationFailed for other times.
+    A date may be a string. A resulting date is a string too, unless it comes from a declared field. Raises
+    EvaluationFailed for times other than dates.
     """
 
     def computed(left: Value, right: Value) -> Value:
@@ -225,7 +233,7 @@ def _with_dates(operator: str, compute: Binary) -> Binary:
 
 
 def _divide_fields(left: int, right: int) -> float:
-    """Divide integers of documents, where 5 may be 5.0: decimals are not cut off."""
+    """Divide JSON integers without truncating, because a stored 5 may have been 5.0."""
     return left // right if left % right == 0 else left / right
 
 
@@ -241,7 +249,7 @@ ION_ARITHMETIC = {
     "%": _arithmetic(remainder, remainder, EXACT.remainder, divides=True),
 }
 SIGNS = {"+": _of_json(add, EXACT.add), "-": _of_json(sub, EXACT.subtract)}
-"""`+` and `-` of numbers alone. With 0 on the left, they are the signs of both dialects."""
+"""`+` and `-` for numbers only. Both dialects compute unary `-x` as `0 - x`."""
 
 JSON_ARITHMETIC = {
     **{operator: _with_dates(operator, compute) for operator, compute in SIGNS.items()},
@@ -252,7 +260,7 @@ JSON_ARITHMETIC = {
 
 
 def rounded(value: Any, places: int = 0) -> Value:
-    """Round half away from zero, as in SQL. A declared decimal gets exactly so many places."""
+    """Round half away from zero, as in SQL. A declared decimal is padded to `places`."""
     exact, is_declared = Decimal(digits_of(value)), type(value) is DeclaredDecimal
     if places > 0 and -cast("int", exact.as_tuple().exponent) <= places and not is_declared:
         return value
@@ -264,7 +272,7 @@ def rounded(value: Any, places: int = 0) -> Value:
 
 
 def to_whole(value: Any, rounding: Callable[[Any], int]) -> Value:
-    """CEIL and FLOOR."""
+    """Compute CEIL or FLOOR. A declared decimal keeps its type."""
     found = number(whole(value, rounding))
     return DeclaredDecimal(found) if type(value) is DeclaredDecimal else found
 
@@ -291,7 +299,7 @@ def sum_of(values: Sequence[Any]) -> Value:
 
 
 class RunningSum:
-    """A few `terms` that `sum_of` treats as it would all the values that were added."""
+    """An incremental sum: `sum_of(terms())` equals `sum_of` of all values added."""
 
     __slots__ = ("_exact", "_floats", "_has_failed", "_is_rounded", "_types", "_wrong")
 
@@ -299,10 +307,10 @@ class RunningSum:
         self._types: frozenset[type] = frozenset()
         self._exact: list[Any] = []
         self._floats: list[Any] = []
-        """The exact sum of the values as binary numbers, which counts if one of them is a Double."""
+        """Partial sums in binary floating point, used if any value is a Double."""
         self._is_rounded = self._has_failed = False
         self._wrong: Sequence[Value] = ()
-        """The first value that is not a number, and the first text that spells one."""
+        """The first value that is not a number, and the first numeric string."""
 
     def add(self, values: Sequence[Any]) -> None:
         types = frozenset(map(type, values))
@@ -323,7 +331,7 @@ class RunningSum:
             self._exact = [sum(self._exact) if self._types <= {int} else reduce(EXACT.add, self._exact)]
             self._floats = _binary_sum(self._floats) if is_binary else []
         except ArithmeticError:
-            self._has_failed = True  # Later values may decide which sum counts, so `sum_of` gets them all.
+            self._has_failed = True  # A later value may change the result type, so keep all further terms.
 
     def terms(self) -> list[Value]:
         if self._wrong or self._types <= {int}:
@@ -336,7 +344,7 @@ class RunningSum:
 
 
 def _binary_sum(values: list[Any]) -> list[float]:
-    """A few floats with exactly the sum that these values have as floats. Raises OverflowError."""
+    """Reduce `values` to a few floats with exactly the same sum. Raises OverflowError."""
     found = [math.fsum(values)]
     while found[-1]:
         if not math.isfinite(found[-1]):

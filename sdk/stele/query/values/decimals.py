@@ -1,7 +1,7 @@
 """Numbers beyond int and float, and conversions that lose no digit.
 
-A float stands for its shortest digits. A `Decimal` is exact, and its subclass says where it came from, which
-decides how it is returned and stored.
+A float means the decimal that `repr` prints. A `Decimal` is exact, and its subclass says where it came from,
+which decides how it is returned and stored.
 """
 
 from __future__ import annotations
@@ -15,25 +15,25 @@ from stele.format.limits import INTEGER_MAX
 from stele.query.errors import EvaluationFailed
 
 DIGITS_MAX = 4000
-"""Digits of a number. Python refuses to write integers with more than 4,300."""
+"""Maximum digits of a number. Python refuses to format integers with more than 4,300."""
 
 _FLOAT_DIGITS = 15
-"""A float gives back any number of so many digits."""
+"""A decimal with at most this many digits survives a round trip through float."""
 
 is_numeric = re.compile(r"[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d+)?", re.ASCII).fullmatch
 """Whether a text is a number."""
 
 
 class Wide(Decimal):
-    """Computed from numbers of JSON, with more digits than a float holds."""
+    """An exact result from JSON numbers that has more digits than a float holds."""
 
     __slots__ = ()
 
 
 class Approximate(Decimal):
-    """As Wide, from a product with a fraction, or from a float that was rounded itself.
+    """An intermediate result, rounded to a float at the end of its expression.
 
-    It exists only within an expression, whose result is the nearest float.
+    It has more digits than a float holds, and comes from a product with a fraction or from a rounded float.
     """
 
     __slots__ = ()
@@ -73,12 +73,12 @@ NUMBER_TYPES = frozenset((int, float, *DECIMAL_TYPES))
 
 
 def digits_of(value: Any) -> Any:
-    """A float as the Decimal that it stands for. Other numbers are unchanged."""
+    """Convert a float to the Decimal of its `repr`. Other numbers are unchanged."""
     return Decimal(repr(value)) if type(value) is float else value
 
 
 def float_of(value: Decimal) -> float | None:
-    """The float that stands for this number, if there is one."""
+    """Convert a decimal to a float; None if that would lose digits."""
     text = str(value)
     found = float(text)
     if len(text) <= _FLOAT_DIGITS and "E" not in text:
@@ -87,7 +87,7 @@ def float_of(value: Decimal) -> float | None:
 
 
 def is_rounded(value: Any) -> bool:
-    """Whether a number is approximate, or a float with more digits than one is sure to give back."""
+    """Whether a number is Approximate, or a float with over 15 significant digits."""
     if type(value) is not float:
         return type(value) is Approximate
     text = repr(abs(value))
@@ -97,7 +97,7 @@ def is_rounded(value: Any) -> bool:
 
 
 def json_number(value: Decimal) -> int | float | None:
-    """The equal number in a document, if JSON can hold it."""
+    """Convert a decimal to an int or float for a document; None if it does not fit."""
     found = float_of(value)
     if found is None or abs(found) > INTEGER_MAX:
         return None
@@ -105,7 +105,10 @@ def json_number(value: Decimal) -> int | float | None:
 
 
 def narrowed(value: Decimal) -> int | float | Wide:
-    """A result from numbers of JSON, as a float if that loses no digit. Raises EvaluationFailed."""
+    """Convert a result to a float if that loses no digit, else to an int or Wide.
+
+    Raises EvaluationFailed if it is out of range.
+    """
     found = float_of(value)
     if found is not None:
         return found
@@ -122,7 +125,7 @@ def is_bounded(value: Decimal) -> bool:
 
 
 def decimal_in(text: str) -> Decimal | None:
-    """The number that a text spells, if it is one within the limits."""
+    """Parse a decimal; None if the text is not a number or exceeds DIGITS_MAX."""
     if len(text) > DIGITS_MAX or not is_numeric(text):
         return None
     try:
@@ -133,11 +136,11 @@ def decimal_in(text: str) -> Decimal | None:
 
 
 def as_number(value: Any) -> Any:
-    """A text as a declared decimal, if it is a number. Other values are unchanged."""
+    """Convert a numeric string to a DeclaredDecimal. Other values are unchanged."""
     found = decimal_in(value) if type(value) is str else None
     return value if found is None else DeclaredDecimal(found)
 
 
 def decimal_text(value: Decimal) -> str:
-    """A decimal with its scale, without an exponent, and without a sign if it is zero."""
+    """Format a decimal with its scale, without an exponent or a negative zero."""
     return f"{value if value else value.copy_abs():f}"

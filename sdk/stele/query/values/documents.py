@@ -21,7 +21,7 @@ from stele.rules.documents import DECLARATIONS_CACHED
 from stele.rules.values import Unfit, is_stored, stored_value
 
 _Read = Callable[[Value], Value]
-"""It changes objects and arrays in place."""
+"""Converts a decoded value to its declared type. It may change the value in place."""
 
 _Members = Sequence[tuple[str, _Read]]
 
@@ -53,7 +53,7 @@ def read(payload: bytes, declaration: Declaration | None = None) -> Value:
 def read_page(
     payloads: Sequence[bytes], declaration: Declaration | None, projection: Projection
 ) -> list[Value]:
-    """As `read` for each, with the parts that a statement uses."""
+    """Decode a batch of documents, possibly without the fields outside `projection`."""
     documents = decoded(payloads, projection.used, declaration)
     late = with_types(documents, declaration, projection)
     for each in documents if late else ():
@@ -65,7 +65,10 @@ def read_page(
 def decoded(
     payloads: Sequence[bytes], used: Paths, declaration: Declaration | None, member: str = ""
 ) -> list[Value]:
-    """The JSON of documents, possibly without unused fields. With `member`, each is in that member."""
+    """Decode JSON documents, skipping unused fields where possible.
+
+    With `member`, each payload is a revision that holds its document in that member.
+    """
     text, names = b"\n".join(payloads), names_of(used)
     # msgspec 0.22 can miss a key of a TypedDict that is not ASCII.
     if names is None or len(names) > _NAMES_MAX or not all(map(str.isascii, names)):
@@ -84,7 +87,7 @@ def decoded(
 def _decoder(
     names: frozenset[str], declaration: Declaration | None, member: str
 ) -> tuple[frozenset[str], Callable[[bytes], list[Any]]]:
-    """The spellings of the names that a decoder keeps, and the decoder."""
+    """Build a decoder for the fields `names`. Return the spellings that it keeps, and the decoder."""
     folded = {*map(fold, names)}
     declared = [each.name for each in (declaration or Declaration()).fields if fold(each.name) in folded]
     spellings = frozenset((*names, *declared, ION))
@@ -97,7 +100,7 @@ def _decoder(
 
 
 def _has_other_case(text: bytes, names: Sequence[str], spellings: frozenset[str]) -> bool:
-    """Whether canonical JSON may have one of the names in another spelling."""
+    """Whether JSON `text` may have one of `names` in a case that `spellings` lacks."""
     lowered = text.lower()
     for name in {*map(fold, names)}:
         count = lowered.count(_as_member(name))
@@ -113,7 +116,10 @@ def _as_member(name: str) -> bytes:
 def with_types(
     documents: Sequence[Value], declaration: Declaration | None, projection: Projection
 ) -> _Read | None:
-    """Give the first parts of decoded documents their types. Return what does that for the rest of one."""
+    """Convert the fields in `projection.first` to their declared types.
+
+    Return a function that converts a document's other fields, or None if none of those needs it.
+    """
     objects = [each for each in documents if type(each) is dict]
     for each in objects:
         if ION in each:
@@ -128,7 +134,7 @@ def with_types(
 
 @lru_cache(_DECODERS_CACHED)
 def _typed_members(declaration: Declaration | None, projection: Projection) -> tuple[_Members, _Members]:
-    """The used fields whose types JSON lacks: the first ones, and the rest."""
+    """The converters of the used fields: those in `projection.first`, and the rest."""
     members = _members(() if declaration is None else declaration.fields)
     used = [each for each in members if below(projection.used, each[0])]
     first = [each for each in used if below(projection.first, each[0])]
@@ -141,7 +147,7 @@ def _reader(declaration: Declaration) -> _Read | None:
 
 
 def _of_field(field: Field) -> _Read | None:
-    """None if JSON has the types of all values in the field."""
+    """The converter from JSON to a field's declared type; None if none is needed."""
     if field.type in _READERS:
         return _of_scalar(field)
     if field.items is not None and (element := _of_field(field.items)) is not None:
@@ -172,7 +178,7 @@ def _of_scalar(field: Field) -> _Read:
 
     if field.type != "DATE":
         return of_scalar
-    of_text = lru_cache(_DATES_CACHED)(of_scalar)  # A table has few days.
+    of_text = lru_cache(_DATES_CACHED)(of_scalar)  # A table has few distinct dates.
     return lambda value: (
         of_text(value) if type(value) is str and len(value) == _DATE_LENGTH else of_scalar(value)
     )

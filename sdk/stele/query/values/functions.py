@@ -35,7 +35,7 @@ _IS: dict[Kind, Callable[[Value], bool]] = {
 
 @dataclass(frozen=True, slots=True)
 class Function:
-    """A function.
+    """A built-in function with its signature.
 
     `kinds` are the types of its arguments, of which `least` are required. `any_number`: all arguments have
     the first type. `takes_unknown`: it is also called with NULL and MISSING. `defaults_to_now`: without
@@ -50,7 +50,7 @@ class Function:
     defaults_to_now: bool = False
 
     def accepts(self, place: int, value: Value) -> bool:
-        """Whether a value has the type of the argument at this place, from 0."""
+        """Whether `value` is valid as the argument at the zero-based position `place`."""
         return value is None or value is MISSING or _IS[self.kind(place)](value)
 
     @property
@@ -88,7 +88,7 @@ def _trim(option: str) -> Callable[..., Value]:
 
 
 def _substring(value: str, start: int, length: int | None = None) -> Value:
-    """Positions start at 1. Positions before the first character count toward the length."""
+    """SUBSTRING. Positions start at 1; those before the first character count toward the length."""
     if length is None:
         return value[max(start, 1) - 1 :]
     if length < 0:
@@ -122,7 +122,7 @@ def _coalesce(*values: Value) -> Value:
 
 
 def _extreme(choose: Callable[..., Value], key: Key) -> Function:
-    """GREATEST and LEAST, which ignore unknown values."""
+    """Build GREATEST or LEAST, which ignore NULL and MISSING."""
 
     def compute(*values: Value) -> Value:
         return choose(filter(is_known, values), key=key, default=None)
@@ -260,7 +260,7 @@ FUNCTIONS |= {
 """Aliases from other databases."""
 
 JSON_FUNCTIONS = FUNCTIONS | {"GREATEST": _extreme(max, sort_key), "LEAST": _extreme(min, sort_key)}
-"""The functions outside of ledgers of Amazon QLDB."""
+"""The functions of the JSON dialect. Ledgers of Amazon QLDB use FUNCTIONS."""
 
 OPTIONED: dict[str, Callable[[str], Function]] = {
     "TRIM": lambda option: _function(_trim(option), "text", "text", least=1),
@@ -270,7 +270,7 @@ OPTIONED: dict[str, Callable[[str], Function]] = {
         lambda start, end: start.until(end, option.lower()), "time", "time"
     ),
 }
-"""Functions with a keyword among their arguments. Called with the keyword, each returns the function."""
+"""Factories for functions that take a keyword, such as YEAR in `EXTRACT(YEAR FROM t)`."""
 
 
 # Aggregates, over the known values of a group or a collection.
@@ -297,13 +297,13 @@ EXTREMES: dict[str, Callable[..., Value]] = {"MIN": min, "MAX": max}
 
 
 def _extreme_of(function: str, values: Sequence[Any], key: Key) -> Value:
-    """Numbers of one type have the order of their keys."""
+    """Compute MIN or MAX. Numbers of a single type are compared without `key`."""
     is_plain = set(map(type, values)) in ({int}, {float}, {DeclaredDecimal})
     return EXTREMES[function](values, key=None if is_plain else key, default=None)
 
 
 def aggregate(function: str, values: Sequence[Any], *, distinct: bool, key: Key = order_key) -> Value:
-    """`values` must be known. Without any, COUNT is 0 and all others are NULL."""
+    """Aggregate values that are neither NULL nor MISSING. Without any, COUNT is 0 and the others NULL."""
     if distinct:
         values = list({order_key(each): each for each in values}.values())
     if function == "COUNT":

@@ -1,7 +1,7 @@
-"""Where an index holds the values that a condition asks for.
+"""Map the values in a condition to the index ranges that can match them.
 
-An index holds declared decimals and times by value, and all other values as JSON has them. So it holds a time
-of an undeclared field by its characters, and likewise a number that only `$ion` tells from a text.
+An index orders declared decimals and times by value, and all other values by their JSON form. So a time in an
+undeclared field is indexed as a string, and so is an Ion number that is stored as a string.
 """
 
 from __future__ import annotations
@@ -34,22 +34,25 @@ NUMBER_TEXTS: Final = Span((TEXT, "+"), (TEXT, ":"))
 _DIGIT_TEXTS = Span((TEXT, "0"), (TEXT, ":"))
 _NO_DIGIT_TEXTS = [Span((), _DIGIT_TEXTS.low), Span(_DIGIT_TEXTS.high, (ABSENT,))]
 _FIRST_S, _LAST_S = -62_135_596_800, 253_402_300_799
-"""The seconds of the years 1 to 9999, since the start of 1970."""
+"""The first and the last second of the years 1 to 9999, in Unix time."""
 
 _SHAPES = str.maketrans("123456789", "0" * 9)
 
 
 def shape_of(text: str) -> str:
-    """The format and zone of a time. Texts of one shape sort like their instants."""
+    """Mask the digits of a time string, except its zone: "0000-00-00T00:00+01:00".
+
+    Strings of the same shape sort chronologically.
+    """
     zone = text[MINUTE:].lstrip("0123456789:.")
     return text.removesuffix(zone).translate(_SHAPES) + zone
 
 
 class TimeTexts(msgspec.Struct, frozen=True, array_like=True):
-    """The times that a field has as texts.
+    """A summary of the formats and UTC offsets of the time strings in a field.
 
-    Their first `length` characters sort like their local times, and have `separator` before the hour. `shape`
-    is that of all, or empty if they differ.
+    Their first `length` characters sort by local time, with `separator` before the hour. `shape` is their
+    common `shape_of`, or empty if they differ.
     """
 
     length: int = YEAR
@@ -60,11 +63,11 @@ class TimeTexts(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def disorder_ns(self) -> int:
-        """By how much a time can be earlier than one whose characters come before its own."""
+        """How much earlier a time can be than a time that precedes it in string order."""
         return _UNITS_NS[self.length] + (self.most_offset_min - self.least_offset_min) * _MINUTE_NS
 
     def beyond(self, value: Timestamp, *, later: bool) -> list[Span]:
-        """Spans with all texts for this time, and for later or earlier ones."""
+        """Spans covering all time strings from `value` on if `later`, else up to `value`."""
         offset_min = self.least_offset_min if later else self.most_offset_min
         day, of_day_ns = divmod(value.instant_ns + offset_min * _MINUTE_NS, DAY_NS)
         if self.length == YEAR or not 1 <= day <= date.max.toordinal():
@@ -76,23 +79,26 @@ class TimeTexts(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Contents(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What a field of an index may have that its keys do not hold by value."""
+    """Which kinds of values an indexed field may have that need special handling.
+
+    Queries compare these values differently from their index keys: for example, times stored as strings.
+    """
 
     times: TimeTexts | None = None
     has_digit_texts: bool = False
     """Texts that begin with a digit and are not times."""
     has_number_texts: bool = False
-    """Texts that spell a number."""
+    """Numeric strings, such as "12.5"."""
     has_ion_numbers: bool = False
-    """Numbers that are stored as text."""
+    """Ion numbers that are stored as strings."""
     has_inner_texts: bool = False
-    """Arrays or objects with such numbers, or with times."""
+    """Arrays or objects that contain Ion numbers stored as strings, or times."""
     has_other_case: bool = False
     """A document has the field under a name in another case."""
 
     @property
     def misplaces_times(self) -> bool:
-        """Whether times sort otherwise than by their characters."""
+        """Whether the index's string order may differ from the sort order of the times."""
         return self.times is not None and (self.has_digit_texts or not self.times.shape)
 
 
@@ -100,11 +106,14 @@ ANYTHING: Final = Contents(TimeTexts(), True, True, True, True, True)
 """The contents of a field of which nothing is known."""
 
 Declared = Literal["", "number", "time", "inside"]
-"""What an index holds by value in a field: nothing, the field itself, or parts of an array or object."""
+"""The declared type by which an index orders a field.
+
+Empty: the JSON value is used. "inside": an array or object has declared parts.
+"""
 
 
 class Matches(NamedTuple):
-    """Values of an index, and spans of it."""
+    """The single values and the spans to read from an index for an equality."""
 
     values: list[Value]
     spans: list[Span]
@@ -114,21 +123,21 @@ class IndexField:
     """Converts the values of conditions to those of one field of an index."""
 
     def __init__(self, declared: Declared, contents: Callable[[bool], Contents]) -> None:
-        """`contents` may return ANYTHING instead of reading the table, unless its argument is true."""
+        """`contents(True)` may scan the table. `contents(False)` may return ANYTHING instead."""
         self.declared = declared
         self.contents = contents
         self.meets_numbers = False
-        """Whether a condition has compared it with a number that takes no text."""
+        """Whether a condition compared the field with a number that is not a declared decimal."""
 
     def taken(self, value: Value) -> Value:
-        """A value as comparisons with this field take it."""
+        """Coerce the operand of a comparison to this field's declared type."""
         value = plain(value)
         if self.declared == "number":
             return Decimal(digits_of(value)) if is_number(value) else as_number(value)
         return as_time(value) if self.declared == "time" else value
 
     def compared(self, operator: str, value: Value) -> list[Span]:
-        """Spans with all values that are `<`, `<=`, `>` or `>=` one that is `taken`."""
+        """Spans covering `field < value`, or `<=`, `>`, `>=`. `value` comes from `taken`."""
         kind, later = type(value), operator[0] == ">"
         if kind is bool or self.declared in ("number", "time"):
             is_scalar = kind in (bool, str, Timestamp) or is_number(value)
@@ -142,7 +151,7 @@ class IndexField:
         return self._compared_texts(operator, value) if kind is str else []
 
     def _compared_texts(self, operator: str, text: str) -> list[Span]:
-        """Texts are compared by their `sort_text`, which for a time is not its characters."""
+        """Spans for an inequality with a string. Time strings compare by instant (`sort_text`)."""
         if not "0" <= text < ":":
             return [ranges.compared(operator, text)]
         found = [ranges.compared(operator, sort_text(text))]
@@ -160,14 +169,14 @@ class IndexField:
         return [*found, *times.beyond(first if later else last, later=later)]
 
     def others(self, values: Sequence[Value]) -> list[Span]:
-        """The values that make a statement that writes fail, if it compares them with these."""
+        """Index ranges whose type cannot be compared with `values`. A match there fails a write."""
         if self.declared == "time" or Timestamp not in map(type, values):
             return ranges.others(values)
         contents = self.contents(False)
         return [*ranges.no_times(), *[_DIGIT_TEXTS] * (contents.has_digit_texts and contents is not ANYTHING)]
 
     def equal(self, value: Value) -> Matches:
-        """Where the values are that equal one that is `taken`."""
+        """The index values and spans covering `field = value`. `value` comes from `taken`."""
         kind = type(value)
         if value is MISSING or kind is Bag:
             return Matches([], [])
@@ -197,7 +206,7 @@ class IndexField:
         return [] if times is None else times.beyond(value, later=later)
 
     def _texts_of_numbers(self, value: Value) -> list[Span]:
-        """The texts that can be numbers, or that a declared decimal takes as such."""
+        """The span of numeric strings, if the field has any that compare with `value` as numbers."""
         self.meets_numbers |= type(value) is not DeclaredDecimal
         contents = self.contents(False)
         takes_texts = type(value) is DeclaredDecimal and contents.has_number_texts
@@ -205,7 +214,7 @@ class IndexField:
 
 
 def _nearest(number: Value) -> tuple[int | float, bool]:
-    """The float that is nearest to a number, and whether it stands for that number."""
+    """The float nearest to `number`, and whether the conversion is lossless."""
     try:
         found = float(number)
     except OverflowError:
@@ -215,7 +224,7 @@ def _nearest(number: Value) -> tuple[int | float, bool]:
 
 @lru_cache(1024)
 def _times_around(text: str) -> tuple[Timestamp, Timestamp]:
-    """The seconds before and after a text that is not a time, in the order of `sort_text`.
+    """The two whole-second times between which a non-time string sorts (`sort_text`).
 
     They are the same for a text before or after all times.
     """
@@ -226,7 +235,7 @@ def _times_around(text: str) -> tuple[Timestamp, Timestamp]:
 
 
 def _as_json(value: Value) -> Value:
-    """The only value of JSON that equals this one; MISSING if there is none, or there may be several."""
+    """The only JSON value equal to `value`; MISSING if there is none, or may be several."""
     value = plain(value)
     if type(value) is list:
         items = [None if each is MISSING else _as_json(each) for each in value]

@@ -1,7 +1,8 @@
-"""The member `$ion` of documents that clients of Amazon QLDB wrote (stele.qldb.document).
+"""The member `$ion`, which records the Ion types of a document's values.
 
-Statements over JSON take the types of numbers from it, and keep it right when they write. It has the types of
-elements of arrays by their index, and so changes with these.
+Documents from clients of Amazon QLDB have it (stele.qldb.document). Statements over JSON read the types of
+numbers from it, and update it when they write. It lists array elements by index, so entries must move when
+elements do.
 """
 
 from __future__ import annotations
@@ -55,7 +56,10 @@ def _typed(value: Value, entry: Entry, field: Field | None) -> Value:
 
 
 def _scalar(value: Value, entry: Entry) -> Value:
-    """An entry counts only if it still matches the value. Without one, a fraction is a decimal."""
+    """Convert a scalar to the Ion number type in its `$ion` entry.
+
+    An entry that no longer matches the value is ignored. A fraction without an entry is a decimal.
+    """
     found = _matching(value, entry) if type(entry) is str else None
     if found is None and type(value) is float:
         found, entry = IonDecimal(repr(value)), None
@@ -78,7 +82,7 @@ def _matching(value: Value, entry: str) -> IonNumber | None:
 
 
 def _parsed(text: str) -> tuple[IonNumber | None, str]:
-    """A number in Ion text, and the name of its type."""
+    """Parse an Ion number. Return it with its type's name, or (None, "") if invalid."""
     parts = _number(text)
     found = None if parts is None else decimal_in(f"{parts[1]}e{parts[4] or 0}")
     if parts is None or found is None:
@@ -88,18 +92,18 @@ def _parsed(text: str) -> tuple[IonNumber | None, str]:
 
 
 def of_fields(document: dict[str, Value]) -> dict[str, Entry]:
-    """The entries for the fields that a document has; none if `$ion` is the text of the whole document."""
+    """The `$ion` entries of a document's fields; empty if `$ion` holds the whole document as text."""
     entries = document[ION] if type(document[ION]) is dict else {}
     return {name: each for name, each in entries.items() if name in document}
 
 
 def is_decimal(entry: Entry) -> bool:
-    """Whether an entry is that of a decimal."""
+    """Whether a `$ion` entry describes a decimal."""
     return type(entry) is str and "decimal" in (entry, _parsed(entry)[1])
 
 
 def split(value: Decimal, before: Entry) -> tuple[Value, Entry]:
-    """The JSON value of a number, and its entry in a place that had the entry `before`."""
+    """Split a number into its JSON value and `$ion` entry. `before` is the old entry."""
     if isinstance(value, IonNumber) and value.stored is not None:
         return value.stored[0], value.stored[1] or before
     found, text = json_number(value), decimal_text(value)
@@ -114,7 +118,10 @@ def split(value: Decimal, before: Entry) -> tuple[Value, Entry]:
 
 
 def moved(document: dict[str, Value], path: Sequence[str | int], by: int) -> dict[str, Value]:
-    """Copy a document in which an element was inserted (`by` is 1) or removed (-1) at the end of `path`."""
+    """Copy a document, shifting the array indexes in `$ion` after an edit.
+
+    An element was inserted (`by` is 1) or removed (-1) at `path`.
+    """
     return {**document, ION: _moved(document[ION], path, by)}
 
 

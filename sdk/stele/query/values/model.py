@@ -48,7 +48,10 @@ class Bag(list[Any]):
 
 
 class Exact:
-    """A value that operators see as `plain`. It is returned and stored as `whole`."""
+    """A wrapper for an Ion value with extra detail, such as annotations.
+
+    Operators see the simplified value `plain`. The original, `whole`, is returned and stored.
+    """
 
     __slots__ = ("_plain", "_plain_of", "whole")
 
@@ -75,16 +78,16 @@ class Fields(tuple[tuple[str, Value], ...]):
 
 
 def plain(value: Value) -> Value:
-    """The value as seen by operators."""
+    """Unwrap an Exact value for use by operators. Other values are unchanged."""
     return value.plain if type(value) is Exact else value
 
 
 class Literals(NamedTuple):
-    """How to interpret numbers with a point and Ion values in a statement's text.
+    """A dialect's parsers for fractional numbers and Ion literals in a statement.
 
-    `ion` raises ValueError. `are_exact`: documents and parameters may contain Exact values. `edited` returns
-    an Exact collection with other contents, for its `whole`, and its plain value before and after the change.
-    It raises EvaluationFailed.
+    `ion` raises ValueError. `are_exact`: documents and parameters may contain Exact values.
+    `edited(whole, before, after)` rebuilds an Exact collection whose plain value was edited, or raises
+    EvaluationFailed.
     """
 
     fraction: Callable[[str], Value]
@@ -104,14 +107,14 @@ def is_number(value: Value) -> bool:
 
 
 def unknown(*values: Value) -> Value:
-    """The result for unknown operands; False if all are known."""
+    """MISSING if any operand is MISSING, else NULL if any is NULL, else False."""
     if any(each is MISSING for each in values):
         return MISSING
     return None if any(each is None for each in values) else False
 
 
 def shown(value: Value) -> str:
-    """The value for an error."""
+    """Format a value for an error message, in at most 40 characters."""
     if isinstance(value, Timestamp | Decimal):
         return f"{value!s:.40}"
     return "NULL" if value is None else f"{value!r:.40}"
@@ -143,7 +146,7 @@ def may_equal_key(value: Value) -> bool:
 
 
 def written(value: Value) -> str:
-    """The value as in a statement, for errors."""
+    """Format a value for an error message, with booleans in lower case."""
     return f"{value}".lower() if type(value) is bool else f"{value}"
 
 
@@ -183,17 +186,17 @@ def as_text(value: Value) -> Value:
 
 
 def stored(value: Value) -> Value:
-    """A time as the text that documents have. Other values are unchanged."""
+    """Convert a time to its stored string. Other values are unchanged."""
     return value.in_json if type(value) is Timestamp else value
 
 
 def as_time(value: Value) -> Value:
-    """A text as a time, if it is one. Other values are unchanged."""
+    """Parse a time string as a Timestamp. Other values are unchanged."""
     return time_in(value) if type(value) is str else value
 
 
 def as_whole(value: Value) -> Value:
-    """5.0 as 5, which are the same in JSON. Other values are unchanged."""
+    """Convert 5.0 to 5, as JSON does not tell them apart. Other values are unchanged."""
     if type(value) is float:
         return int(value) if value.is_integer() and abs(value) <= INTEGER_MAX else value
     is_whole = isinstance(value, Decimal) and value.copy_abs() <= INTEGER_MAX and value == int(value)

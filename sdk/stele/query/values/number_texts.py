@@ -32,14 +32,14 @@ def is_number_text(value: Value) -> bool:
 
 
 def are_mixed(left: Value, right: Value) -> bool:
-    """Whether one is such a text, and the other one a number that does not take it as a number."""
+    """Whether a numeric string is compared with a number that is not a declared decimal."""
     if type(left) in _REFUSING_TEXTS:
         return is_number_text(right)
     return type(right) in _REFUSING_TEXTS and is_number_text(left)
 
 
 def is_unfit(left: Value, right: Value) -> bool:
-    """Whether one is a declared decimal or time, and the other a text or number of another type."""
+    """Whether a declared decimal or time meets a string or number that cannot convert to it."""
     for own, other in ((left, right), (right, left)):
         if type(own) is DeclaredDecimal:
             return type(as_number(other)) is str
@@ -49,7 +49,7 @@ def is_unfit(left: Value, right: Value) -> bool:
 
 
 def are_misordered(left: str, right: str) -> bool:
-    """Whether two texts are numbers, and these have another order than the characters."""
+    """Whether two numeric strings sort differently as numbers, like "9" and "10"."""
     first = decimal_in(left)
     second = None if first is None else decimal_in(right)
     if first is None or second is None:
@@ -58,7 +58,10 @@ def are_misordered(left: str, right: str) -> bool:
 
 
 def is_wrong_extreme(function: str, found: Value, values: Sequence[Value]) -> bool:
-    """Whether MIN or MAX has found a number beside such texts, or a text that is not the extreme."""
+    """Whether numeric strings may have made `found` a misleading MIN or MAX.
+
+    Either `found` is a number among numeric strings, or a string that is not the numeric extreme.
+    """
     if type(found) in NUMBER_TYPES:
         return str in map(type, values) and any(map(is_number_text, values))
     own = decimal_in(found) if type(found) is str else None
@@ -68,14 +71,14 @@ def is_wrong_extreme(function: str, found: Value, values: Sequence[Value]) -> bo
 
 
 def witnesses_of_order(function: str, values: Sequence[Value]) -> list[Value]:
-    """The values that decide `is_wrong_extreme`, also beside further values."""
+    """The few values that an accumulator must keep for a later `is_wrong_extreme`."""
     numbers = _numbers(values)
     extreme = [EXTREMES[function](numbers, key=_as_number)] if numbers else []
     return [*extreme, *islice(filter(is_number_text, values), 1)] if str in map(type, values) else extreme
 
 
 def _numbers(values: Sequence[Value]) -> list[Value]:
-    """The numbers, and the texts that spell one."""
+    """The numbers and numeric strings among `values`."""
     return [
         each
         for each in values
@@ -88,6 +91,6 @@ def _as_number(value: Value) -> Any:
 
 
 def samples(elements: Sequence[Value]) -> list[Value]:
-    """The first number and the first such text among the elements, for `are_mixed`."""
+    """The first number and the first numeric string in `elements`, for `are_mixed`."""
     number = next((each for each in elements if type(each) in _REFUSING_TEXTS), None)
     return [each for each in (number, next(filter(is_number_text, elements), None)) if each is not None]

@@ -28,7 +28,7 @@ def _concatenate(left: Value, right: Value) -> Value:
 
 
 def _joined(left: Value, right: Value) -> Value:
-    """`||`, of which one side must be a text if both are known."""
+    """`||` over JSON: one operand is formatted as a string if the other is a string."""
     if type(left) is str and type(right) is str:
         return text(left + right)
     if unknown(left, right) is False and str not in (type(left), type(right)):
@@ -62,10 +62,10 @@ def either(left: Value, right: Value) -> Value:
 
 
 def is_truth(value: Value) -> bool:
-    """Whether a value is an operand of AND and OR."""
+    """Whether a value is valid for AND and OR: a boolean, NULL or MISSING."""
     return value is None or value is MISSING or type(value) is bool
 
 
 BINARY = ION_ARITHMETIC | ION_COMPARISONS | {"||": _concatenate}
 OF_JSON = JSON_ARITHMETIC | JSON_COMPARISONS | {"||": _joined}
-"""The operators outside of ledgers of Amazon QLDB."""
+"""The operators of the JSON dialect. Ledgers of Amazon QLDB use BINARY."""

@@ -26,14 +26,14 @@ SCALARS = frozenset(_SCALAR_KINDS.values())
 """The types of scalars, as in the first part of `order_key`."""
 
 TAKING_TEXTS = frozenset((Timestamp, DeclaredDecimal))
-"""The types that documents store as text. A text that is compared with one stands for such a value."""
+"""The types that are stored as strings. Comparisons convert a string operand to these types."""
 
 _FLOAT_WHOLE_MAX = float(INTEGER_MAX)
 _in_utc = re.compile(
     r"\d{4}-(?:0[1-9]|1[0-2])-(?:0[1-9]|1\d|2[0-8])T(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d(?:\.\d{1,9})?Z",
     re.ASCII,
 ).fullmatch
-"""Most times in UTC, which need no calendar to be valid."""
+"""Fast path: matches UTC times up to day 28, which are valid in every month."""
 
 
 class Opaque(ABC):
@@ -52,7 +52,7 @@ class Opaque(ABC):
 
 
 class _Digits(Decimal):
-    """A number in a key. Unlike Decimal, it compares with the digits of a float, not its binary value."""
+    """A Decimal for sort keys, which compares with a float's `repr`, not its binary value."""
 
     __slots__ = ()
     __hash__ = Decimal.__hash__
@@ -101,7 +101,7 @@ def order_key(value: Value) -> tuple[Any, ...]:
     if kind is Exact:
         return order_key(value.plain)
     if isinstance(value, Decimal | float):
-        # As a float where one is equal, so that the hashes are.
+        # Use the equal float if there is one, so that equal numbers have equal hashes.
         found = None if isinstance(value, float) else float_of(value)
         return NUMBER, _Digits(digits_of(value)) if found is None or abs(found) > INTEGER_MAX else found
     if kind is not list and isinstance(value, Opaque):
@@ -110,7 +110,7 @@ def order_key(value: Value) -> tuple[Any, ...]:
 
 
 def sort_key(value: Value) -> tuple[Any, ...]:
-    """As `order_key`, but times and the texts that spell them sort by instant, among the texts."""
+    """As `order_key`, but times and time strings sort by instant, among the strings."""
     kind = type(value)
     if kind is str:
         return TEXT, sort_text(value) if "0" <= value < ":" else value
@@ -122,7 +122,7 @@ def sort_key(value: Value) -> tuple[Any, ...]:
 
 
 def sort_text(text: str) -> str:
-    """The characters by which a text sorts: its own, or for a time those of `Timestamp.in_utc`."""
+    """Normalize a time string to UTC for sorting. Other strings are unchanged."""
     if text[4:5] not in ("-", "T") or len(text) == len("2026-12-22"):
         return text
     if _in_utc(text) and not text.startswith("0000"):
@@ -189,14 +189,14 @@ def _differs(left: Value, right: Value) -> Value:
 
 
 def same(left: Value, right: Value) -> Value:
-    """`=`, also for a text and a value that it stands for."""
+    """`=` over JSON, where a string can equal a time or a declared decimal."""
     if type(left) is type(right) and type(left) in (str, int, float, bool):
         return left == right
     return equals(*alike(left, right))
 
 
 def alike(*values: Value) -> Sequence[Value]:
-    """Convert texts that are compared with a time or a declared decimal."""
+    """Convert the strings in `values` if another value is a time or declared decimal."""
     types = set(map(type, values))
     if str not in types or TAKING_TEXTS.isdisjoint(types):
         return values
@@ -204,12 +204,12 @@ def alike(*values: Value) -> Sequence[Value]:
 
 
 def as_typed(value: Value) -> Value:
-    """A text as the time or number that it can stand for. Values that can be equal are then equal."""
+    """Parse a string as a time or number if possible, so that it hashes like one."""
     return as_number(as_time(value)) if type(value) is str else value
 
 
 def unique(values: Iterable[Value], key_of: Key = order_key) -> Iterator[Value]:
-    """The first of each set of equal values."""
+    """Drop duplicates, keeping the first of each."""
     seen: set[Any] = set()
     for each in values:
         key = key_of(each)

@@ -1,4 +1,4 @@
-"""The parameters of a statement: JSON values, and the `types` of the texts that stand for other values."""
+"""Decode statement parameters: JSON values, with `types` for decimals and times."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from stele.query.values.timestamps import Timestamp
 from stele.rules.value_types import Types, python_value, with_types
 
 DIGITS_MAX = 100
-"""Of a decimal parameter, before the point and after it."""
+"""Maximum digits of a decimal parameter on each side of the point."""
 
 
 def values_of(parameters: list[Any], types: Types) -> list[Value]:
-    """The values for the evaluator. Raises EvaluationFailed for one that does not fit its type."""
+    """Convert JSON parameters to their `types`. Raises EvaluationFailed if one does not fit."""
     found: list[Value] = with_types(parameters, types, _value_of)
     return found
 
@@ -37,10 +37,10 @@ def _value_of(kind: str, given: Any) -> Value:
 
 
 def exact_request(text: bytes) -> bytes:
-    """The canonical form of a statement's request, whose parameters may have more digits than a float.
+    """Canonicalize a statement request without rounding its numeric parameters.
 
-    These become texts of the type "decimal". Raises CanonicalError, and ValueError or RecursionError for text
-    that is not JSON.
+    Numbers too long for a float become strings of the type "decimal". Raises CanonicalError, and ValueError
+    or RecursionError for text that is not JSON.
     """
     body = read_digits(text)
     if isinstance(body, dict) and isinstance(body.get("parameters"), list):

@@ -12,7 +12,7 @@ from stele.query.values.model import Value
 from stele.query.values.names import fold
 
 Paths = frozenset[tuple[str, ...]]
-"""Names of fields and of their members, which match in any case. All below a path is used."""
+"""Case-insensitive field paths. Each path includes everything nested below it."""
 
 WHOLE: Final[Paths] = frozenset({()})
 
@@ -24,7 +24,7 @@ No document or statement can have this name, because it is not valid Unicode.
 
 
 class Projection(NamedTuple):
-    """`first` are the parts that the statement reads before it calls `complete` on a document."""
+    """The paths that a statement uses. It reads those in `first` before it calls `complete`."""
 
     used: Paths = WHOLE
     first: Paths = WHOLE
@@ -36,11 +36,11 @@ def complete(document: Value) -> None:
 
 
 def below(paths: Paths, name: str) -> Paths:
-    """The paths from a field on."""
+    """The paths relative to the field `name`: ("a", "b") below "a" is ("b",)."""
     folded = fold(name)
     return frozenset([each[1:] for each in paths if not each or fold(each[0]) == folded])
 
 
 def names_of(paths: Paths) -> frozenset[str] | None:
-    """The fields with which the paths begin; None for all."""
+    """The top-level field names in `paths`; None if the whole document is used."""
     return None if () in paths else frozenset([each[0] for each in paths])

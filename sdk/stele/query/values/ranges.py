@@ -41,14 +41,14 @@ class Range(NamedTuple):
 
 
 def compared(operator: str, value: Value) -> Span:
-    """The values of the same type that are `<`, `<=`, `>` or `>=` this one."""
+    """The span of all `x` of the type of `value` with `x < value`, or `<=`, `>`, `>=`."""
     key = order_key(value)
     bound = (*key, True) if operator in ("<=", ">") else key
     return Span(key[:1], bound) if operator[0] == "<" else Span(bound, (key[0] + 1,))
 
 
 def others(values: Iterable[Value]) -> list[Span]:
-    """The known values of other types than one of these."""
+    """Spans of the non-null values whose type differs from that of any one of `values`."""
     kinds = {order_key(each)[0] for each in values} - {ABSENT}
     if len(kinds) > 1:
         return [KNOWN]
@@ -56,13 +56,13 @@ def others(values: Iterable[Value]) -> list[Span]:
 
 
 def like_type(value: Value) -> Span:
-    """The values of the same type."""
+    """The span of all values with the type of `value`."""
     kind = order_key(value)[0]
     return Span((kind,), (kind + 1,))
 
 
 def no_times() -> list[Span]:
-    """The known values that are not times, as far as their type or first character shows."""
+    """Spans that hold no time strings: other types, and strings without a leading digit."""
     return [*others([""]), compared("<", "0"), compared(">=", ":")]
 
 
@@ -95,9 +95,10 @@ def times(value: Timestamp, *, later: bool) -> list[Span]:
 
 
 def near_times(first: Timestamp, last: Timestamp) -> list[Span]:
-    """Spans with all strings for a time whose characters and instant are on different sides of these two.
+    """Spans of the time strings within about a day of `first` to `last`.
 
-    They contain no other strings of digits, such as keys.
+    Only these can compare with the two bounds differently as strings and as instants. The spans contain no
+    other strings of digits, such as keys.
     """
     ordinals = range(first.instant_ns // DAY_NS - 1, last.instant_ns // DAY_NS + 2)
     days = [date.fromordinal(min(max(each, 1), date.max.toordinal())).isoformat() for each in ordinals]
@@ -131,5 +132,4 @@ def union(spans: Iterable[Span]) -> list[Span]:
 
 
 def intersection(left: Sequence[Span], right: Sequence[Span]) -> list[Span]:
-    """The values contained in both."""
     return union(Span(max(a.low, b.low), min(a.high, b.high)) for a in left for b in right)

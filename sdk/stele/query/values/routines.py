@@ -26,4 +26,4 @@ class Routine:
     passing: Passing = "known"
     fold: Callable[[list[Value]], list[Value]] | None = None
     shortcut: Callable[[Any], Any] | None = None
-    """Gives a cheaper expression for a call, or None. It is valid where no GROUP BY hides the documents."""
+    """Rewrites a call to a cheaper one, or returns None. Not valid where GROUP BY hides the documents."""

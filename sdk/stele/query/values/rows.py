@@ -16,7 +16,10 @@ _Equal = Binary
 
 
 def comparison(operator: str, equal: _Equal) -> Binary:
-    """`=`, `<>`, `<`, `>`, `<=` or `>=`. Raises EvaluationFailed for other values than rows of one length."""
+    """Build `=`, `<>`, `<`, `>`, `<=` or `>=` for row values.
+
+    The operator raises EvaluationFailed unless its operands are rows of the same length.
+    """
 
     def same(left: list[Any], right: list[Any]) -> Value:
         found: Value = True
@@ -54,7 +57,7 @@ def _are_rows(values: list[Value]) -> bool:
 
 
 def _key(row: list[Value]) -> object:
-    """The same for rows that are equal. A text may be compared with a time or a declared decimal."""
+    """A hash key for a row, under which strings match equal times and declared decimals."""
     return order_key([*map(as_typed, row)])
 
 
@@ -76,15 +79,15 @@ class RowMembers:
         self._kinds = {tuple(map(type, each)): each for each in self._rows}
 
     def has(self, row: list[Value], equal: _Equal) -> Value:
-        """Whether the row is among them. Compares it with few of them, if possible.
+        """Evaluate `row IN (…)`, by a hash lookup if the row has no nulls.
 
-        Raises EvaluationFailed if one has another length.
+        Raises EvaluationFailed if the rows differ in length.
         """
         if self._lengths - {len(row)}:
             raise EvaluationFailed(f"IN needs rows of {len(row)} values")
         same = comparison("=", equal)
         for each in self._kinds.values():
-            same(row, each)  # It may refuse these types.
+            same(row, each)  # Raises if the dialect refuses to compare these types.
         rows = self._rows
         if all(map(is_known, row)):
             rows = [*self._known.get(_key(row), ()), *self._unclear]

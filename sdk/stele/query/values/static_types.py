@@ -25,9 +25,10 @@ _KINDS: dict[type, str] = {str: "STRING", bool: "BOOL", int: "INT", dict: "OBJEC
 
 
 class Type(msgspec.Struct, frozen=True):
-    """`kind` is a declared type, NULL, or ANY if only the values tell. Every type includes null and missing.
+    """The static type of an expression. Every type includes null and missing.
 
-    DECIMAL is a declared decimal. FLOAT is any other number that may have a fraction.
+    `kind` is a declared type, NULL, or ANY if it is known only at run time. DECIMAL is a declared decimal.
+    FLOAT is any other number that may have a fraction.
     """
 
     kind: str = "ANY"
@@ -35,7 +36,7 @@ class Type(msgspec.Struct, frozen=True):
     """The value is that of a declared field, or is computed from one."""
 
     name: str = ""
-    """Of the declared field, for messages."""
+    """The name of the declared field, for messages."""
 
     precision: int = PRECISION_MAX
     scale: int = 0
@@ -43,7 +44,7 @@ class Type(msgspec.Struct, frozen=True):
     """The value is a declared FLOAT, or is computed from one, or with `*` or `/`."""
 
     is_cast: bool = False
-    """The number was cast to DECIMAL, or is computed from one: it is exact, and its text has the `scale`."""
+    """The number comes from a CAST to DECIMAL: it is exact, and is formatted with `scale` decimals."""
 
     fields: Mapping[str, Type] = {}
     is_closed: bool = False
@@ -54,11 +55,11 @@ class Type(msgspec.Struct, frozen=True):
     """The value of a quoted constant."""
 
     parameter: int | None = None
-    """The number of the parameter that has the value."""
+    """The index of the `?` parameter that supplies the value."""
 
     @property
     def takes_texts(self) -> bool:
-        """Whether documents hold such values as text, so that a text beside one stands for another."""
+        """Whether this is a decimal or time type, to which string operands are coerced."""
         return self.kind == "DECIMAL" or self.kind in TIMES
 
     @property
@@ -136,7 +137,7 @@ def of_value(value: Value) -> Type:
 
 
 def as_field(type_: Type, name: str = "") -> Field | None:
-    """The type as a declaration writes it; None if only the values tell."""
+    """Convert a static type to a field declaration; None for ANY and NULL."""
     if type_.kind in ("ANY", "NULL"):
         return None
     kind: Any = type_.kind
@@ -148,9 +149,9 @@ def as_field(type_: Type, name: str = "") -> Field | None:
 
 
 def coercion(type_: Type) -> Callable[[Value], Value] | None:
-    """Converts values to a declared decimal or a time, or the columns of a row that are such.
+    """A function that coerces values to a decimal or time type; None if none is needed.
 
-    Values that do not stand for one stay as they are. None if there is nothing to convert.
+    For a row type, it coerces each such column. Values that cannot be converted are unchanged.
     """
     if type_.kind == "DECIMAL":
         return _as_decimal
@@ -168,7 +169,7 @@ def coercion(type_: Type) -> Callable[[Value], Value] | None:
 
 
 def with_scale(scale: int, value: Value) -> Value:
-    """A number as text, with at least so many decimals. Other values are unchanged."""
+    """Format a number with at least `scale` decimals. Other values are unchanged."""
     if not is_number(value):
         return value
     whole, _, fraction = as_text(Decimal(digits_of(value))).partition(".")
@@ -193,7 +194,7 @@ def _as_timestamp(value: Value) -> Value:
     at_us, rest_ns = divmod(found.instant_ns - _EPOCH_NS, 1000)
     try:
         widened = found if rest_ns else Timestamp.declared(format_time(at_us))
-    except InvalidTime:  # By its offset, the time is beyond the years 1 to 9999.
+    except InvalidTime:  # In UTC, the time is outside the years 1 to 9999.
         return found
     if found.precision == "day":
         widened.as_date = found

@@ -32,7 +32,7 @@ _LETTERS = "yMdaHhmsSnXx"
 
 @lru_cache(256)
 def _words(pattern: str) -> tuple[str, ...]:
-    """Raises EvaluationFailed."""
+    """Split a time pattern into tokens such as `yyyy` and `-`. Raises EvaluationFailed."""
     words: list[str] = []
     at = 0
     while at < len(pattern):
@@ -47,7 +47,7 @@ def _words(pattern: str) -> tuple[str, ...]:
 
 
 def _literal(word: str) -> str | None:
-    """The literal text of a word: without letters, or with letters in quotes."""
+    """The text of a literal pattern token, unquoted; None for a field such as `yyyy`."""
     if word[0] == "'":
         return word[1:-1].replace("''", "'") or "'"
     return None if word[0].isalpha() else word
@@ -113,7 +113,7 @@ _READ |= dict.fromkeys("MdHhms", r"\d{1,2}") | {letter * 2: r"\d\d" for letter i
 
 @lru_cache(256)
 def _reader(pattern: str) -> re.Pattern[str]:
-    """Raises EvaluationFailed."""
+    """Compile a time pattern to a regular expression. Raises EvaluationFailed."""
     parts: list[str] = []
     letters: set[str] = set()
     for word in _words(pattern):

@@ -31,7 +31,7 @@ DAY_NS = _DAY_S * _NS_PER_S
 _DAY_LAST = date.max.toordinal()
 
 _CYCLE_YEARS, _CYCLE_DAYS = 400, 146_097
-"""After so many years, the calendar repeats."""
+"""The period after which the Gregorian calendar repeats."""
 
 _TEXT = re.compile(
     r"(\d{4})(?:T|-(\d{2})(?:T|-(\d{2})(?:T?$|[T ](\d{2}):(\d{2})(?::(\d{2})(?:\.(\d{1,9})\d*)?)?"
@@ -51,7 +51,7 @@ class Timestamp:
     """
 
     as_date: Timestamp | None = None
-    """The date that has become this time beside a TIMESTAMP. It remains that where only a date fits."""
+    """The original DATE, if it was widened to this TIMESTAMP. It is used where only a date fits."""
 
     def __init__(
         self,
@@ -146,7 +146,7 @@ class Timestamp:
 
     @classmethod
     def declared(cls, text: str) -> Timestamp:
-        """The time of a DATE or TIMESTAMP in its stored form."""
+        """Parse the stored string of a declared DATE or TIMESTAMP field."""
         at = datetime.fromisoformat(text)
         is_date, hour, minute, second = at.tzinfo is None, at.hour, at.minute, at.second
         seconds, nanosecond = (
@@ -175,7 +175,7 @@ class Timestamp:
 
     @property
     def declared_type(self) -> str | None:
-        """The name of the declared type whose stored form `in_json` is, if any."""
+        """The type, "date" or "timestamp", if `in_json` is a declared field's stored form."""
         if not self.is_declared:
             return None
         return "date" if self.is_date else "timestamp" if self.offset_min == 0 else None
@@ -187,7 +187,7 @@ class Timestamp:
 
     @classmethod
     def at(cls, at_us: int) -> Timestamp:
-        """The time so many microseconds after the start of 1970, in UTC."""
+        """Convert microseconds since the Unix epoch to a timestamp in UTC."""
         return cls.of(_EPOCH + timedelta(microseconds=at_us))
 
     @cached_property
@@ -203,7 +203,7 @@ class Timestamp:
         if self.is_declared and self._text is not None:  # The stored form, in UTC.
             return self._text if self.is_date else shortest_utc(self._text)
         day, of_day_ns = divmod(self.instant_ns, DAY_NS)
-        if day > _DAY_LAST:  # By its offset. The hours then go beyond 23.
+        if day > _DAY_LAST:  # The offset moved it past the year 9999, so let the hours exceed 23.
             day, of_day_ns = _DAY_LAST, of_day_ns + DAY_NS
         text = date.fromordinal(day).isoformat() if day else "0000-12-31"
         if not of_day_ns:
@@ -214,7 +214,7 @@ class Timestamp:
 
     @property
     def in_json(self) -> str:
-        """As a document has it: the text it came from, or else without an unknown time zone."""
+        """The string to store in JSON: the original text, or else `str` without `-00:00`."""
         return self._text or str(self).removesuffix("-00:00")
 
     def __str__(self) -> str:
@@ -306,7 +306,7 @@ class Timestamp:
 
 
 def shortest_utc(text: str) -> str:
-    """`in_utc` of a valid time with seconds that ends in Z."""
+    """Shorten a UTC time string with seconds and `Z` to the form of `Timestamp.in_utc`."""
     return (text[:19] + text[19:-1].rstrip("0").rstrip(".")).removesuffix("T00:00:00")
 
 

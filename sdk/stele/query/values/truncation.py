@@ -30,7 +30,7 @@ UNIT_UNKNOWN = f"DATE_TRUNC takes one of these units: {', '.join(_UNITS)}"
 
 
 def truncated(name: str, moment: Timestamp) -> Timestamp:
-    """The beginning of a time's period in UTC. A date stays a date. Raises EvaluationFailed."""
+    """Truncate a time in UTC to the unit `name`. A date stays a date. Raises EvaluationFailed."""
     unit = UNITS.get(name.lower())
     if unit is None:
         raise EvaluationFailed(UNIT_UNKNOWN)

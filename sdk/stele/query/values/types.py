@@ -75,7 +75,7 @@ def has_type(
 
 
 def declared_kind(type_: str) -> str:
-    """The declared type that holds the values of a cast; ANY if there is none."""
+    """Map a CAST type to a declared type, such as BIGINT to INT; ANY if there is none."""
     kinds = (
         (_WHOLE, "INT"),
         (_DECIMAL, "DECIMAL"),
@@ -90,7 +90,7 @@ def declared_kind(type_: str) -> str:
 
 
 def example(type_: str) -> Value:
-    """A value of a scalar type in documents; None for other types."""
+    """A sample value of a JSON scalar type, such as 0 for INT; None for other types."""
     if type_ in _WHOLE or type_ in _INEXACT:
         return 0
     return "" if type_ in _TEXT else False if type_ in _BOOLEAN else None
@@ -211,7 +211,7 @@ def _to_number(value: Value, read: Callable[[str], Value]) -> Value:
 
 
 def _rounded(value: Value, precision: int, places: int) -> Value:
-    """Round a number to decimal places. Raises EvaluationFailed if it has too many digits before them."""
+    """Round to DECIMAL(precision, places). Raises EvaluationFailed on overflow."""
     if value is MISSING:
         return value
     try:

@@ -16,7 +16,7 @@ from stele.query.values.timestamps import Timestamp
 
 _Convert = Callable[[Value], Value]
 _CONVERTERS: dict[type, _Convert] = {Timestamp: as_time, DeclaredDecimal: as_number}
-"""How a text is read that is compared with a value of this type."""
+"""By type, the conversion of a string that is compared with a value of that type."""
 
 
 def typed(compute: Callable[..., Value], message: str) -> Callable[..., Value]:
@@ -38,7 +38,7 @@ def typed(compute: Callable[..., Value], message: str) -> Callable[..., Value]:
 
 
 def numeric(compute: Callable[..., Value]) -> Callable[..., Value]:
-    """Wrap an operator or function of numbers: it fails for a text that is a number, as of an SDK's Decimal.
+    """Wrap arithmetic to fail on numeric strings, such as a Decimal that an SDK stored.
 
     The result would be MISSING, and COALESCE(SUM(price * count), 0) plausible but wrong.
     """
@@ -78,7 +78,10 @@ def check_single(left: Value, right: Value, message: str) -> None:
 
 
 class Members:
-    """The elements of a collection, for IN. `have_texts`: texts can stand for times and declared decimals."""
+    """The right side of IN, as a hash set.
+
+    `have_texts`: strings can equal times and declared decimals.
+    """
 
     def __init__(self, elements: list[Value], *, have_texts: bool = False) -> None:
         self.elements = elements
@@ -99,7 +102,7 @@ class Members:
         return self._absent if found is None else found[0].has(found[1])
 
     def _alike(self, value: Value) -> tuple[Members, Value] | None:
-        """The elements and the value, converted if a text is compared with a value that it stands for."""
+        """The set and `value` with strings coerced to times or decimals; None if not needed."""
         if type(value) is str:
             convert = _CONVERTERS[type(self._typed[0])] if self._typed else None
         else:
@@ -111,7 +114,7 @@ class Members:
         return self._converted[convert], convert(value)
 
     def has_of_one_type(self, value: Value, *, scalars_only: bool) -> Value:
-        """As `has`, but fail for a known value if it is absent and an element has another type."""
+        """As `has`, but raise EvaluationFailed on a miss if an element has a different type."""
         if (alike := self._alike(value)) is not None:
             return alike[0].has_of_one_type(alike[1], scalars_only=scalars_only)
         found = self.has(value)
