@@ -24,7 +24,7 @@ from stele.rules.redeclaration import merged, pruned
 
 @dataclass(frozen=True)
 class AddField:
-    """`constraints` are those in its definition. `is_optional`: IF NOT EXISTS."""
+    """Declare a field with its inline `constraints`. `is_optional`: IF NOT EXISTS."""
 
     place: Place
     path: FieldPath
@@ -35,7 +35,7 @@ class AddField:
 
 @dataclass(frozen=True)
 class ChangeField:
-    """`change` returns None to remove the field. `is_optional`: IF EXISTS."""
+    """Alter a declared field, or drop it if `change` returns None. `is_optional`: IF EXISTS."""
 
     place: Place
     path: FieldPath
@@ -145,7 +145,7 @@ def applied(declaration: Declaration | None, actions: Iterable[Action], place: P
 
 
 def action_warnings(table: str, action: Action, before: Declaration, after: Declaration) -> list[str]:
-    """Warn of an ignored field that differs, and of what a new type has removed."""
+    """Warn if IF NOT EXISTS skipped a differing field, or a type change dropped rules."""
     if not isinstance(action, AddField | ChangeField):
         return []
     old, new = (_found(Field("OBJECT", fields=each.fields), action.path) for each in (before, after))
@@ -172,7 +172,7 @@ def _found(field: Field | None, path: FieldPath) -> Field | None:
 
 
 def _changed(field: Field, path: FieldPath, change: Callable[[Field], Field | None]) -> Field | None:
-    """A field in which `change` has replaced the one at a path, which exists."""
+    """Copy `field`, applying `change` to the nested field at `path`, which must exist."""
     if not path:
         return change(field)
     old = _found(field, path[:1])
@@ -199,7 +199,7 @@ def _with_field(root: Field, action: AddField) -> Field:
 
 
 def _exact(root: Field, path: FieldPath, place: Place) -> tuple[str, ...]:
-    """The declared names on a path."""
+    """Resolve a path to its names as declared. Raises QueryInvalid if it is undeclared."""
     passed = [_found(root, path[: end + 1]) for end in range(len(path))]
     if passed[-1] is None:
         raise place.invalid(f"field {path_text(path)} is not declared")
@@ -260,7 +260,7 @@ def _named(
 
 
 def _check_stem(condition: Condition) -> str:
-    """As in PostgreSQL: `balance_check` for a check of one field, otherwise `check`."""
+    """A check's default name, as in PostgreSQL: `balance_check` for one field, else `check`."""
     fields = {each.path[0] for each in terms_of(condition) if each.path}
     return f"{fields.pop()[: NAME_LENGTH_MAX - len('_check99')]}_check" if len(fields) == 1 else "check"
 

@@ -28,7 +28,7 @@ from stele.rules.declaration import (
 from stele.rules.values import Unfit, stored_value
 
 NUMBER_DIGITS_MAX = 100
-"""On each side of a literal's point."""
+"""Maximum digits of a literal on each side of the point."""
 
 FieldPath = tuple[Name | None, ...]
 """Names as written. None is `[*]`, the elements of an array."""
@@ -45,7 +45,7 @@ class Place(NamedTuple):
 
 
 class Term(NamedTuple):
-    """A `Condition` as written. `type` is that of a literal such as DATE '2026-03-29'."""
+    """A parsed, unresolved node of a CHECK. `type` is set for literals such as DATE '2026-03-29'."""
 
     op: Operator
     place: Place
@@ -232,7 +232,7 @@ def _term(op: Operator, place: Place, *operands: Term) -> Term:
 
 
 def _digits(text: str, place: Place) -> str:
-    """A number without an exponent."""
+    """Rewrite a number without its exponent: "1e3" is "1000". Raises QueryInvalid."""
     with suppress(InvalidOperation):
         number = Decimal(text)
         if (
@@ -268,7 +268,7 @@ def path_text(path: FieldPath) -> str:
 
 
 def resolved(term: Term, fields: Sequence[Field]) -> Condition:
-    """The condition with exact names, and with literals in the form of what they are compared with."""
+    """Resolve a CHECK's field names, and convert its literals to the compared types."""
     if term.path:
         return Condition(term.op, path=tuple([each.name for each in _passed(term, fields) if each.name]))
     if term.type:
@@ -283,7 +283,7 @@ def resolved(term: Term, fields: Sequence[Field]) -> Condition:
 
 
 def _passed(term: Term, fields: Sequence[Field]) -> Iterator[Field]:
-    """The fields on the path of a term."""
+    """Yield the declared field at each step of a term's path. Raises QueryInvalid."""
     field = Field("OBJECT", fields=tuple(fields))
     for step in term.path:
         if step is None and term.op != "sum":
@@ -300,7 +300,7 @@ def _passed(term: Term, fields: Sequence[Field]) -> Iterator[Field]:
 
 
 def _type_of(term: Term, fields: Sequence[Field]) -> str:
-    """The type that a term gives to texts that it is compared with; empty for a literal."""
+    """The type to which strings compared with `term` are converted; empty for a literal."""
     if term.op == "field":
         *_, field = _passed(term, fields)
         return "NUMBER" if field.type in ("DECIMAL", "INT", "FLOAT") else field.type

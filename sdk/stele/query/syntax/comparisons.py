@@ -60,7 +60,7 @@ def is_date(node: Node) -> bool:
 
 
 def alike(*sides: Node) -> list[Node]:
-    """Convert all to times if one is known to be a time."""
+    """Coerce all operands to times if any operand is known to be a time."""
     if not any(map(is_time, sides)):
         return [*sides]
     return [each if is_time(each) else AsTime(each, at=each.at) for each in sides]
@@ -76,7 +76,7 @@ def is_one_parameter(node: Node) -> bool:
 
 
 def compared(operator: str, left: Node, right: Node, at: int) -> Node:
-    """`=`, `<>`, `<`, `>`, `<=` or `>=`. Raises ValueError for rows of different lengths."""
+    """Build a comparison, expanding rows by column. Raises ValueError if their lengths differ."""
     if is_row(left) or is_row(right):
         left, right = _with_row(right, left), _with_row(left, right)
     if not (isinstance(left, Collection) and isinstance(right, Collection) and left.is_row and right.is_row):
@@ -91,7 +91,7 @@ def compared(operator: str, left: Node, right: Node, at: int) -> Node:
 
 
 def _with_row(row: Node, query: Node) -> Node:
-    """The query with its columns as a row, if it is one that is compared with a row."""
+    """Rewrite the subquery in `(a, b) = (SELECT x, y …)` to return one row value."""
     if not isinstance(row, Collection):
         return query
     if isinstance(query, SetOperation):
@@ -106,19 +106,19 @@ def _with_row(row: Node, query: Node) -> Node:
 
 
 def is_null(row: Collection, at: int) -> Node:
-    """Whether all values of a row are null."""
+    """Expand `(a, b) IS NULL` to `a IS NULL AND b IS NULL`."""
     parts: list[Node] = [IsType(each, "NULL", at=at) for each in row.items]
     return reduce(lambda before, each: _plain("AND", before, each, at), parts)
 
 
 def is_not_null(row: Collection, at: int) -> Node:
-    """Whether no value of a row is null."""
+    """Expand `(a, b) IS NOT NULL` to `a IS NOT NULL AND b IS NOT NULL`."""
     parts: list[Node] = [Operation("NOT", (IsType(each, "NULL", at=at),), at=at) for each in row.items]
     return reduce(lambda before, each: _plain("AND", before, each, at), parts)
 
 
 def distinct(left: Node, right: Node, at: int) -> Node:
-    """`IS DISTINCT FROM`. Raises ValueError for a row and something else."""
+    """Build `IS DISTINCT FROM`. Raises ValueError if only one operand is a row."""
     if is_row(left) != is_row(right):
         raise ValueError("IS DISTINCT FROM needs two rows such as (a, b)")
     if isinstance(left, Collection) and isinstance(right, Collection) and len(left.items) == len(right.items):
@@ -142,14 +142,14 @@ def _order(operator: str, left: tuple[Node, ...], right: tuple[Node, ...], at: i
 
 
 def among(element: Node, collection: Node, at: int) -> Node:
-    """`IN`. Raises ValueError for rows of different lengths."""
+    """Build `element IN collection`. Raises ValueError for rows of different lengths."""
     if not isinstance(collection, Collection):
         collection = _with_row(element, collection)
         return In(element, collection, at=at)
     if isinstance(element, Collection) and element.is_row:
         have_rows = any(isinstance(each, Collection | Parameter) for each in collection.items)
         if collection.is_row and not have_rows:
-            collection = replace(collection, items=(collection,))  # In parentheses, one row is no list.
+            collection = replace(collection, items=(collection,))  # `((1, 2))` parses as a row, not a list.
 
         rows = [each for each in collection.items if isinstance(each, Collection) and each.is_row]
         if len(rows) == len(collection.items):

@@ -1,4 +1,4 @@
-"""Declarations of tables from SQL, and as SQL. All functions raise QueryInvalid."""
+"""Convert table declarations from and to SQL. Invalid SQL raises QueryInvalid."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def altered(declaration: Declaration | None, change: AlterTable) -> Declaration 
 def alteration_warnings(
     change: AlterTable, before: Declaration | None, after: Declaration | None
 ) -> list[str]:
-    """The warnings of an ALTER TABLE that has made `after`."""
+    """The warnings of an ALTER TABLE that changed the declaration `before` to `after`."""
     if before is None or after is None:
         return []
     _, actions, _ = DefinitionParser(change.statement).alter_table()
@@ -68,7 +68,10 @@ def alteration_warnings(
 def creation_warnings(
     change: CreateTable, found: Declaration | None, write_once: bool, *, is_postgres: bool = False
 ) -> list[str]:
-    """The warnings of CREATE TABLE IF NOT EXISTS for an existing table. A mere name fits every table."""
+    """Warn if CREATE TABLE IF NOT EXISTS differs from the existing table.
+
+    A statement with only the table's name never warns.
+    """
     if change.declaration is None and not change.write_once:
         return []
     given = change.declaration or Declaration()
@@ -77,7 +80,7 @@ def creation_warnings(
 
 
 def definitions_of(declaration: Declaration | None) -> list[str]:
-    """The fields, and then the constraints, as `parse_declaration` takes them."""
+    """Format the fields, then the constraints, as SQL for `parse_declaration`."""
     if declaration is None:
         return []
     fields = declaration.fields
@@ -95,7 +98,7 @@ def definitions_of(declaration: Declaration | None) -> list[str]:
 
 
 def reference_text(declaration: Declaration, reference: Reference) -> str:
-    """A reference as in CREATE TABLE."""
+    """Format a foreign key as a constraint of CREATE TABLE."""
     paths = ", ".join(path_text(declaration.fields, each, quoted) for each in reference.fields)
     key = f" ({', '.join(map(quoted, reference.key))})" if reference.key else ""
     return (
@@ -104,7 +107,7 @@ def reference_text(declaration: Declaration, reference: Reference) -> str:
 
 
 def create_table_text(name: str, declaration: Declaration | None, write_once: bool) -> str:
-    """The statement that creates such a table, on one line."""
+    """Format a CREATE TABLE statement on one line."""
     options = {"write_once": write_once, "closed": declaration is not None and declaration.closed}
     text = f"CREATE TABLE {quoted(name)}"
     if definitions := definitions_of(declaration):

@@ -40,7 +40,7 @@ from stele.rules.declaration import (
 from stele.rules.redeclaration import retyped
 
 ACTIONS_MAX = 2 * FIELDS_MAX
-"""Of one ALTER TABLE."""
+"""Maximum actions in one ALTER TABLE."""
 
 _Item = TypeVar("_Item")
 _CONSTRAINTS = ("CHECK", "PRIMARY", "FOREIGN", "REFERENCES")
@@ -271,7 +271,7 @@ class DefinitionParser(CheckParser):
             raise self.here().invalid(instead)
 
     def _field(self, path: FieldPath, constraints: list[Constraint], *, is_nested: bool = False) -> Field:
-        """Parse a type and its constraints, which `constraints` receives."""
+        """Parse a field's type, and append its inline constraints to `constraints`."""
         self._count("declared fields", FIELDS_MAX)
         field = self._type(path, constraints)
         if not is_nested and self.take("MIRRORS"):
@@ -343,7 +343,7 @@ class DefinitionParser(CheckParser):
             member = self._field((*path, name), constraints, is_nested=True)
             field = replace(field, fields=(*field.fields, replace(member, name=name.text)))
         self.depth -= 1
-        if self.next_is(">>"):  # The end of a bag elsewhere, and of two types here.
+        if self.next_is(">>"):  # The token that ends a bag closes two nested types here.
             self.tokens[self.place] = Token("operator", ">", self.token.at + 1, ">")
         else:
             self.need(">")

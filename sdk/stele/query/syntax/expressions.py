@@ -78,7 +78,7 @@ TRUTHS = words("TRUE FALSE UNKNOWN")
 """Literals allowed after IS."""
 
 MEANT = RESERVED - {"CASE", "CAST"}
-"""Excluded from spelling hints, because they resemble common names of tables, such as cars."""
+"""Keywords for spelling hints. CASE and CAST resemble common table names, such as cars."""
 
 _WORDS = sorted(MEANT | {"COUNT", "VALUE"})
 
@@ -94,7 +94,7 @@ class Parser:
         self.depth = 0
         self.parameters = 0
         self.past_tables: dict[str, PastTable] = {}
-        """Queries named by WITH."""
+        """Sources such as `t AS OF …` and `history(t)`, by their generated names in the tree."""
 
     # Words.
 
@@ -228,7 +228,7 @@ class Parser:
         return Operation(operator, (left, right), at=at)
 
     def compared(self, operator: str, left: Node, right: Node, at: int) -> Node:
-        """A comparison, IN or IS DISTINCT FROM."""
+        """Build the node for a comparison, IN or IS DISTINCT FROM."""
         if self.literals.are_exact:
             return In(left, right, at=at) if operator == "IN" else Operation(operator, (left, right), at=at)
         try:
@@ -239,7 +239,7 @@ class Parser:
             raise QueryInvalid(str(error), self.text, at) from None
 
     def alike(self, *sides: Node) -> list[Node]:
-        """Convert all to times if one is known to be a time."""
+        """Coerce all operands to times if any is known to be a time, except over Ion."""
         return [*sides] if self.literals.are_exact else comparisons.alike(*sides)
 
     def next_is_interval(self) -> bool:
@@ -429,7 +429,7 @@ class Parser:
         if token.value.isdigit():
             try:
                 return int(token.value)
-            except ValueError:  # int() takes some thousand digits.
+            except ValueError:  # int() refuses more than 4,300 digits by default.
                 raise LiteralInvalid("a number is too large", self.text, token.at) from None
         try:
             return self.literals.fraction(token.value)
@@ -582,9 +582,9 @@ class Parser:
         return Aggregate(token.word, self.filtered(argument), is_distinct, at=token.at)
 
     def filtered(self, argument: Node) -> Node:
-        """Parse `FILTER (WHERE …)`.
+        """Parse an optional `FILTER (WHERE c)`, giving `CASE WHEN c THEN argument END`.
 
-        The argument becomes NULL, which does not count, where that is false.
+        Other rows then yield NULL, which aggregates ignore.
         """
         if not self.take_all("FILTER", "(", "WHERE"):
             return argument
@@ -742,7 +742,7 @@ def _name_of(token: Token) -> Name:
 
 
 def _moment(text: str, *, is_date: bool, zone: bool | None) -> Timestamp:
-    """Raises ValueError."""
+    """Parse the string of a DATE or TIMESTAMP literal. Raises ValueError."""
     if is_date:
         if len(text) != 10:
             raise ValueError("write it as 2026-12-22")

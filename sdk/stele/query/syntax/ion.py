@@ -33,7 +33,7 @@ _SHOWN_LENGTH_MAX = 40
 
 
 def read(text: str) -> Any:
-    """Raises ValueError."""
+    """Parse one Ion value. Raises ValueError."""
     value, at = _value(text, 0, 0)
     if text[at:].strip():
         raise ValueError(f"nothing can follow {text[:at].strip()!r}")
@@ -56,7 +56,7 @@ def _shown(text: str) -> str:
 
 
 def _unescaped(text: str) -> str:
-    """Raises ValueError."""
+    """Decode the backslash escapes of an Ion string. Raises ValueError."""
     if "\\" not in text:
         return text
     # An escaped character beyond U+FFFF may be written as two surrogates.

@@ -12,7 +12,7 @@ from stele.query.syntax.tokens import spans
 from stele.rules.declaration import folded
 
 HINTED_LENGTH_MAX = 1_000
-"""Characters of a statement up to which its error may be a hint."""
+"""Longer statements, in characters, get no hint."""
 
 UPSERT = "write INSERT INTO t VALUE {…} AT 'key' ON CONFLICT DO NOTHING, REPLACE EXCLUDED or UPDATE EXCLUDED"
 _NAME = r'("[^"]+"|[\w$]+)'
@@ -62,18 +62,18 @@ _HINTS: Mapping[str, str] = {
     r".*->>? ?'": "write a.b for a->'b'",
     r"db\.\w+\.\w+\(": "write SQL, such as SELECT * FROM t WHERE a = 1",
 }
-"""By the beginning of a statement. The first match counts. A pattern has at most one `.*`, to stay linear."""
+"""Hints by a pattern for the statement's start. The first match wins. At most one `.*`, to stay linear."""
 
 
 def instead_of(text: str) -> QueryInvalid | None:
-    """The error for an invalid statement that has a form of another database."""
+    """An error with a hint, if the statement uses another database's syntax."""
     bare = _bare(text)
     hints = (hint for pattern, hint in _HINTS.items() if re.match(pattern, bare, re.IGNORECASE))
     return next((QueryInvalid(hint, text, 0) for hint in hints), None)
 
 
 def instead_of_renaming(text: str, tables: Iterable[Table]) -> QueryInvalid | None:
-    """The error for RENAME COLUMN in one of these tables, with the statements that keep the field's rules."""
+    """For RENAME COLUMN, an error that lists the statements to run instead; else None."""
     match = re.match(_RENAME, _bare(text), re.IGNORECASE)
     if match is None:
         return None
@@ -87,7 +87,10 @@ def instead_of_renaming(text: str, tables: Iterable[Table]) -> QueryInvalid | No
 
 
 def _bare(text: str) -> str:
-    """A statement with single spaces and empty texts, and without a final semicolon. Empty if it is long."""
+    """Normalize a statement for matching hints; empty if it is too long.
+
+    Collapses whitespace, empties string literals, and drops the final semicolon.
+    """
     if len(text) > HINTED_LENGTH_MAX:
         return ""
     parts = [{"space": " ", "text": "''"}.get(kind, text[begin:end]) for kind, begin, end in spans(text)]

@@ -159,7 +159,7 @@ class _StatementParser(QueryParser, DefinitionParser):
         return []
 
     def renamed(self, columns: list[Name]) -> Node:
-        """Rename the columns of `SELECT a, b FROM …` to these."""
+        """Parse the query of `INSERT INTO t (a, b) SELECT …`, renaming its columns to `columns`."""
         query = first = self.statement()
         while isinstance(first, SetOperation):
             first = first.left

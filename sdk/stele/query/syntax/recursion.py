@@ -24,7 +24,10 @@ Rename = Callable[[Node, tuple[Name, ...]], Node]
 
 
 class Recursion:
-    """The query `name` in the statement `text`. `rename` gives any query other names of columns."""
+    """Validates the recursive query `name` in the statement `text`.
+
+    `rename` renames the columns of any query.
+    """
 
     def __init__(self, name: Name, text: str, rename: Rename) -> None:
         self.working_table = WorkingTable(-1 - name.at, at=name.at)
@@ -33,7 +36,10 @@ class Recursion:
         self._rename = rename
 
     def of(self, query: Node, names: tuple[Name, ...]) -> Node:
-        """The query with these first columns, marked if it names itself. Raises QueryInvalid."""
+        """Name the first columns of `query`, and mark it recursive if it refers to itself.
+
+        Raises QueryInvalid.
+        """
         if not self._references(query):
             return self._named(query, names)
         if not isinstance(query, SetOperation) or query.operator != "union" or query.is_bag:
@@ -62,7 +68,7 @@ class Recursion:
         return sum(each == self.working_table for each in outermost(node, WorkingTable))
 
     def _check(self, node: Node | None) -> None:
-        """Follow the way to the only reference."""
+        """Refuse a self-reference in a forbidden place, such as a scalar subquery."""
         match node:
             case None | WorkingTable():
                 return
@@ -90,7 +96,11 @@ class Recursion:
         self._check(inner)
 
     def _named(self, query: Node, names: tuple[Name, ...]) -> Node:
-        """Rename columns in place if no clause can name them, because two may have the same name before."""
+        """Rename a query's first columns to `names`.
+
+        Sets their aliases if no clause can use the old names, because a wrapping query cannot tell duplicate
+        names apart.
+        """
         if names and len(_columns(query)) >= len(names):
             if isinstance(query, SetOperation) and not query.order and _columns(query.right):
                 return replace(

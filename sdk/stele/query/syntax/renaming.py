@@ -12,7 +12,7 @@ from stele.rules.declaration import Condition, Declaration, Field, field_named, 
 
 
 def renaming_steps(table: Table, old: str, new: str) -> list[str]:
-    """The statements in their order. The UPDATE must be repeated until it changes no document."""
+    """The statements that rename a field, in order. Repeat the UPDATE until it changes nothing."""
     name = quoted(table.name)
     declaration = table.declaration or Declaration()
     field = field_named(declaration.fields, old)
@@ -37,7 +37,10 @@ def _alter(table: str, actions: Sequence[str]) -> list[str]:
 
 
 def _alterations(declaration: Declaration, field: Field, new: str) -> tuple[list[str], list[str]]:
-    """The actions before the values move, and after. Rules that can refuse an absent field come after."""
+    """The ALTER TABLE actions to run before and after the UPDATE that moves the values.
+
+    Constraints that can refuse an absent field come after.
+    """
     before, after = [f"ADD COLUMN {quoted(new)} {type_text(field, quoted)}"], []
     if field.not_null:
         before.append(f"ALTER COLUMN {quoted(field.name)} DROP NOT NULL")

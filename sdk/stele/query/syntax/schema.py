@@ -72,15 +72,15 @@ class Table(msgspec.Struct, frozen=True):
     is_dropped: bool = False
     declaration: Declaration | None = None
     is_beside_source: bool = False
-    """Whether a source writes to the table's ledger."""
+    """Whether the table's ledger mirrors a source database (stele.source)."""
     write_once: bool = False
 
 
 def index_name(fields: Sequence[str], *, provable: bool = False, sum: str | None = None) -> str:
-    """The default name of an index.
+    """The default name of an index, such as `by_address_city`.
 
-    Made from letters and digits of its fields, up to the maximum length. Others than ASCII's are replaced by
-    their code points. That of a provable index differs, so that it can replace an ordinary one.
+    Non-ASCII characters become code points, and the name is cut to the maximum length. A provable index gets
+    a different name, so that it can replace an ordinary one.
     """
     words = (*["provable"] * provable, *([] if sum is None else [sum]), "by", *fields)
     text = "".join(each if each.isascii() else f"{ord(each):x}" for each in "_".join(words))
@@ -88,7 +88,7 @@ def index_name(fields: Sequence[str], *, provable: bool = False, sum: str | None
 
 
 class CreateTable(msgspec.Struct, frozen=True, tag=True):
-    """`tags` are those given by clients of Amazon QLDB."""
+    """CREATE TABLE. `tags` come from clients of Amazon QLDB."""
 
     table: str
     tags: dict[str, str] = {}
@@ -99,9 +99,9 @@ class CreateTable(msgspec.Struct, frozen=True, tag=True):
 
 
 class AlterTable(msgspec.Struct, frozen=True, tag=True):
-    """`declarations.altered` parses `statement` again, because its names depend on the table's declaration.
+    """ALTER TABLE, kept as text because its names depend on the table's declaration.
 
-    `write_once` is None if the statement does not set it.
+    `declarations.altered` parses `statement` again. `write_once` is None if the statement does not set it.
     """
 
     table: str

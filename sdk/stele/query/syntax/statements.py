@@ -47,16 +47,16 @@ from stele.query.values.model import Literals
 from stele.query.values.names import COLUMNS, COMMITTED, fold, words
 
 QUERIES_NAMED_MAX = 200
-"""Maximum number of queries after replacing the names of WITH, which may be nested."""
+"""Maximum number of queries after inlining WITH queries, which may be nested."""
 
 
 _Item = TypeVar("_Item")
 
 
 class _NamedQuery(NamedTuple):
-    """A query of WITH. `size` is its number of queries, including those that it names.
+    """A common table expression. `size` counts it and the WITH queries inlined in it.
 
-    `is_closed`: it belongs to the whole statement, and can name nothing of the query that uses it.
+    `is_closed`: it is defined at the top level, so it cannot refer to the query that uses it.
     """
 
     name: Name
@@ -150,7 +150,7 @@ class QueryParser(Parser):
                 return
 
     def recursive_query(self, name: Name, names: tuple[Name, ...], earlier: list[_NamedQuery]) -> Node:
-        """Parse a query that may name itself."""
+        """Parse the body of a WITH RECURSIVE query."""
         for each in sources_in(tuple([each.query for each in earlier])):
             if isinstance(each.expression, Name) and each.expression.matches(name.text):
                 detail = f"{name.text} is a later query of WITH RECURSIVE: define it before its use"
@@ -168,7 +168,7 @@ class QueryParser(Parser):
         return found
 
     def named_query(self, expression: Node) -> _NamedQuery | None:
-        """The query of WITH that has this name."""
+        """Look up the WITH query that `expression` names, and count it against the limit."""
         if isinstance(expression, Name) and not expression.scoped:
             for each in reversed(self.named_queries):
                 if expression.matches(each.name.text):
@@ -290,7 +290,7 @@ class QueryParser(Parser):
         return self.listed(self.column)
 
     def begins_expression(self, token: Token) -> bool:
-        """Whether the preceding word, such as VALUE, is a keyword rather than a name."""
+        """Whether `token` can begin an expression, which makes a VALUE before it a keyword."""
         if token.kind == "operator":
             return token.word in ("(", "[", "{", "<<", "-", "+", "?", "@")
         return token.kind != "end" and token.word not in ("FROM", "AS", "WHERE", *_CLAUSES - {"CASE", "NOT"})
@@ -469,7 +469,7 @@ class QueryParser(Parser):
         )
 
     def column_list(self) -> tuple[Name, ...]:
-        """Parse the optional names of columns after that of a query, as in `AS x (a, b)`."""
+        """Parse the optional column list after an alias, as in `AS x (a, b)`."""
         if not self.take("("):
             return ()
         names = self.listed(self.name)
@@ -503,7 +503,10 @@ class QueryParser(Parser):
         return Select(tuple(renamed), Source(query, row, at=at), at=at)
 
     def table_of_past(self, expression: Node, at: int) -> tuple[Node, Name | None]:
-        """Parse an optional `AS OF`; return the source and its default name."""
+        """Register a source such as `history(t)` in `past_tables`, parsing any `AS OF`.
+
+        Return the expression to use for the source, and its default alias.
+        """
         found, name = None, None
         match expression:
             case Call(function="HISTORY", arguments=(table, *moments)) if len(moments) <= 2:
@@ -611,7 +614,7 @@ class QueryParser(Parser):
 
 
 def _single_values(node: Node) -> Node:
-    """Behind IN, the rows of `VALUES (1), (2)` stand for their values, as in SQL."""
+    """Unwrap one-column rows, so that `IN (VALUES (1), (2))` means `IN (1, 2)`."""
     if isinstance(node, SetOperation):
         return replace(node, left=_single_values(node.left), right=_single_values(node.right))
     if not isinstance(node, Collection):
@@ -624,7 +627,7 @@ def _single_values(node: Node) -> Node:
 
 
 _DEPTH_OF_WHOLE = 2
-"""The depth in the query of a whole statement. In others, a comma after LIMIT may precede another value."""
+"""The nesting depth of the top-level query. Deeper, a comma after LIMIT may begin another value."""
 
 _SET_OPERATORS = ("OUTER", "UNION", "INTERSECT", "EXCEPT")
 

@@ -99,7 +99,7 @@ def spans(text: str) -> Iterator[tuple[str, int, int]]:
 
 
 def may_read_past(text: str) -> bool:
-    """Whether a statement may have AS OF, history() or changes(). It is quick, and also true for texts."""
+    """Quickly test for AS OF, history() or changes(). It also matches inside strings."""
     upper = text.upper()
     if "CHANGES" in upper and re.search(r"\bCHANGES\s*[(/-]", upper):  # A comment may follow the name.
         return True
@@ -107,7 +107,7 @@ def may_read_past(text: str) -> bool:
 
 
 def behind_with(words: Iterable[str]) -> str:
-    """The first word, in capitals, of the statement behind the queries of its WITH."""
+    """The first word after a statement's WITH clause, in capitals."""
     depth, before = 0, ""
     for word in words:
         depth += (word == "(") - (word == ")")
@@ -158,7 +158,7 @@ KEYWORDS = RESERVED | words(
     "ADD ALTER BEGIN CHECK COMMIT CONSTRAINT CREATE DELETE DROP EXCLUDE EXPLAIN INDEX INSERT INTO LET OVER "
     "PARTITION REMOVE ROLLBACK RETURNING SET TABLE UNDROP UNIQUE UPDATE VALUE"
 )
-"""Keywords that can also be used as names."""
+"""All keywords. Those that are not RESERVED can also be used as names."""
 
 DEFINING = words("CREATE ALTER DROP UNDROP")
 """First words of statements that change tables and indexes."""

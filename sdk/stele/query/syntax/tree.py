@@ -17,7 +17,7 @@ from stele.query.values.static_types import ANY, Type
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Node:
-    """`at` is the node's position in the text. `inferred` is its type, once it is bound."""
+    """A node at position `at` of the statement. The binder sets its type, `inferred`."""
 
     at: int = field(default=0, compare=False)
     inferred: Type = field(default_factory=lambda: ANY, compare=False, repr=False)
@@ -25,7 +25,7 @@ class Node:
 
 @dataclass(frozen=True, slots=True)
 class Literal_(Node):
-    """1, 1.0 and TRUE are different literals, and so are 1.0 and 1.00 as decimals."""
+    """A constant. 1, 1.0 and TRUE are unequal, and so are the decimals 1.0 and 1.00."""
 
     value: Any
 
@@ -47,12 +47,11 @@ class Parameter(Node):
 
 @dataclass(frozen=True, slots=True)
 class Name(Node):
-    """An unquoted name matches in any case of A to Z (stele.query.values.names).
+    """An identifier. Unless quoted, it ignores ASCII case (stele.query.values.names).
 
-    `scoped` (`@name`): a variable before a table. `is_query`: WITH gives this name to a query.
-
-    The binder may set `origin`, which is that of the variable, or `outer`, the field of an outer query that
-    the name means unless a document of its own query has such a field.
+    `scoped`: written `@name`, which prefers a variable to a table. `is_query`: it names a WITH query. The
+    binder may set `origin`, which identifies the variable, or `outer`, the outer query's field that the name
+    means unless a document of its own query has such a field.
     """
 
     folded: str
@@ -96,7 +95,7 @@ class Path(Node):
 
 @dataclass(frozen=True, slots=True)
 class Collection(Node):
-    """`is_row`: written in parentheses, as in `(a, b) = (1, 2)`."""
+    """An array, a bag, or with `is_row` a row value as in `(a, b) = (1, 2)`."""
 
     items: tuple[Node, ...]
     is_bag: bool = False
@@ -158,7 +157,7 @@ class In(Node):
 
 @dataclass(frozen=True, slots=True)
 class Case(Node):
-    """`subject` is None if each branch has its own condition."""
+    """`CASE [subject] WHEN … THEN … [ELSE otherwise] END`"""
 
     subject: Node | None
     branches: tuple[tuple[Node, Node], ...]
@@ -174,14 +173,14 @@ class Cast(Node):
 
 @dataclass(frozen=True, slots=True)
 class AsTime(Node):
-    """A text of a document as a time, if it is one. Other values are unchanged."""
+    """An implicit conversion of a time string to a time. Other values are unchanged."""
 
     operand: Node
 
 
 @dataclass(frozen=True, slots=True)
 class Coerced(Node):
-    """A value as the binder has `inferred` it: its neighbours' decimal or time, or text with a scale."""
+    """An implicit cast to the `inferred` type: a decimal, a time, or a string with a scale."""
 
     operand: Node
 
@@ -206,10 +205,10 @@ class Call(Node):
 
 @dataclass(frozen=True, slots=True)
 class Aggregate(Node):
-    """`argument` is None for COUNT(*).
+    """An aggregate call. `argument` is None for COUNT(*).
 
-    That of STRING_AGG is an array of the value, the delimiter and the keys of its ORDER BY. `order` tells for
-    each key whether it descends, and whether nulls are first.
+    For STRING_AGG, `argument` is an array of the value, the delimiter and the ORDER BY keys. `order` tells
+    for each key whether it descends, and whether nulls are first.
     """
 
     function: str
@@ -221,12 +220,12 @@ class Aggregate(Node):
 
 @dataclass(frozen=True, slots=True)
 class Source(Node):
-    """A source of FROM, and its variables.
+    """An item of FROM: `expression AS name AT place BY key`.
 
-    They are bound to each element, its position, and its document key. Without a `name`, the first has that
-    of the expression; `is_exact`: only in the same case. `is_implied`: `name` is not given with AS.
-    `is_closed`: the expression can name nothing of the query around it. `is_lateral`: it can name the
-    declared fields of earlier sources without a prefix.
+    The variables hold each element, its position, and its document key. `name` defaults to the expression's
+    name, which is case-sensitive if `is_exact`. `is_implied`: no alias was written. `is_closed`: the
+    expression cannot refer to the enclosing query. `is_lateral`: it can use the declared fields of earlier
+    sources unqualified.
     """
 
     expression: Node
@@ -265,7 +264,7 @@ class Join(Node):
 
 @dataclass(frozen=True, slots=True)
 class Column(Node):
-    """`expression.*` when `spread`."""
+    """An item of the SELECT list: `expression AS name`, or `expression.*` if `spread`."""
 
     expression: Node
     name: Name | None = None
@@ -308,7 +307,7 @@ class GroupKey(Node):
 
 @dataclass(frozen=True, slots=True)
 class Sort(Node):
-    """`is_implied`: the query does not sort, but needs only the first row that has a value (MIN and MAX)."""
+    """An ORDER BY key. `is_implied`: added for MIN or MAX, which need only the first non-null row."""
 
     expression: Node
     descending: bool = False
@@ -362,7 +361,7 @@ class Select(Node):
     offset: Node | None = None
     let: tuple[Binding, ...] = ()
     exclude: tuple[Path, ...] = ()
-    """Paths from variables of FROM that the columns do not see."""
+    """The paths of EXCLUDE, which are removed before the columns are computed."""
     distinct_on: tuple[str, ...] = ()
     """The columns that `distinct` compares, if not all."""
 
@@ -499,7 +498,7 @@ _Part = TypeVar("_Part", Aggregate, Window)
 
 
 def outermost(node: object, kinds: type | tuple[type, ...]) -> Iterator[Any]:
-    """The nodes of these kinds in a tree, from the left, without those inside them."""
+    """Yield the nodes of `kinds` from left to right, without descending into them."""
     rest = [node]
     while rest:
         each = rest.pop()
