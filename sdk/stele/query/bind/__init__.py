@@ -1,1 +1,1 @@
-"""What names and operators mean in a dialect, and which uses of them are refused. Sees no rows."""
+"""Resolve names and operators, infer types, and refuse invalid uses. Reads no rows."""

@@ -1,7 +1,7 @@
-"""What a name without a prefix means if no declaration has resolved it (stele.query.bind.declared_names).
+"""Resolve unqualified names that no declaration covers (stele.query.bind.declared_names).
 
-It is a field of the innermost query; fields of an outer query need a prefix. Which table of a join has it is
-decided while a statement runs, because documents have no schema. A name that can mean two things is refused.
+Such a name is a field of the innermost query; fields of an outer query need a prefix. Which table of a join
+has the field is decided at run time, because documents have no schema. An ambiguous name is refused.
 """
 
 from __future__ import annotations
@@ -26,26 +26,26 @@ class Role(Enum):
 
     VALUE = auto()
     OPERAND = auto()
-    """Of an operator, a function or SET: neither a whole document nor a table."""
+    """An operand of an operator, a function or SET: neither a whole document nor a table."""
 
     TERM = auto()
     """Arithmetic within other arithmetic, whose result is not rounded yet."""
 
     COLUMN = auto()
-    """A column or aggregate of nothing else: not a name of the query around it."""
+    """A whole column or aggregate argument, which cannot refer to the outer query."""
 
     ELEMENT = auto()
-    """Of SELECT VALUE: as a column, and often a whole document."""
+    """The expression of SELECT VALUE: like COLUMN, but often a whole document."""
 
     COLLECTION = auto()
-    """May be a table."""
+    """A place that takes a collection, so the name may be a table."""
 
     PREFIX = auto()
-    """Of a path: a variable, if there is one."""
+    """The root of a path, such as `t` in `t.a`: a variable, if there is one."""
 
 
 class WholeTable(NamedTuple):
-    """A table. `is_collection`: the name stands where a collection can."""
+    """A name resolved to a table. `is_collection`: a collection is allowed in its place."""
 
     table: str
     is_collection: bool
@@ -59,9 +59,10 @@ class Alias(NamedTuple):
 
 
 class Contested(NamedTuple):
-    """A variable, unless a document has a field of its name. `rivals` are their slots, each with the error.
+    """A name resolved to a variable, but ambiguous if a document has a field of that name.
 
-    `may_agree`: a field with the value of the variable is not an error.
+    `rivals` has the slot of each such document, with the error message. `may_agree`: a field that equals the
+    variable is not an error.
     """
 
     slot: int
@@ -70,10 +71,10 @@ class Contested(NamedTuple):
 
 
 class BareField(NamedTuple):
-    """A field of one of `holders`. `document` is the holder that has the name itself.
+    """An unqualified field name, looked up at run time in the variables `holders`.
 
-    For documents without the field, the name means `outer`, then `otherwise`.
-    `if_absent` is the error if it then has no value.
+    `document` is the holder with the same name as the field, if any. For documents without the field, the
+    name means `outer`, then `otherwise`. `if_absent` is the error if it still has no value.
     """
 
     name: Name
@@ -88,7 +89,7 @@ Meaning = Variable | WholeTable | Alias | Contested | BareField
 
 
 class Binder:
-    """Resolves the names of the statement `text`, which may change the `unreadable` tables, but not read."""
+    """Resolves the names of the statement `text`. `unreadable` tables are write-only."""
 
     def __init__(
         self,
@@ -103,17 +104,17 @@ class Binder:
         """The declarations are not known yet, so no field is refused. The plan only shows its tables."""
 
         self.declarations = declarations
-        """Those of the tables that the statement names."""
+        """The declarations of the tables that the statement names."""
 
         self.text = text
         self.dialect = dialect
         self.unreadable = unreadable
         self.mistakes = Mistakes(text, dialect)
         self.collection_tables: set[str] = set()
-        """As in `Plan`."""
+        """The tables named in FROM, or elsewhere as a collection."""
 
         self.fields_like_tables: set[int] = set()
-        """The variables whose name an operator uses for the field of that name."""
+        """The slots of table variables whose name an operand uses to mean a field."""
 
         self.key_parameters: dict[int, bool] = {}
         """The parameters that are compared with the key of a document; True for a list of keys."""
@@ -125,7 +126,7 @@ class Binder:
         return EvaluationFailed(message, self.text, node.at)
 
     def resolve(self, node: Name, scope: Scope, role: Role) -> Meaning:
-        """Raises QueryInvalid."""
+        """Resolve a name to a variable, table, alias or field. Raises QueryInvalid."""
         table, variable = scope.table(scope.unscoped(node)), scope.variable(node)
         if role is Role.COLLECTION and variable is None:
             self.check_table(node, scope.tables)
@@ -150,7 +151,7 @@ class Binder:
             if each.name is not None and node.matches(each.name.text):
                 return Alias(each.expression, replace(scope, columns=()))
         if node.scoped and self.dialect.reports_mistakes and not scope.in_from:
-            # In a statement that writes, a parameter of another database must not stand for a whole table.
+            # In a write, `@name` meant as another database's parameter must not resolve to a table.
             if table is None or (
                 self.dialect.refuses_ambiguity and role not in (Role.COLLECTION, Role.PREFIX)
             ):
@@ -183,7 +184,7 @@ class Binder:
             raise self.wrong(f"{node.text!r} is the name of two variables: rename one with AS or BY", node)
 
     def _variable(self, node: Name, variable: Variable, scope: Scope, role: Role) -> Meaning:
-        """A variable, unless its name can also mean a field of the documents beside it."""
+        """Resolve a name to `variable`, checking for ambiguity with a field of that name."""
         is_document = variable.table is not None
         is_checked = self.dialect.refuses_ambiguity or (is_document and role is Role.OPERAND)
         if node.scoped or scope.in_from or (variable.has_fields and role is Role.PREFIX) or not is_checked:
@@ -206,7 +207,7 @@ class Binder:
     def _outer_variable(
         self, node: Name, variable: Variable, inside: Sequence[Variable], role: Role
     ) -> Meaning:
-        """A variable of the query around this one, unless the name can also mean a field here."""
+        """Resolve a name to an outer query's variable, checking for ambiguity with inner fields."""
         name, own = quoted(node.text), quoted(inside[0].name)
         message = (
             f"{name} can mean the variable of the query around this one, or a field of {own}: write @{name} "
@@ -217,7 +218,7 @@ class Binder:
         return Contested(variable.slot, [(each.slot, message) for each in inside], may_agree=False)
 
     def _field(self, node: Name, scope: Scope, role: Role) -> Meaning | None:
-        """A field named without its table; None if no documents are in scope."""
+        """Resolve a name as an unqualified field; None if no documents are in scope."""
         own, around = scope.documents()
         if not own:
             return None
@@ -233,7 +234,7 @@ class Binder:
             self.check_single_holder(node, own, others)
         outer = None
         document = next((each for each in own if each.is_implied and each.is_named(node)), None)
-        # The name of a table hides the same one of the query around.
+        # A table's name shadows the same name in the outer query.
         if (
             self.dialect.defers_outer_names
             and around
@@ -250,7 +251,7 @@ class Binder:
         otherwise: Variable | WholeTable | None = None if role is Role.OPERAND else document
         if_absent = ""
         if self.dialect.refuses_ambiguity and others and otherwise is None:
-            # SQL decides by the columns of the tables whether the query around is meant. Documents have none.
+            # SQL uses the tables' columns to tell inner from outer fields. Documents have no schema.
             if_absent = _two_fields(node, (*own, *others))
         if otherwise is None and outer is None and (table := scope.table(scope.unscoped(node))) is not None:
             otherwise = WholeTable(table, role is Role.COLLECTION or (node.scoped and is_column))
@@ -270,16 +271,16 @@ class Binder:
     def check_single_holder(
         self, node: Name, own: Sequence[Variable], others: Sequence[Variable] = ()
     ) -> None:
-        """Refuse a field without a prefix in a query with several tables, in statements that write.
+        """Refuse an unqualified field if a statement that writes has several tables.
 
-        `others` are the tables of the query around.
+        `own` are the query's tables, and `others` those of the outer query.
         """
         if len(own) > 1:
             fields = fields_of((*own, *others), node)
             raise self.wrong(f"{quoted(node.text)} can mean {fields}: write which", node)
 
     def check_table(self, name: Name, tables: Iterable[str]) -> None:
-        """Refuse the name of a table in another case if several tables have it."""
+        """Record the use of a table. Refuse a name that matches several tables, none exactly."""
         same = [each for each in tables if name.matches(each)]
         self.collection_tables.update(same)
         if len(same) > 1 and name.text not in same:
@@ -288,7 +289,7 @@ class Binder:
 
 
 def fields_of(variables: Sequence[Variable], name: Name) -> str:
-    """The field of each variable, for errors."""
+    """Format the candidates for a field in an error: `a.name or b.name`."""
     return " or ".join(each.field(name) for each in variables)
 
 

@@ -37,7 +37,7 @@ from stele.query.values.model import may_equal_key, plain, written
 COMPARISONS = frozenset(("=", "<>", "<", ">", "<=", ">=", "BETWEEN", "IS DISTINCT FROM"))
 
 _NO_BOOLEAN = frozenset(("+", "-", "*", "/", "%", "||"))
-"""Operators whose result is not an operand of AND and OR."""
+"""Operators that never return a boolean."""
 
 NO_CONDITION = "a condition is needed here, and {} (in SET, a comma separates fields, not AND)"
 
@@ -81,7 +81,7 @@ def check_condition(binder: Binder, node: Node, scope: Scope) -> None:
 def check_text(binder: Binder, node: Node, scope: Scope, other: Node | None = None) -> None:
     """Refuse `"paid"`, which is a field, where the text 'paid' may be meant.
 
-    In queries, it may be if the `other` side of a comparison is a field without quotes.
+    Reads are refused only if the `other` side of the comparison is an unquoted field.
     """
     is_checked = binder.dialect.refuses_ambiguity or (binder.dialect.reports_mistakes and _is_unquoted(other))
     if is_checked and isinstance(node, Name) and node.is_quoted and scope.variable(node) is None:
@@ -92,9 +92,9 @@ def check_text(binder: Binder, node: Node, scope: Scope, other: Node | None = No
 
 
 def check_prefix(binder: Binder, table: Name, field: str, scope: Scope) -> None:
-    """Refuse `table.field` if that table is not in FROM, in statements that write.
+    """In a write, refuse `table.field` if the table is not in FROM.
 
-    It would be part of a field `table`, and missing.
+    The path would read a field called `table`, and evaluate to MISSING.
     """
     found = scope.table(table)
     if (
@@ -120,7 +120,7 @@ def check_prefix(binder: Binder, table: Name, field: str, scope: Scope) -> None:
 
 
 def check_field(binder: Binder, table: Name, field: Name, scope: Scope) -> None:
-    """Refuse `table.field` if it can mean something else, in statements that write."""
+    """In a write, refuse `table.field` if the table is not in FROM or BY names the key `field`."""
     check_prefix(binder, table, quoted(field.text), scope)
     variable = scope.variable(table)
     if (
@@ -137,7 +137,7 @@ def check_field(binder: Binder, table: Name, field: Name, scope: Scope) -> None:
 
 
 def check_renamed(binder: Binder, name: Name, scope: Scope) -> None:
-    """Refuse a table's name where it has another one, because its documents rarely have such a field."""
+    """Refuse `cars.year` after `FROM cars AS c`: a field `cars` is rarely meant."""
     if scope.variable(name) is not None or scope.in_from or not binder.dialect.reports_mistakes:
         return
     for each in scope.levels[0] if scope.levels else ():
@@ -178,9 +178,9 @@ def _check_parameter(binder: Binder, left: Node, right: Node) -> None:
 
 
 def check_sides(binder: Binder, operands: Sequence[Node], scope: Scope) -> None:
-    """Refuse to compare fields without a prefix in a subquery, because one may be of the outer query.
+    """Refuse a subquery's comparison of unqualified fields: one may be the outer query's.
 
-    Other fields are checked in statements that write (`_certain_field`).
+    In statements that write, `Binder._field` checks the other unqualified fields.
     """
     if unclear := unclear_names(binder, operands, scope):
         own, around = scope.documents()
@@ -191,7 +191,7 @@ def check_sides(binder: Binder, operands: Sequence[Node], scope: Scope) -> None:
 
 
 def unclear_names(binder: Binder, operands: Sequence[Node], scope: Scope) -> list[Name]:
-    """The names without a prefix in a subquery's comparison of fields, if it names no outer variable."""
+    """The unqualified names in a subquery's comparison of fields; none if it uses an outer variable."""
     own, around = scope.documents()
     if (
         not binder.dialect.reports_mistakes
@@ -235,7 +235,7 @@ def check_column(binder: Binder, node: Node) -> None:
 
 
 def check_candidates(binder: Binder, node: Node, scope: Scope) -> None:
-    """Refuse whole rows and documents behind IN."""
+    """In a write, refuse whole rows or a table on the right side of IN."""
     if not _has_all_of_one(binder, node):
         check_column(binder, node)
     if binder.dialect.refuses_ambiguity and (message := _table_behind_in(node, scope)):
@@ -256,7 +256,7 @@ def is_one_column(binder: Binder, node: Node) -> bool:
 
 
 def instead_of_whole(binder: Binder, node: Node, scope: Scope, *, is_behind_in: bool = False) -> str:
-    """What to write instead of whole documents or rows, which equal no single value; else empty."""
+    """The error for comparing `node` with a scalar, if it is a whole document or row; else empty."""
     if not binder.dialect.reports_mistakes:
         return ""
     if isinstance(node, SetOperation):
@@ -273,7 +273,7 @@ def instead_of_whole(binder: Binder, node: Node, scope: Scope, *, is_behind_in: 
 
 
 def _has_all_of_one(binder: Binder, node: Node) -> bool:
-    """Whether a query is `SELECT * FROM` a query with one column."""
+    """Whether a query has the form `SELECT * FROM (SELECT one_column …)`."""
     source = node.source if isinstance(node, Select) and isinstance(node.columns, Star) else None
     if (
         not isinstance(source, Source)
@@ -313,7 +313,7 @@ def check_absent(binder: Binder, node: Update | Delete, scope: Scope) -> None:
 
 
 def _table_behind_in(node: Node, scope: Scope) -> str:
-    """What to write instead of a table behind IN; empty if it is none."""
+    """The error message for `x IN table`; empty if `node` is not a table."""
     table = scope.table(node)
     if table is None or scope.in_from or scope.variable(node) is not None:
         return ""

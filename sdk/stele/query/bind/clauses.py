@@ -57,7 +57,7 @@ def column_named_by(key: GroupKey, columns: Sequence[Column]) -> Column | None:
 
 
 def is_constant(key: Node) -> bool:
-    """Whether a key is the same for all rows, and not TRUE, FALSE or NULL, which ask for that."""
+    """Whether a sort or group key is constant. TRUE, FALSE and NULL are deliberate, and exempt."""
     if isinstance(key, Literal_):
         return key.value is not None and type(key.value) is not bool
     return not any(outermost(key, (Name, Aggregate, Window, Select)))

@@ -26,13 +26,14 @@ class DeclaredNames:
     def __init__(self, binder: Binder) -> None:
         self._binder = binder
         self._is_outer: dict[int, bool] = {}
-        """By position: whether a comparison shows that a name is a field of an outer query, or is none."""
+        """By a name's position: whether its comparison shows that it means an outer query's field."""
 
     def note_comparison(self, operands: Sequence[Node], scope: Scope) -> None:
-        """Note what a comparison in a subquery says of its names, before they are resolved.
+        """Record whether the names in a subquery's comparison mean inner or outer fields.
 
-        An open table may have an undeclared field with the name of an outer one. In `a = outer.a`, the name
-        must mean that field. In `a = b`, it must not: an index needs the outer value before it is read.
+        Call this before resolving them. An open table may have an undeclared field named like an outer field.
+        In `a = outer.a`, `a` must be the inner field. In `a = b`, an outer declaration wins, because an index
+        lookup needs the value before it reads a document.
         """
         if len(scope.levels) < 2 or not self._binder.declarations:
             return
@@ -44,7 +45,7 @@ class DeclaredNames:
                 self._is_outer[name.at] = False
 
     def name(self, node: Name, scope: Scope, role: Role) -> Node:
-        """Raises QueryInvalid for a field that closed tables lack."""
+        """Resolve a name by the declarations. Raises QueryInvalid for a field that closed tables lack."""
         variable = scope.variable(node)
         if role is Role.PREFIX and (hidden := scope.hidden(node)) is not None:
             return replace(node, inferred=hidden.type)
@@ -59,7 +60,7 @@ class DeclaredNames:
         passed: list[Sequence[Variable]] = []
         for level, holders in _levels(scope):
             found = [(each, type_) for each in holders if (type_ := member(each.type, node))]
-            # A declared field comes before the name of a table, and before that of its own GROUP BY key.
+            # A declared field takes precedence over a table's name, and over its own GROUP BY key's name.
             is_key = variable is not None and len(found) == 1 and bool(self._binder.declarations)
             is_key = is_key and key_slot(_path(node, *found[0]), scope) is not None
             if variable is not None and variable in level and not (is_key or (variable.is_implied and found)):
@@ -96,7 +97,7 @@ class DeclaredNames:
     def _field(
         self, node: Name, holder: Variable, type_: Type, passed: Sequence[Sequence[Variable]], scope: Scope
     ) -> Node:
-        """A field of `holder`, which the tables of the inner queries `passed` do not declare."""
+        """Bind a name that `holder` declares and the inner queries' tables, `passed`, do not."""
         path = _path(node, holder, type_)
         if not passed or all(each.type.is_closed for each in passed[0]):
             return path
@@ -107,7 +108,7 @@ class DeclaredNames:
         return path if is_outer or is_grouped else replace(node, outer=path, inferred=type_)
 
     def path(self, node: Path, root: Node, steps: Sequence[Node], scope: Scope) -> Path:
-        """A path from its bound parts. Raises QueryInvalid for a field that a closed table lacks."""
+        """Build a typed path from bound parts. Raises QueryInvalid for a field that a closed table lacks."""
         type_, is_many = type_of(root), False
         before: Sequence[Node] = ()
         if isinstance(root, Path) and isinstance(node.root, Name) and key_slot(root, scope) is None:
@@ -143,7 +144,7 @@ class DeclaredNames:
     def _unknown(
         self, variables: Sequence[Variable], names: tuple[Name, ...], holders: Sequence[Type]
     ) -> None:
-        """Report a path from `variables` whose last name none of `holders` declares."""
+        """Report an undeclared field: an error in closed tables, a warning if it looks misspelt."""
         name = names[-1]
         if name.matches(ION) or not self._binder.declarations:
             return
@@ -161,7 +162,7 @@ def _path(node: Name, holder: Variable, type_: Type) -> Path:
 
 
 def _levels(scope: Scope) -> Iterator[tuple[Sequence[Variable], Sequence[Variable]]]:
-    """The variables of each query from the innermost, and those with fields, which GROUP BY may hide."""
+    """Yield, innermost query first, its variables and those with fields before GROUP BY."""
     hidden = {len(group.levels): before.levels[0] for group, _, before in scope.groups()}
     for number, level in enumerate(scope.levels):
         yield level, with_fields(hidden.get(len(scope.levels) - number, level))

@@ -17,7 +17,7 @@ from stele.query.values.wrong_types import Members, check_one_type, numeric, typ
 
 @dataclass(frozen=True, slots=True)
 class Dialect:
-    """A list of choices, made once per statement by `of`. The defaults are those of a query over JSON."""
+    """The semantic options of one statement. The defaults are for a query over JSON."""
 
     literals: Literals = JSON_LITERALS
     operators: Mapping[str, Binary] = field(default_factory=lambda: OF_JSON)
@@ -55,7 +55,7 @@ class Dialect:
     # Names.
 
     defers_outer_names: bool = False
-    """Each document decides whether a name in a subquery is its field, or belongs to the outer query."""
+    """Whether a subquery's name means an inner or an outer field is decided per document."""
 
     unwraps_star: bool = True
     """After IN, `SELECT *` from a query with one column gives the values of that column."""
@@ -74,7 +74,7 @@ class Dialect:
     """A likely mistake, such as a misspelt field or a key that is compared with a number, is reported."""
 
     checks_aliases: bool = True
-    """The name of a column is reported where it is taken for a field that no document has."""
+    """Warn if a column alias is used where it means a field that no document has."""
 
     refuses_failed_casts: bool = False
     """An impossible CAST is an error, also where wrong types are not."""
@@ -106,7 +106,10 @@ class Dialect:
         writes: bool = False,
         uses_v1_rules: bool = False,
     ) -> Dialect:
-        """Writes have more checks, but not for Ion, so that applications of QLDB run unchanged."""
+        """Choose the dialect of a statement.
+
+        Writes have more checks, except over Ion, so that applications of QLDB run unchanged.
+        """
         literals = literals or JSON_LITERALS
         is_guarded = writes and not literals.are_exact
         return replace(
@@ -120,7 +123,7 @@ class Dialect:
         )
 
     def stored(self, value: Value) -> Value:
-        """The value as a document holds it."""
+        """Convert a time to its stored string, if this dialect stores times as strings."""
         return stored(value) if self.stores_as_texts else value
 
     @property
@@ -129,15 +132,15 @@ class Dialect:
         return sort_key if self.converts_texts else order_key
 
     def dividend(self, value: Value) -> Value:
-        """A number to average."""
+        """Prepare a number for AVG: convert it to a decimal if number types are distinct."""
         return Decimal(digits_of(value)) if self.separates_numbers and type(value) in (int, float) else value
 
     def members(self, elements: list[Value]) -> Members:
-        """The right side of IN."""
+        """Build the lookup set for the right side of IN."""
         return Members(elements, have_texts=self.converts_texts)
 
     def numeric(self, compute: Callable[..., Value]) -> Callable[..., Value]:
-        """Wrap arithmetic, so that a number stored as text is an error also where wrong types are none."""
+        """Wrap arithmetic to fail on numeric strings, even where wrong types are tolerated."""
         return numeric(compute) if self.stores_as_texts and not self.refuses_wrong_types else compute
 
     def checked(self, compute: Callable[..., Value], message: str) -> Callable[..., Value]:
@@ -190,7 +193,7 @@ _ION = Dialect(
     checks_aliases=False,
     refuses_failed_casts=True,
 )
-"""The choices of Amazon QLDB."""
+"""The dialect of Amazon QLDB."""
 
 POSTGRES = Dialect(
     operators=BINARY,

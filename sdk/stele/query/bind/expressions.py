@@ -29,7 +29,7 @@ _COLLECTIONS = ("ARRAY", "OBJECT")
 
 
 class ExpressionBinder:
-    """Its methods return a copy of an expression, and raise QueryInvalid. `query` binds a subquery."""
+    """Makes resolved, typed copies of expressions, or raises QueryInvalid. `query` binds a subquery."""
 
     def __init__(self, binder: Binder, query: Callable[[Any, Scope], Node]) -> None:
         self._binder = binder
@@ -76,7 +76,7 @@ class ExpressionBinder:
         return found
 
     def expect(self, node: Node, expected: Type) -> None:
-        """Note the types of the parameters in an expression that should have this type."""
+        """Infer the types of the parameters in `node` from its `expected` type."""
         match node:
             case tree.Collection():
                 for each in node.items:
@@ -89,10 +89,10 @@ class ExpressionBinder:
             case tree.Parameter() if expected.kind not in ("ANY", "NULL"):
                 self.parameters.setdefault(node.index, expected)
 
-    # Values beside each other.
+    # Operands that must have compatible types.
 
     def beside(self, types: Sequence[Type], node: Node, *, is_compared: bool, is_list: bool = False) -> None:
-        """Check values beside the first declared one, and give parameters its type."""
+        """Check operand types against a leading, preferably declared one, which parameters adopt."""
         known = [each for each in types if each.kind not in ("ANY", "NULL")]
         leading = max(known, key=lambda each: (each.is_declared, each.takes_texts), default=None)
         if leading is None or not self._binder.dialect.stores_as_texts:
@@ -109,7 +109,10 @@ class ExpressionBinder:
             self.beside([type_of(first), type_of(each)], node, is_compared=is_compared)
 
     def _alike(self, results: Sequence[Node], node: Node) -> tuple[list[Node], Type]:
-        """Expressions of which one gives the value. Beside a declared decimal or time, they become such."""
+        """Unify the possible results of CASE, COALESCE and the like. Return them and their type.
+
+        If one result is a declared decimal or a time, the others are coerced to that type.
+        """
         types = [*map(type_of, results)]
         self.beside(types, node, is_compared=False)
         leading = next((each for each in types if each.takes_texts), None)
@@ -128,7 +131,7 @@ class ExpressionBinder:
         return coerced, target if all(fits) else ANY
 
     def _text(self, node: Node) -> Node:
-        """An operand that becomes a text. A number that was cast to DECIMAL shows its scale."""
+        """Make a number that was cast to DECIMAL keep its scale when it becomes a string."""
         given = type_of(node)
         if (
             not given.is_cast
@@ -172,7 +175,7 @@ class ExpressionBinder:
     def _operation(self, node: tree.Operation, scope: Scope) -> Node:
         operator = node.operator
         if operator in ("AND", "OR"):
-            # GROUP BY may have an expression that is the beginning of the chain.
+            # A GROUP BY key may be a prefix of the chain, so a grouped chain is not flattened.
             parts = node.operands if scope.grouped is not None else tree.chain(node)
             return reduce(
                 lambda left, right: tree.Operation(operator, (left, right), at=node.at, inferred=BOOL),
@@ -313,7 +316,7 @@ class ExpressionBinder:
         )
 
     def check_keys(self, clause: str, keys: Sequence[Node], *, are_numbers_meant: bool = True) -> None:
-        """Warn of a constant where the field of that name is likely meant."""
+        """Warn of a constant key, as in `ORDER BY 'year'`, where a field is likely meant."""
         for each in keys:
             is_number = isinstance(each, tree.Literal_) and type(each.value) is int
             if clauses.is_constant(each) and not (is_number and are_numbers_meant):

@@ -46,7 +46,7 @@ def type_of(node: Node) -> Type:
 
 
 def element_of(node: Node) -> Type:
-    """The type of the values behind IN."""
+    """The element type of the right side of IN."""
     items = node.inferred.items or ANY
     return next(iter(items.fields.values()), ANY) if has_one_column(node) else items
 
@@ -58,22 +58,22 @@ def rows_of(node: Node) -> Type:
 
 
 def member(type_: Type, name: Name) -> Type | None:
-    """The type of a known field."""
+    """The type of an object's field `name`; None if the field is not known."""
     found = type_.fields.get(name.text)
     return found or next((each for text, each in type_.fields.items() if name.matches(text)), None)
 
 
 def beside(type_: Type, other: Type) -> Type:
-    """The type that a quoted constant stands for beside a declared decimal or a time."""
+    """The type of a string literal after coercion to `other`, a decimal or time; else `type_`."""
     if type_.text is None or not other.takes_texts:
         return type_
     return of_value((as_number if other.kind == "DECIMAL" else as_time)(type_.text))
 
 
 def common(types: Sequence[Type], *, converts: bool = False) -> Type:
-    """The type of a value that has one of these.
+    """The common supertype of `types`, as for the branches of CASE.
 
-    `converts`: beside a declared decimal or a time, other numbers, times and quoted constants become such.
+    `converts`: if one is a declared decimal or a time, other numbers, times and string literals are coerced.
     """
     known = [each for each in types if each.kind != "NULL" and each.parameter is None]
     if len(known) < 2 and all(each.parameter is None or converts for each in types):
@@ -114,14 +114,14 @@ def _common_object(types: Sequence[Type]) -> Type:
 
 
 def row(fields: dict[str, Type], spread: Sequence[Type] = ()) -> Type:
-    """An object with these fields, among which are all those of the objects `spread`."""
+    """The type of a row with `fields`. `spread` are the objects that `x.*` expanded into it."""
     is_closed = all(each.is_closed for each in spread)
     is_declared = not is_closed and all(each.knows_fields for each in spread)
     return Type("OBJECT", is_declared=is_declared, fields=fields, is_closed=is_closed)
 
 
 def of_cast(node: Cast, operand: Type) -> Type:
-    """A cast keeps a declared decimal or time one, but makes none."""
+    """The result type of CAST. It is a declared decimal or time only if the operand is."""
     kind = declared_kind(node.type)
     if kind == "DECIMAL":
         precision, scale, *_ = (*node.arguments, 0) if node.arguments else (operand.precision, operand.scale)

@@ -1,4 +1,4 @@
-"""Likely mistakes that the declarations show, so that a scan, an index and a proof report the same."""
+"""Detect likely mistakes from declarations, so that scans, indexes and proofs warn alike."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class Suspect(NamedTuple):
 
 
 class _Expected(NamedTuple):
-    """A parameter beside a declared value. `is_list`: it may also be a list of such values."""
+    """A parameter to check against a declared type in each run. `is_list`: it may be a list."""
 
     parameter: int
     declared: Type
@@ -50,7 +50,7 @@ class _Expected(NamedTuple):
 
 
 class Mistakes:
-    """Collects them while the statement `text` is bound, and reports them at the start of each run."""
+    """Collects likely mistakes during binding, and reports them when each run starts."""
 
     def __init__(self, text: str, dialect: Dialect) -> None:
         self._text = text
@@ -59,10 +59,13 @@ class Mistakes:
         self._warnings: dict[str, None] = {}
         self._expected: list[_Expected] = []
         self.suspects: dict[int | None, list[Suspect]] = {}
-        """By the origin of the variable at which the path begins."""
+        """Possibly misspelt paths, by the `origin` of their root variable."""
 
     def report(self, parameters: Sequence[Value], warn: Callable[[str], None]) -> None:
-        """Raises EvaluationFailed for an impossible date as a bound, and in strict mode for a wrong type."""
+        """Check the parameters, and pass all warnings to `warn`.
+
+        Raises EvaluationFailed for an invalid date in an inequality, and in strict mode for a wrong type.
+        """
         type_warnings, warnings = [*self._type_warnings], [*self._warnings]
         for number, declared, node, is_compared, is_list in self._expected:
             given = parameters[number]
@@ -88,16 +91,17 @@ class Mistakes:
         self._warnings[self._placed(message, node)] = None
 
     def wrong_type(self, declared: Type, consequence: str, node: Node) -> None:
-        """Warn of a use that a declared type does not have. In strict mode, it is an error."""
+        """Warn of an operation that a declared type does not support. In strict mode, it fails."""
         if self._dialect.reports_mistakes:
             self._type_warnings[self._placed(f"{_described(declared)}, {consequence}", node)] = None
 
     def beside(
         self, declared: Type, other: Type, node: Node, *, is_compared: bool, is_list: bool = False
     ) -> None:
-        """Check a value beside a declared one. Raises LiteralInvalid for an impossible date as a bound.
+        """Check that an operand of type `other` is compatible with a declared type.
 
-        Writes check the types of a comparison with each document that they read.
+        Raises LiteralInvalid for an invalid date in an inequality. Writes instead check the types of a
+        comparison for each document that they read.
         """
         is_compared = is_compared and not self._dialect.refuses_mixed_types
         if other.parameter is not None:
@@ -111,7 +115,7 @@ class Mistakes:
             self._type_warnings[self._placed(fact, node)] = None
 
     def suspect(self, origins: Iterable[int | None], names: tuple[Name, ...], message: str) -> None:
-        """Warn unless a matching document has a field at this path, from one of these variables."""
+        """Add a warning, which a run withdraws if a matching document has the path `names`."""
         if not self._dialect.reports_mistakes:
             return
         warning = self._placed(message, names[-1])
@@ -121,7 +125,7 @@ class Mistakes:
 
 
 def misspelt(name: Name, holders: Sequence[Type]) -> str:
-    """The warning if a name resembles a field of `holders`, or if they can have no others; else empty."""
+    """The warning for an unknown field that resembles a known one or cannot exist; else empty."""
     wanted, known = fold(name.text), {fold(text): text for each in holders for text in each.fields}
     likely = [each for each in known if len(each) >= _NAME_LENGTH_MIN and not name.is_quoted]
     near = [wanted] if wanted in known else get_close_matches(wanted, likely, 1)
@@ -140,12 +144,15 @@ def is_decided(left: Type, right: Type) -> bool:
 
 
 def is_ordering(node: Node) -> bool:
-    """Whether an impossible date would silently drop all rows. Elsewhere, it may stand for "no date"."""
+    """Whether `node` is `<`, `<=`, `>`, `>=` or BETWEEN.
+
+    There, an invalid date would silently drop all rows. Elsewhere, it may stand for "no date".
+    """
     return isinstance(node, Operation) and node.operator in ("<", "<=", ">", ">=", "BETWEEN")
 
 
 def _impossible(declared: Type, other: Type) -> str:
-    """The message for a text beside a time that has the form of a date, but is none; otherwise empty."""
+    """The message for an invalid date such as '2026-02-30' used with a time; else empty."""
     found = _begins_with_date(other.text or "") if declared.kind in TIMES else None
     if found is None or type(as_time(found[0])) is not str:
         return ""
@@ -153,7 +160,7 @@ def _impossible(declared: Type, other: Type) -> str:
 
 
 def _mismatch(declared: Type, other: Type) -> str:
-    """Why a declared value never matches the other one; empty if it can."""
+    """The warning if values of the two types can never match; else empty."""
     family = _FAMILIES.get(declared.kind, declared.kind)
     if other.kind in ("ANY", "NULL") or family == _FAMILIES.get(other.kind, other.kind):
         return ""

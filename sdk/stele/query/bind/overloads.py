@@ -1,4 +1,4 @@
-"""Choose the function of values, with its type checks, that an operator or call means in a dialect."""
+"""Choose the implementation and type checks of each operator and function call."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def is_arithmetic(node: Node) -> bool:
 
 
 def rounding(binder: Binder, node: Node) -> Convert:
-    """What makes the exact result of arithmetic the nearest float, where it is one; None for other nodes."""
+    """The function that rounds the final result of arithmetic; None if `node` needs none."""
     is_computed = is_arithmetic(node) or (
         isinstance(node, Aggregate | Window | Call) and node.function in _COMPUTING
     )
@@ -79,14 +79,14 @@ def rounding(binder: Binder, node: Node) -> Convert:
 
 
 def unary(binder: Binder, node: Operation) -> Callable[[Value], Value]:
-    """NOT, or a sign."""
+    """The implementation of NOT, or of unary `+` or `-`."""
     if node.operator == "NOT":
         return _operator(binder, operators.negate, node)
     return partial(binder.dialect.numeric(_operator(binder, SIGNS[node.operator], node)), 0)
 
 
 def binary(binder: Binder, node: Operation, scope: Scope) -> Callable[..., Value]:
-    """An operator with two operands."""
+    """The implementation of a binary operator, with the dialect's type checks."""
     operator = node.operator
     if not binder.dialect.overloads_operators:
         return _operator(binder, operators.BINARY[operator], node)
@@ -121,7 +121,7 @@ def bound_of_between(binder: Binder, operator: str, node: Operation) -> Binary:
 
 
 def membership(binder: Binder, node: In) -> tuple[Callable[[list[Value]], Any], Binary]:
-    """IN: how to index a collection, and how to look up a value in that."""
+    """The two functions for IN: one builds the lookup set, and one tests a value against it."""
     if is_row(node.operand) and binder.dialect.compares_rows:
         return rows.RowMembers, partial(rows.RowMembers.has, equal=binder.dialect.equality())
     has = partial(Members.has_of_one_type, scalars_only=not binder.dialect.refuses_mixed_types)
@@ -173,7 +173,7 @@ def called(binder: Binder, node: Call, function: Function) -> Overload:
             raise binder.wrong(f"{node.function} does not take a value of this type{hint}", each)
     compute = binder.dialect.checked(function, f"{node.function} does not take values of these types")
     if binder.dialect.has_exact_values:
-        # Functions that take unknown values return their arguments.
+        # Functions such as COALESCE return their arguments, so Exact values stay wrapped.
         return Overload(compute, [None if function.takes_unknown else plain] * len(node.arguments))
     if function.takes_numbers:
         compute = binder.dialect.numeric(compute)
@@ -205,7 +205,7 @@ def function_of(binder: Binder, node: Call) -> Function:
 def aggregating(
     binder: Binder, function: str, node: Node, *, distinct: bool
 ) -> Callable[[list[Value]], Value]:
-    """An aggregate of known values, whose types `aggregated` has checked."""
+    """The implementation of an aggregate, for non-null values that `Compiler.aggregated` checked."""
     if isinstance(node, Aggregate) and function == "STRING_AGG":
         return partial(_joined_texts, binder, node)
     compute = partial(aggregate, function, distinct=distinct, key=binder.dialect.sort_key)
@@ -236,7 +236,7 @@ def _joined_texts(binder: Binder, node: Aggregate, rows: list[Value]) -> Value:
 
 def _checked_sum(binder: Binder, node: Node, compute: Callable[..., Value], values: list[Value]) -> Value:
     found = compute(values)
-    if found is MISSING:  # It must not be so because numbers are stored as text.
+    if found is MISSING:  # Fail instead if numeric strings are the cause.
         check_at(binder, node, refuse_numeric, values)
     return found
 
@@ -257,7 +257,7 @@ def _without_backslashes(pattern: Value) -> Value:
 
 
 def _of_values(compute: Callable[..., Value], message: str) -> Callable[..., Value]:
-    """Wrap a comparison: it fails with `message` for a single value and something else."""
+    """Wrap a comparison to fail with `message` if only one operand is a scalar."""
 
     def compare(left: Value, right: Value) -> Value:
         check_single(left, right, message)
@@ -267,5 +267,5 @@ def _of_values(compute: Callable[..., Value], message: str) -> Callable[..., Val
 
 
 def _of_alike(compute: Callable[..., Value]) -> Callable[..., Value]:
-    """Wrap a function that compares its arguments."""
+    """Wrap a function such as GREATEST to coerce its string arguments with `alike`."""
     return lambda *values: compute(*alike(*values))

@@ -21,16 +21,16 @@ from stele.query.values.static_types import TIMES, Type, as_field
 from stele.rules.declaration import Declaration, Field
 
 Columns = dict[str, Field | None]
-"""Types by name, in the order of the result. None: only the values tell the type."""
+"""Types by column name, in result order. None: the type is known only at run time."""
 
 UNNAMED = "_1"
 """The column of rows that are not objects."""
 
 
 def result_columns(statement: str, declarations: Mapping[str, Declaration | None]) -> Columns:
-    """The columns that a statement has even without rows.
+    """The result columns that are known without running the statement.
 
-    `declarations` has all tables. It may have those of the past, by their names in `past_sources`.
+    `declarations` has all tables. It may include past tables, by their names in `past_sources`.
     """
     # The node reports the error, or has a newer parser.
     with suppress(QueryError, RecursionError):
@@ -53,7 +53,7 @@ def columns_of(rows: Type) -> Columns:
 
 
 def _as_sent(type_: Type) -> Type:
-    """A time that is not declared is sent as a plain text."""
+    """The type as a client receives it: undeclared times become strings."""
     if type_.kind in TIMES and not type_.is_declared:
         return replace(type_, kind="STRING")
     fields = {name: _as_sent(each) for name, each in type_.fields.items()}

@@ -73,24 +73,24 @@ class Variable:
 
     @property
     def is_in_star(self) -> bool:
-        """Whether it is a column of `*`."""
+        """Whether `SELECT *` includes this variable."""
         return bool(self.name) and not self.is_let
 
     def field(self, name: Name) -> str:
-        """The field with its prefix."""
+        """Format the qualified name `variable.name`, for messages."""
         return f"{quoted(self.name)}.{quoted(name.text)}"
 
     def is_named(self, name: Name) -> bool:
         return name.text == self.name if self.is_exact and name.origin is None else self.may_be(name)
 
     def may_be(self, name: Name) -> bool:
-        """As `is_named`, but also for another case of a QLDB table's name."""
+        """Whether `name` matches this variable, even if a QLDB table's name differs in case."""
         return name.matches(self.name) if name.origin is None else name.origin == self.origin
 
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """`levels` are the variables of each enclosing query, innermost first."""
+    """The visible tables and variables. `levels` has each query's variables, innermost first."""
 
     tables: Sequence[str]
     levels: tuple[tuple[Variable, ...], ...] = ()
@@ -118,7 +118,7 @@ class Scope:
         return Scope(self.tables, ((), *self.levels), self.width, around=around)
 
     def groups(self) -> Iterator[tuple[Scope, Mapping[Node, int], Scope]]:
-        """The grouped queries, this one and those around it: each with its keys and the scope before."""
+        """Yield each enclosing GROUP BY scope, innermost first, with its keys and its ungrouped scope."""
         group = self.around if self.grouped is None else self
         while group is not None:
             if group.grouped is not None and group.ungrouped is not None:
@@ -126,7 +126,7 @@ class Scope:
             group = group.around
 
     def binds_within(self, name: Name, outer: Scope, *, or_there: bool = False) -> bool:
-        """Whether a variable of a query inside `outer` has this name, or one of `outer` itself."""
+        """Whether a query nested in `outer` binds `name`. `or_there` includes `outer` itself."""
         levels = self.levels[: len(self.levels) - len(outer.levels) + or_there]
         return any(each.may_be(name) for level in levels for each in level)
 
@@ -156,7 +156,7 @@ class Scope:
         return self.bound(Variable(binding.name.text, self.width, has_fields=False, is_let=True, type=type_))
 
     def after_group(self, own: Sequence[Variable], width: int, keys: Sequence[tuple[int, Node]]) -> Scope:
-        """The scope after GROUP BY, in which `own` replace the query's variables. `keys` have their slots."""
+        """The scope after GROUP BY, with the variables `own`. `keys` are (slot, expression) pairs."""
         slots = {
             normal(key, self, is_exact=is_exact): slot for is_exact in (False, True) for slot, key in keys
         }
@@ -175,21 +175,18 @@ class Scope:
         return replace(self, in_from=True)
 
     def for_source(self, node: Source) -> Scope:
-        """The scope of a source's expression. A closed one sees only tables."""
+        """The scope of a FROM item's expression. With `is_closed`, it has only tables."""
         return Scope(self.tables, width=self.width) if node.is_closed else self.in_from_clause()
 
     def for_sibling(self) -> Scope:
-        """The scope for later sources in FROM.
-
-        They can name earlier variables, but their fields only with the variable.
-        """
+        """The scope for later FROM items, which must qualify the fields of earlier ones."""
         inner, *outer = self.levels
         return replace(self, levels=(tuple([replace(each, has_fields=False) for each in inner]), *outer))
 
     def documents(self) -> tuple[tuple[Variable, ...], Scope | None]:
-        """The variables of the innermost query with documents, and the scope around that query.
+        """The document variables of the innermost query that has any, and its outer scope.
 
-        After GROUP BY, they are those before it.
+        For a grouped query, these are the variables from before GROUP BY.
         """
         for number, level in enumerate(self.levels):
             is_grouped = not number and self.ungrouped is not None
@@ -199,7 +196,7 @@ class Scope:
         return (), None
 
     def _around(self, level: int) -> Scope | None:
-        """The scope of the enclosing query with this number."""
+        """The scope of the query `level` levels further out, if there is one."""
         outer = self.levels[level:]
         group = self.around
         while group is not None and len(group.levels) > len(outer):
@@ -209,7 +206,7 @@ class Scope:
         return Scope(self.tables, outer, self.width, around=group) if outer else None
 
     def documents_within(self, variable: Variable) -> list[Variable]:
-        """The variables with documents of the queries inside that of `variable`."""
+        """The document variables of the subqueries nested in the query that binds `variable`."""
         found: list[Variable] = []
         for level in self.levels:
             if variable in level:
@@ -239,14 +236,14 @@ class Scope:
         return next((each for each in self.tables if name.matches(each)), None)
 
     def unscoped(self, name: Node) -> Node:
-        """`name` for `@name` if no variable has that name: it may then be a table."""
+        """Strip the `@` from `@name` if no variable has that name, so that it can mean a table."""
         if isinstance(name, Name) and name.scoped and not (self.variable(name) or self.is_hidden(name)):
             return replace(name, scoped=False, is_query=False)
         return name
 
 
 def with_fields(level: Sequence[Variable]) -> tuple[Variable, ...]:
-    """The variables whose fields can be named alone."""
+    """The variables whose fields can be used unqualified."""
     return tuple([each for each in level if each.has_fields and not each.is_scalar])
 
 
@@ -296,7 +293,7 @@ def bound(node: Source | Join, scope: Scope) -> Scope:
 
 
 def key_slot(node: Node, scope: Scope) -> int | None:
-    """The slot of an expression that GROUP BY has, in this query or for a path also in one around it."""
+    """The slot of the GROUP BY key equal to `node`, if any. Paths also match outer queries' keys."""
     for group, keys, before in scope.groups():
         if group is not scope:
             root = node.root if isinstance(node, Path) else None
@@ -309,15 +306,12 @@ def key_slot(node: Node, scope: Scope) -> int | None:
 
 
 def holders(scope: Scope) -> tuple[Variable, ...]:
-    """The variables whose fields can be named alone.
-
-    Those of the innermost query come first.
-    """
+    """All variables whose fields can be used unqualified, innermost query first."""
     return tuple([each for level in scope.levels for each in with_fields(level)])
 
 
 def normal(node: Any, scope: Scope, *, is_exact: bool = False) -> Any:
-    """Replace fields by paths from their variable.
+    """Normalize an expression for comparison, by qualifying its field names.
 
     `a` and `t.a` are then equal in GROUP BY, and so are `a` and `"A"` unless `is_exact`.
     """

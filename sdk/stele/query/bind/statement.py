@@ -27,10 +27,13 @@ _Columns = tuple[tree.Column, ...] | tree.Star | tree.OnlyValue | tree.Pivot
 _Write = TypeVar("_Write", tree.Insert, tree.Update, tree.Delete)
 
 _ALMOST_SAME = 0.8
-"""Higher than for names that are read, because no existing document can show that a new name is meant."""
+"""The similarity at which an inserted field looks misspelt.
+
+It is higher than for reads, because no existing document can show that a new name is intended.
+"""
 
 WIDENINGS_MAX = 32
-"""How often a statement's recursive queries are bound again, because a level has wider types."""
+"""Maximum times that a statement's recursive queries are bound again to widen their column types."""
 
 _METADATA = Type("OBJECT", fields={"id": STRING, "version": INT, "txTime": Type("TIMESTAMP"), "txId": STRING})
 
@@ -44,7 +47,10 @@ class Bound(NamedTuple):
 
 
 def bind(node: Node, binder: Binder, scope: Scope, past_tables: Mapping[str, tree.PastTable]) -> Bound:
-    """Raises QueryInvalid. The tables of `scope` include `past_tables`."""
+    """Resolve a statement's names and infer its types. Raises QueryInvalid.
+
+    The tables of `scope` must include `past_tables`.
+    """
     if binder.dialect.uses_v1_rules:
         return Bound(node, ANY, {})
     statements = _StatementBinder(binder, past_tables)
@@ -53,7 +59,10 @@ def bind(node: Node, binder: Binder, scope: Scope, past_tables: Mapping[str, tre
 
 
 class _StatementBinder:
-    """Its scopes have types, and the planner's have slots. A statement's type is an array of its rows."""
+    """Binds queries and writes. A statement's type is an array of its rows.
+
+    The scopes here track types, whereas the planner's scopes track slots.
+    """
 
     def __init__(self, binder: Binder, past_tables: Mapping[str, tree.PastTable]) -> None:
         self._binder = binder
@@ -86,7 +95,7 @@ class _StatementBinder:
     def _from(
         self, node: tree.Source | tree.Join, scope: Scope, lateral: Scope
     ) -> tuple[tree.Source | tree.Join, list[Variable]]:
-        """The sources and their variables. In `lateral`, the fields of earlier sources need no prefix."""
+        """Bind FROM, and return its variables too. `lateral` is the scope for LATERAL sources."""
         if isinstance(node, tree.Source):
             return self._source(node, lateral if node.is_lateral else scope)
         left, lefts = self._from(node.left, scope, lateral)
@@ -178,7 +187,7 @@ class _StatementBinder:
         return node.group and tuple(group), scope.after_group(own, scope.width + 1, slots)
 
     def _columns(self, columns: _Columns, scope: Scope) -> tuple[_Columns, Type]:
-        """The columns, and the type of a row."""
+        """Bind the SELECT list, and return the row type too."""
         bound = self.expressions.bound
         parts: list[tuple[str | None, Type]]
         match columns:
@@ -207,7 +216,7 @@ class _StatementBinder:
         if node.name is None and text is not None and text != tree.name_of(value):
             node = replace(
                 node, name=tree.Name(text, is_quoted=True, text=text)
-            )  # GROUP BY spells it otherwise.
+            )  # Keep the column's spelling where the GROUP BY key's differs.
         return replace(node, expression=value)
 
     def _combined(self, node: tree.SetOperation, scope: Scope) -> tree.SetOperation:
@@ -256,7 +265,7 @@ class _StatementBinder:
 
     def _change(self, node: tree.Update | tree.Delete, scope: Scope) -> Node:
         for key in filter(clauses.is_constant, [each.expression for each in node.order]):
-            raise self._binder.wrong(clauses.constant_key("ORDER BY"), key)  # It would choose any documents.
+            raise self._binder.wrong(clauses.constant_key("ORDER BY"), key)  # It would pick arbitrary rows.
         inner = scope.nested()
         inner = inner.bound(*self._source(node.source, inner)[1])
         for each in node.nested if isinstance(node, tree.Update) else ():
@@ -307,7 +316,7 @@ class _StatementBinder:
         return found
 
     def _check_members(self, given: Type, documents: Type, node: Node) -> None:
-        """Warn of an undeclared field of a new document that is spelt almost like one that it lacks."""
+        """Warn if an inserted field looks like a misspelling of an omitted declared field."""
         absent = [name for name in documents.fields if name not in given.fields]
         for name in () if documents.is_closed or not absent else given.fields:
             if name not in documents.fields and (near := get_close_matches(name, absent, 1, _ALMOST_SAME)):
@@ -339,7 +348,10 @@ def _of_any_level(type_: Type) -> Type:
 
 
 def _kinds(rows: Type) -> list[tuple[str, bool]]:
-    """What decides how the columns are computed. The scale of a product grows with each level."""
+    """The parts of a row type that must stop changing when a recursive query is bound again.
+
+    The scale is left out, because the scale of a product grows with each level.
+    """
     return [(each.kind, each.is_approximate) for each in (rows, *rows.fields.values())]
 
 
