@@ -20,7 +20,7 @@ from stele.query.values.order import Key, order_key, sort_key
 from stele.query.values.ranges import Range
 
 RANGES_MAX = 1_000
-"""Ranges per access. Beyond that, it reads everything between the first and the last value."""
+"""Maximum ranges per access. Beyond that, one range covers the first to the last value."""
 
 _T = TypeVar("_T")
 
@@ -62,10 +62,10 @@ class Access:
     """For an OR, one access per side. The result is the union of their documents."""
 
     order: tuple[Ordered, ...] = ()
-    """The fields of the required order that have several values."""
+    """The ORDER BY fields that no equality fixes to a single value."""
 
     fixed_fields: int = 0
-    """The number of index fields up to the last one with a single value."""
+    """The number of index fields up to the last one that an equality fixes to a single value."""
 
 
 class Score(NamedTuple):
@@ -78,9 +78,10 @@ class Score(NamedTuple):
 
 
 class Order(NamedTuple):
-    """`may_stop`: with documents in this order, a LIMIT can end the scan early.
+    """A sort order that an index may provide.
 
-    `known`: for an implied order, the term that leaves out documents without a value.
+    `may_stop`: in this order, a LIMIT can end the scan early. `known`: for the order that MIN or MAX implies,
+    the IS NOT NULL term.
     """
 
     fields: tuple[Ordered, ...] = ()
@@ -154,7 +155,7 @@ def _fields_wanted(terms: Sequence[Term], order: Order | None, access: Access) -
 
 
 def _access(index: Index | None, terms: Sequence[Term], order: Order | None) -> tuple[Access, Score]:
-    """The access by an index, or by the documents' keys."""
+    """Plan and score a read through `index`, or by document key if it is None."""
     fields = [KEY] if index is None else [path_of(field) for field in index.fields]
     found = [_equality(terms, field) for field in fields]
     equal = [term for term in takewhile(lambda term: term is not None, found) if term is not None]
@@ -197,7 +198,7 @@ def _equality(terms: Sequence[Term], path: tuple[str, ...]) -> Term | None:
 def _provided(
     fields: Sequence[tuple[str, ...]], order: Sequence[Ordered], equal: Sequence[Term]
 ) -> tuple[Ordered, ...] | None:
-    """The fields of the order with their places in an index; None if it cannot provide the order.
+    """The ORDER BY fields with their index positions; None if the index has another order.
 
     Fields with a single value are ignored. Documents with equal fields are sorted by key.
     """
@@ -245,10 +246,9 @@ def _ranges(equal: Sequence[Term], spans: Sequence[Term]) -> Ranges:
 
 
 def _known(find: Callable[[Row, IndexField], _T] | None, row: Row, held: IndexField) -> _T | None:
-    """The values of a term.
+    """Evaluate a term's values or spans; None if that fails or needs an unread document.
 
-    None if it cannot be evaluated before the documents are read, or fails. It is then evaluated on each
-    document that the other terms find.
+    The condition is then evaluated on each document that the other terms find.
     """
     if find is None:
         return None

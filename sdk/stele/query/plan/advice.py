@@ -15,7 +15,7 @@ DOCUMENTS_MIN = 1_000
 
 
 class Advice(msgspec.Struct, frozen=True):
-    """An advice. Running `statement` carries it out."""
+    """A recommendation to create or drop an index, with the `statement` that does so."""
 
     table: str
     kind: Literal["missing", "unused", "redundant"]
@@ -24,7 +24,7 @@ class Advice(msgspec.Struct, frozen=True):
 
 
 def advise(observed: Sequence[Observed], indexes: Mapping[str, Sequence[Index]], since: str) -> list[Advice]:
-    """`observed` are all statements since a time, `indexes` are those of each table.
+    """Recommend changes to each table's `indexes` from the statements `observed`.
 
     Missing indexes come first, sorted by the documents that they would have saved.
     """

@@ -32,16 +32,16 @@ _ELEMENT = Name("an element", is_quoted=True, scoped=True, text="an element")
 
 
 class AliasCheck:
-    """`plan` compiles a query that is not part of the statement's plan."""
+    """Warns of column aliases that are used as fields. `plan` compiles its probe queries."""
 
     def __init__(self, binder: Binder, plan: Callable[[Select, Scope], Values]) -> None:
         self._binder = binder
         self._plan = plan
 
     def checked(self, node: Select, others: object, rows: Rows, scope: Scope) -> Rows:
-        """The rows of a query after WHERE. Checks its conditions and LET, and the expressions `others`.
+        """Wrap `rows` to warn of aliases used as fields in ON, LET, WHERE or `others`.
 
-        Further documents are read only if the first row does not show the field.
+        Further documents are read only if the first row lacks the field.
         """
         dialect, holders = self._binder.dialect, with_fields(scope.levels[0])
         # In strict mode a missing field is an error already.
@@ -67,7 +67,7 @@ class AliasCheck:
         return checked_rows if names else rows
 
     def _check(self, name: Name, holders: Sequence[Variable], scope: Scope, row: Row) -> None:
-        """Warn if the holders have documents, and none has the field."""
+        """Warn if the sources of `holders` have documents, but none with the field `name`."""
         is_in, has_documents = has_field(name, in_any_case=True), False
         for holder in holders:
             try:
@@ -95,7 +95,7 @@ def _conditions(source: Source | Join | None) -> Iterator[Node | None]:
 
 
 def _aliases_in(expressions: object, node: Select, scope: Scope) -> list[Name]:
-    """The names of fields that are also aliases, unless their column reads that field."""
+    """The names in `expressions` that match a column alias, except as in `a + 1 AS a`."""
     columns = node.columns if isinstance(node.columns, tuple) else ()
     aliases = [
         column.name.text
@@ -123,7 +123,7 @@ def _fields(expression: Node, scope: Scope) -> Iterator[Name]:
 
 
 def _all_elements(holder: Variable, scope: Scope) -> Select:
-    """A query of all that a variable can range over: its source, after those that it depends on."""
+    """Build a query for all values of `holder`, joining the sources that it depends on."""
     needed: list[Source] = []
     named: list[Name] = []
     for variable in sorted((each for level in scope.levels for each in level), key=lambda each: -each.slot):

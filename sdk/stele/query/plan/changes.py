@@ -59,15 +59,16 @@ _Returned = Callable[[Row, Value, Change], Change]
 
 
 Updated = Callable[[Change, Change], Value]
-"""Given the stored and the proposed document of a conflict, the new one; null to leave it."""
+"""Resolves a conflict: maps the stored and the proposed document to the new one, or null to skip."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Merge(Insert):
-    """An INSERT whose dialect `resolve`s the rows of `value` to changes.
+    """An INSERT in which the dialect's `resolve` turns the rows of `value` into changes.
 
-    RETURNING sees a new document as `target`. `updated` sees the stored one as `target`, and the proposed one
-    as `excluded`. Both have a variable for the key. `related` are the tables that its constraints need.
+    RETURNING sees a new document as `target`. On a conflict, `updated` sees the stored document as `target`,
+    and the proposed one as `excluded`. Both also bind the key. `related` are the tables that constraints
+    read.
     """
 
     target: Source
@@ -105,7 +106,7 @@ class ChangeCompiler:
         self._targets = tuple(targets)
 
     def compile(self, node: Insert | Update | Delete, scope: Scope) -> Changes:
-        """Raises QueryInvalid."""
+        """Compile a write to a function that yields its changes. Raises QueryInvalid."""
         if isinstance(node, Insert):
             return self._merge(node, scope) if isinstance(node, Merge) else self._insert(node, scope)
         changes = self._update(node, scope) if isinstance(node, Update) else self._delete(node, scope)
@@ -132,7 +133,7 @@ class ChangeCompiler:
     def _returned(
         self, node: Insert | Update | Delete, inner: Scope, slot: int, key: Name | None = None
     ) -> _Returned:
-        """`slot` is that of the document, whose key has the name `key`."""
+        """Compile RETURNING for the document in `slot`. `key` is the variable of BY."""
         returning = node.returning
         if returning is None:
             return lambda row, before, change: change
@@ -286,7 +287,7 @@ class ChangeCompiler:
         return changes
 
     def _matching(self, node: Update | Delete, scope: Scope) -> tuple[str, Rows, Scope, Editor]:
-        """The table, its matching documents, and the scope and editor for them.
+        """Plan which documents a write changes. Return the table, rows, scope and editor.
 
         The rows have the document's key appended.
         """
@@ -348,7 +349,7 @@ class ChangeCompiler:
         return table, matching, inner, editor
 
     def _with_any(self, rows: Iterable[Row], key: Evaluate, node: Node) -> Iterator[Row]:
-        """The rows. Fails if there are several and all lack the sort key, whose name may be misspelt."""
+        """Yield `rows`. Fail if there are several and all lack the sort key, which suggests a typo."""
         count, has_key = 0, False
         for each in rows:
             count, has_key = count + 1, has_key or key(each) is not MISSING

@@ -41,7 +41,7 @@ _MIRRORED = MIRRORED | {"<>": "<>"}
 
 
 class _Inexact(Exception):
-    """Only the documents can decide the condition."""
+    """The condition has no exact index ranges, so documents must be read."""
 
 
 class Column(NamedTuple):
@@ -95,7 +95,7 @@ class IndexMatch:
         self.summed = None if index.sum is None else self._indexed(index.sum)
 
     def column(self, node: Node) -> Column | None:
-        """The declared field that an expression means in every document."""
+        """The declared field that `node` refers to; None unless it does so in every document."""
         named = self._terms.field(node, self._scope)
         found = None if named is None else _declared(self._declaration, named.steps)
         if named is None or found is None:
@@ -103,7 +103,7 @@ class IndexMatch:
         return found if named.is_exact or found.is_required or found == self.summed else None
 
     def group_places(self, keys: Sequence[Node]) -> tuple[int, ...] | None:
-        """The places of the keys of GROUP BY in the index; None if only the documents have their values."""
+        """The index positions of the GROUP BY keys; None if the index cannot supply their values."""
         try:
             places = tuple(map(self._place, keys))
         except _Inexact:
@@ -123,7 +123,7 @@ class IndexMatch:
         return self._columns[place].field
 
     def ranges(self, conditions: Iterable[Node], grouped: Sequence[int] = ()) -> ExactRanges | None:
-        """The ranges of the documents that meet all conditions; None if no parameters give exact ones.
+        """Compile conditions to exact index ranges; None if that is impossible for all parameters.
 
         Each field before a `grouped` one must be grouped too, or have an equality.
         """
@@ -241,7 +241,7 @@ class IndexMatch:
             return _Keys() if excess else _Keys(frozenset([encode([held])]))
         orders_texts = type(held) is str and operator != "<>" and takes_texts
         if orders_texts and ("0" <= held < ":" or is_number_text(held)):
-            raise _Inexact  # Texts of times compare by instant, and those of numbers cause a warning.
+            raise _Inexact  # Time strings compare by instant, and numeric strings cause a warning.
         is_included = "=" in operator and not excess
         below = index_keys.between([], high=held, with_high=is_included or excess < 0)
         above = index_keys.between([], low=held, with_low=is_included or excess > 0)
@@ -281,7 +281,10 @@ def _composite(tests: Sequence[_Test], keys: dict[_Test, _Keys]) -> list[Range]:
 
 
 def _held(field: Field, value: Value, *, takes_texts: bool) -> tuple[Value, int]:
-    """The nearest value that a key can hold, and the sign of its excess. Raises _Inexact for another type."""
+    """Convert `value` to the nearest index key value. Also return the sign of `nearest - value`.
+
+    Raises _Inexact if the value does not fit the field's type.
+    """
     match field.type:
         case "DECIMAL" if is_number(number := as_number(value) if takes_texts else value):
             return Decimal(digits_of(number)), 0
@@ -299,7 +302,10 @@ def _held(field: Field, value: Value, *, takes_texts: bool) -> tuple[Value, int]
 
 
 def _matching(field: Field, pattern: Value) -> _Keys:
-    """The texts that are LIKE 'prefix%'. Statements that write refuse some backslashes."""
+    """The key range for `LIKE 'prefix%'`.
+
+    Raises _Inexact for other patterns, and for backslashes, some of which a write must refuse.
+    """
     if field.type != "STRING" or type(pattern) is not str or "\\" in pattern:
         raise _Inexact
     prefix, _ = like.prefix(pattern)

@@ -17,8 +17,8 @@ class Reading:
     """How a plan reads a table.
 
     `conditions` are those that an index can serve, as in `year>?`. `wanted` are the fields of a missing
-    index. `totals` is the index whose summaries answer, unless the parameters need the access. `summed` is
-    the field in SUM and AVG. `grouped` are the fields by which the summaries are grouped.
+    index. `totals` is the provable index whose counts and sums answer the query; for some parameters, a run
+    falls back to `access`. `summed` is the field in SUM and AVG. `grouped` are the GROUP BY fields.
     """
 
     table: str

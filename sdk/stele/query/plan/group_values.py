@@ -32,7 +32,7 @@ def encoded_values(group: bytes) -> list[bytes]:
 
 
 def values_of(fields: Sequence[Field], encoded: Sequence[bytes]) -> list[Value]:
-    """The values as a query reads them from a document. Null and missing are both None."""
+    """Decode index key values to query values. Null and missing both become None."""
     pairs = zip(fields, encoded, strict=True)
     return [None if each == _ABSENT else _DECODERS[field.type](field, each) for field, each in pairs]
 

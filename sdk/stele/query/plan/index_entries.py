@@ -19,7 +19,7 @@ _DECLARED: dict[str, Declared] = {"DECIMAL": "number", "DATE": "time", "TIMESTAM
 
 
 def declared_in(layout: Layout) -> list[Declared]:
-    """What an index holds by value in each field."""
+    """For each index field, the kind of declared type by which it is ordered."""
     found = map(layout.declared.get, range(len(layout.paths)))
     return ["" if each is None else _DECLARED.get(each.type, "inside") for each in found]
 
@@ -27,12 +27,12 @@ def declared_in(layout: Layout) -> list[Declared]:
 def entries_in(
     wanted: Sequence[Range], declared: Sequence[Declared], size_bytes_max: int
 ) -> list[encoding.Range]:
-    """The entries that ranges cover, in order, and each once. `size_bytes_max` bounds an entry's values."""
+    """Encode value ranges as sorted, disjoint key ranges. `size_bytes_max` bounds an entry's values."""
     return _disjoint([_entries(each, declared, size_bytes_max) for each in wanted])
 
 
 def in_tree(wanted: Sequence[encoding.Range]) -> list[encoding.Range]:
-    """The same entries of a provable index, as disjoint ranges with bounds no longer than its keys."""
+    """Make ranges disjoint, and cut their bounds to the key size of a provable index."""
 
     def bound(key: bytes) -> bytes:
         return key if len(key) <= TREE_KEY_SIZE_BYTES_MAX else encoding.end_of(key[:TREE_KEY_SIZE_BYTES_MAX])
@@ -53,7 +53,7 @@ def _disjoint(wanted: Sequence[encoding.Range]) -> list[encoding.Range]:
 
 
 def _entries(wanted: Range, declared: Sequence[Declared], size_bytes_max: int) -> encoding.Range:
-    """The entries that a range covers. No entry has values as long as those cut off here."""
+    """Encode one value range. Bounds are cut to `size_bytes_max`, which no entry exceeds."""
     start = encoding.encode([*map(_held, wanted.equal, declared)])
     next_field = declared[len(wanted.equal)] if len(wanted.equal) < len(declared) else ""
     low, high = (_entry(start, each, next_field) for each in wanted.span)
@@ -63,14 +63,14 @@ def _entries(wanted: Range, declared: Sequence[Declared], size_bytes_max: int) -
 
 
 def _held(value: Value, declared: Declared) -> Value:
-    """A value as a key has it."""
+    """Convert a query value to the type that the index key encoder takes."""
     if is_number(value) or isinstance(value, Decimal):
         return Decimal(digits_of(value)) if declared == "number" else float(value)
     return encoding.Instant(value.instant_ns) if type(value) is Timestamp else value
 
 
 def _entry(start: bytes, bound: Bound, declared: Declared) -> bytes:
-    """The first index entry after a bound of the field that follows `start`."""
+    """Encode a span's bound as an index key, after the encoded prefix `start`."""
     if not bound:
         return start
     kind, *value = bound

@@ -1,4 +1,4 @@
-"""Read the documents of an access, in the order of their values even where that of the index differs."""
+"""Read documents through an index, correcting its order where ORDER BY differs."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ class Indexes(Protocol):
 
 
 class IndexedTable(Table):
-    """A table of a node."""
+    """A table whose indexes a node can read."""
 
     indexes: Indexes
     in_any_order: Callable[[str, Sequence[Range]], Documents] | None = None
@@ -60,7 +60,10 @@ class IndexedTable(Table):
 def documents_of(
     table: Table, access: Access, row: Row, watched: Container[str], *, in_any_order: bool = False
 ) -> Documents:
-    """The documents that an access finds. Warns if it skips a text of digits in `watched` for a number."""
+    """Read the documents of an access path.
+
+    Warns if a search for a number skips numeric strings in one of the `watched` fields.
+    """
     if access.arms:
         return distinct(chain.from_iterable(documents_of(table, arm, row, watched) for arm in access.arms))
     if access.index is None:
@@ -97,13 +100,16 @@ def distinct(documents: Documents) -> Documents:
 
 
 def _unread(access: Access, row: Row, fields: Sequence[IndexField], wanted: Sequence[Range]) -> list[Range]:
-    """The ranges in which a concurrent write of a new kind of value could change the result."""
+    """Extra ranges for a transaction's read set.
+
+    A concurrent write of a new kind of value to these ranges could change the result.
+    """
     widest = ranges_of(access, row, [IndexField(each.declared, lambda _: ANYTHING) for each in fields])
     read = {(order_key([*equal]), span) for equal, span in wanted}
     found = [each for each in widest if (order_key([*each.equal]), each.span) not in read]
     for number, each in enumerate(access.order):
         if each.path != KEY and not _is_by_value(each, fields):
-            # LIMIT ends the read set at the last document, and such a value may sort before that one.
+            # LIMIT ends the read set at the last document read, and a new value may sort before it.
             is_first = number == 0 and not is_quoted(each.steps)
             found += _part(widest, each.place, [NUMBER_TEXTS, _COLLECTIONS]) if is_first else widest
     return found
@@ -116,7 +122,7 @@ def _is_by_value(field: Ordered, fields: Sequence[IndexField]) -> bool:
 def _warn(
     row: Row, field: str, place: int, wanted: Sequence[Range], read: Callable[[Sequence[Range]], Documents]
 ) -> None:
-    """Warn as a scan would, if the field's first text of digits is a number. Looks once a run."""
+    """Warn, as a scan would, if the field holds numeric strings. Probes one entry per run."""
     equal = next((each.equal[:place] for each in wanted if len(each.equal) >= place), None)
     if equal is None or (_warn, field) in row[0].built:
         return
@@ -128,7 +134,7 @@ def _warn(
 
 
 class _InOrder:
-    """Merges the documents that the index has in order with those that it has in other places."""
+    """Yields an index's documents in ORDER BY order, merging in those that it misplaces."""
 
     def __init__(
         self, access: Access, fields: Sequence[IndexField], read: Callable[[Sequence[Range]], Documents]
@@ -168,7 +174,7 @@ class _InOrder:
         return merge(*streams, key=self._key, reverse=self._access.descending)
 
     def _contents(self, field: Ordered, wanted: Sequence[Range]) -> Contents:
-        """What matters for the order of a field."""
+        """The kinds of values in a field that can make the index order differ from ORDER BY."""
         if field.path == KEY or _is_by_value(field, self._fields):
             return _PLAIN
         held = self._fields[field.place]
@@ -178,7 +184,7 @@ class _InOrder:
             return Contents(has_other_case=held.contents(True).has_other_case)
         found = held.contents(False)
         if found is ANYTHING and field is self._first and not is_quoted(field.steps):
-            # One look at the index spares numbers and words the wait for the survey.
+            # Probe the index first: plain numbers and words need not wait for a survey of the table.
             unusual = self._read(_part(wanted, field.place, [NUMBER_TEXTS, _COLLECTIONS]))
             if next(iter(unusual), None) is None:
                 return _PLAIN
@@ -186,7 +192,7 @@ class _InOrder:
         return found if is_quoted(field.steps) else structs.replace(found, has_other_case=False)
 
     def _strays(self, wanted: Sequence[Range], contents: Contents) -> Iterator[_Pair]:
-        """The documents whose place in the index says nothing of their place in the order."""
+        """Yield the documents whose index position is unrelated to their sort position."""
         steps, place = self._first.steps, self._first.place
         if contents.has_other_case:
             folded = tuple([(name, False) for name, _ in steps])
@@ -200,7 +206,7 @@ class _InOrder:
             yield from self._read(_part(wanted, place, [_COLLECTIONS]))
 
     def _by_instant(self, documents: Iterator[_Pair], disorder_ns: int) -> Iterator[_Pair]:
-        """Sort times, keeping each only until none that follows can come before it."""
+        """Sort documents by time, given that they are at most `disorder_ns` out of order."""
         sign = -1 if self._access.descending else 1
         waiting: list[tuple[int, str, Value]] = []
         for each in documents:

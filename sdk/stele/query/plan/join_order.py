@@ -32,7 +32,7 @@ SOURCES_MAX = 8
 class Chain(NamedTuple):
     """The sources of `a JOIN b ON … JOIN c ON …`.
 
-    Each condition has the number of sources it can name.
+    Each condition is paired with the number of leading sources that it can refer to.
     """
 
     sources: tuple[Source, ...]
@@ -48,7 +48,7 @@ class Chain(NamedTuple):
 
     @property
     def leader(self) -> int | None:
-        """The source to read first: the rows of a recursive query, which have no index."""
+        """The position of a recursive query's rows, if any. They have no index, so are read first."""
         for is_leader in (reads_working_table, is_recursion):
             for place, each in enumerate(self.sources):
                 if is_leader(each) and is_independent(each, self.sources[:place]):
@@ -73,7 +73,7 @@ class Chain(NamedTuple):
         return own[: len(variables(self.sources[place], 0))]
 
     def conditions_within(self, inner: Scope, before: Scope) -> list[Condition]:
-        """The conditions of ON. Each can only name the sources up to its own."""
+        """The ON conditions, each with a scope of only the sources written before it."""
         first, *outer = inner.levels
         found = []
         for node, count in self.conditions:
@@ -84,7 +84,7 @@ class Chain(NamedTuple):
 
 
 class Rank(NamedTuple):
-    """How well a source follows others. `is_joined`: an equality with one of them spares a cross product."""
+    """A source's score as the next in a join. `is_joined`: an equality avoids a cross product."""
 
     is_unique: bool
     is_joined: bool
@@ -96,7 +96,7 @@ def is_recursion(node: Source) -> bool:
 
 
 def reads_working_table(node: Source | Join) -> bool:
-    """Whether it depends on the previous level of a recursive query around it."""
+    """Whether `node` reads the working table of an enclosing recursive query."""
     rest: list[object] = [node]
     used, defined = set(), set()
     for part in rest:
@@ -110,7 +110,7 @@ def reads_working_table(node: Source | Join) -> bool:
 
 
 def is_independent(node: Source, earlier: Sequence[Source]) -> bool:
-    """Whether a source cannot name the earlier ones."""
+    """Whether a source is certain not to refer to the `earlier` sources."""
     if node.is_closed:
         return True
     before = [variable.name for each in earlier for variable in variables(each, 0)]
@@ -120,7 +120,7 @@ def is_independent(node: Source, earlier: Sequence[Source]) -> bool:
 
 
 def chain_of(node: Source | Join) -> Chain | None:
-    """The chain, or None if its sources cannot be reordered."""
+    """Flatten inner joins to a Chain; None if their sources cannot be reordered."""
     if isinstance(node, Source):
         return Chain((node,))
     left = chain_of(node.left) if node.kind == "inner" and isinstance(node.right, Source) else None

@@ -1,4 +1,4 @@
-"""Plan `changes()`: the part of the journal that conditions leave, and the direction in which to walk it."""
+"""Plan `changes()`: which range of the journal to scan, and in which direction."""
 
 from __future__ import annotations
 
@@ -40,13 +40,13 @@ class Walk(msgspec.Struct, frozen=True):
 
 
 class JournalTable(Table):
-    """The rows of `changes()`. `walked` may leave out the columns that are not among the paths."""
+    """The table behind `changes()`. `walked(walk, paths)` may omit columns outside `paths`."""
 
     walked: Callable[[Walk, Paths], Documents]
 
 
 def is_descending(order: Order | None) -> bool | None:
-    """The direction of the walk that provides an order; None if neither does."""
+    """Whether `order` needs a backward journal scan; None if neither direction provides it."""
     if order is None or order.known or len({each.descending for each in order.fields}) != 1:
         return None
     paths = [tuple(map(fold, each.path)) for each in order.fields]

@@ -18,7 +18,7 @@ Column = tuple[str, ...]
 PRINCIPAL, CLAIMED_USER, CONTEXT_USER = ("principal",), ("claimed_user",), ("context", "user")
 
 Authors = frozenset[tuple[Column, str]]
-"""Columns with names. A change must have one of these names in its column."""
+"""(column, user name) pairs, of which a change must match at least one."""
 
 _AUTHORS = (PRINCIPAL, CLAIMED_USER, CONTEXT_USER)
 _TEXTS = (*_AUTHORS, ("table_name",), ("key",), ("operation",))
@@ -39,7 +39,10 @@ class _Comparison(NamedTuple):
 def authors_of(
     terms: Terms, conditions: Sequence[Condition], *, is_strict: bool
 ) -> Callable[[Row], Authors | None]:
-    """The wanted authors; None if a condition could warn or fail for another author's change."""
+    """Compile a function that returns the authors to whom conditions restrict `changes()`.
+
+    It returns None if there is no such restriction, or if a skipped change could cause a warning or an error.
+    """
     found = [_comparisons(terms, node, scope) for node, scope in conditions]
     wanted = next((each for each in found if all(one.column in _AUTHORS for one in each)), [])
     others = [one for each in found if each is not wanted or is_strict for one in each]

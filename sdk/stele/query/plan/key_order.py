@@ -14,7 +14,7 @@ from stele.query.syntax.tree import Aggregate, Window
 from stele.query.values.model import Value, is_known
 
 Place = Callable[[Row], tuple[int | str, ...]]
-"""The keys of a row's documents, in the order of FROM. Call it for the rows in the order of their arrival."""
+"""Returns a row's sort key for scan order: its document keys, as in FROM. Call it in arrival order."""
 
 Compute = Callable[[list[Value], Row], Value]
 
@@ -24,7 +24,7 @@ def depends_on_order(calls: Iterable[Aggregate | Window]) -> bool:
 
 
 def place_of(scope: Scope) -> Place | None:
-    """For the scope after a FROM that binds its keys. None if it has no table."""
+    """Build the sort key that restores scan order; None if FROM binds no document keys."""
     own = scope.levels[0]
     slots = [each.key_slot for each in own if each.key_slot is not None]
 
@@ -32,7 +32,7 @@ def place_of(scope: Scope) -> Place | None:
         return tuple([key if type(key := row[slot]) is str else "" for slot in slots])
 
     def after_first(row: Row) -> tuple[int | str, ...]:
-        """A first source that is not a table has an order of its own, in which its rows arrive."""
+        """The sort key if the first source is not a table: its arrival order, then document keys."""
         before, number = row[0].built.get(after_first, (None, 0))
         number += row[own[0].slot] is not before
         row[0].built[after_first] = row[own[0].slot], number
@@ -46,7 +46,10 @@ def in_key_order(rows: Rows, place: Place) -> Rows:
 
 
 def aggregated_in_key_order(compute: Compute, argument: Evaluate, place: Place) -> tuple[Compute, Evaluate]:
-    """An aggregate and its argument. Sorting its values takes less memory than sorting whole rows."""
+    """Wrap an aggregate and its argument so that values are aggregated in scan order.
+
+    Sorting the values takes less memory than sorting whole rows.
+    """
 
     def computed(placed: list[Value], row: Row) -> Value:
         return compute([value for _, value in sorted(placed, key=itemgetter(0))], row)

@@ -6,7 +6,7 @@ import msgspec
 
 
 class Observed(msgspec.Struct, frozen=True):
-    """Statements that read a table in the same way, and the documents that they read.
+    """Counts of the statements with one access pattern, and of the documents they read.
 
     `index` is None for keys and full scans. `conditions` are those that an index can serve, without values:
     `make=? AND year>?`. `missing` are the fields of the index that would have helped.

@@ -31,7 +31,10 @@ _EPOCH_NS = Timestamp(1970).instant_ns
 
 
 class Moment(msgspec.Struct, frozen=True):
-    """A block, or a time in microseconds since the epoch: the ledger's, or the commit time of its source."""
+    """A point in history: a block number, or microseconds since the epoch.
+
+    The time is the ledger's, or with `is_source` the commit time in the source database.
+    """
 
     seq: int | None = None
     time_us: int | None = None
@@ -78,7 +81,7 @@ Past = Snapshot | History | JournalRange
 def with_committed(
     indexes: Mapping[str, Sequence[Index]], past_tables: Mapping[str, PastTable], scope: Scope
 ) -> Mapping[str, Sequence[Index]]:
-    """The indexes of each table, also for its documents as revisions or as of a moment."""
+    """Extend `indexes` to the `_ql_committed_` and AS OF views of each table."""
     found = dict(indexes)
     for name, each in past_tables.items():
         table = scope.table(each.table)
@@ -90,7 +93,7 @@ def with_committed(
 def past_of(
     node: PastTable, compiler: Compiler, scope: Scope, dropped: Iterable[str] = ()
 ) -> Callable[[Row], Past]:
-    """Returns the source to read, given a run's parameters. Raises QueryInvalid.
+    """Compile a past table to a function that evaluates its moments. Raises QueryInvalid.
 
     In AS OF, a name means the table that had it at that moment; in history(), the last one that had it. Both
     may be `dropped`.
@@ -121,7 +124,7 @@ def _table(node: Node, compiler: Compiler, scope: Scope) -> str:
 
 
 def _bound(node: Node, compiler: Compiler) -> Callable[[Row], Moment | None]:
-    """A moment, or None for null."""
+    """Compile a bound of `changes()`, where null means unbounded."""
     evaluate, moment = compiler.compile(node, Scope(())), _moment(node, compiler)
     return lambda row: None if plain(evaluate(row)) is None else moment(row)
 

@@ -1,4 +1,4 @@
-"""The keys of documents from values of their primary key: in conditions, and in INSERT."""
+"""Derive document keys from primary key values, in conditions and in INSERT."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from stele.rules.keys import derived_key, document_key, key_fields
 from stele.rules.values import Unfit, stored_value
 
 KEYS_MAX = 100_000
-"""Combinations of values that one access reads by key."""
+"""Maximum combinations of primary key values that one access looks up."""
 
 _HELD = {
     "DECIMAL": IndexField("number", lambda _: Contents()),
@@ -31,7 +31,10 @@ _PLAIN = IndexField("", lambda _: Contents())
 
 
 def inserted_key(declaration: Declaration | None, table: str, document: Value, row: Row) -> str | None:
-    """As `document_key`, for a value of a statement. Raises ConstraintViolated for a wrong type."""
+    """Derive a new document's key from its primary key; None if the table has none.
+
+    Raises ConstraintViolated for a wrong type.
+    """
     if declaration is None or not declaration.primary_key:
         return None
     given = {name: each for name, each in plain(document).items() if name in declaration.primary_key}
@@ -44,7 +47,7 @@ def inserted_key(declaration: Declaration | None, table: str, document: Value, r
 
 
 def with_key_term(terms: Sequence[Term], declaration: Declaration | None) -> list[Term]:
-    """The terms, and one on the key if they have an equality for each field of the primary key."""
+    """Add a term on the document key if each primary key field has an equality."""
     parts: list[tuple[Field, Term]] = []
     for field in key_fields(declaration):
         path = [folded(field.name)]
@@ -67,7 +70,10 @@ def with_key_term(terms: Sequence[Term], declaration: Declaration | None) -> lis
 
 
 def _stored_values(field: Field, term: Term, row: Row) -> list[str | int]:
-    """Raises EvaluationFailed for a value of another type: a scan then decides, and warns."""
+    """The stored forms of the values that `term` allows in a primary key field.
+
+    Raises EvaluationFailed for a value of another type: the query then falls back to a scan, which warns.
+    """
     matches = term.values and term.values(row, _HELD.get(field.type, _PLAIN))
     if not matches or matches.spans:
         raise EvaluationFailed("a value has several forms")
@@ -78,7 +84,7 @@ def _stored_values(field: Field, term: Term, row: Row) -> list[str | int]:
 
 
 def _as_text(field: Field, value: Value) -> Value:
-    """A time as a field of its type takes it. Other values are unchanged."""
+    """Format a time in UTC for a DATE or TIMESTAMP field. Other values are unchanged."""
     if type(value) is not Timestamp:
         return value
     text = value.in_utc

@@ -27,7 +27,7 @@ _ANY_TEXTS = Contents(TimeTexts(), has_digit_texts=True, has_number_texts=True)
 
 @dataclass(frozen=True, slots=True)
 class IndexRead:
-    """Disjoint ranges of an index in the order of reading, possibly none. The first `limit` rows suffice."""
+    """A request for disjoint index ranges, possibly none, in order. The first `limit` rows suffice."""
 
     index: str
     ranges: list[Range]
@@ -43,7 +43,7 @@ class FirstRows(NamedTuple):
 
 
 class ProvableTable(Table):
-    """It relies on the declaration alone, and not on what a node has seen in the fields."""
+    """A table read through proofs. It trusts the declaration, not a node's field statistics."""
 
     def __init__(
         self,
@@ -62,7 +62,7 @@ class ProvableTable(Table):
     def accessed(
         self, access: Access, row: Row, first: FirstRows | None, watched: Container[str]
     ) -> Documents:
-        """As `documents_of`."""
+        """Read the documents of an access path through the provable indexes."""
         arms = access.arms or (access,)
         index = arms[0].index
         if any(each.index != index for each in arms):
@@ -101,7 +101,10 @@ def _sorted(access: Access, documents: Documents) -> Documents:
 
 
 def _as_indexed(place: Sequence[Any], texts: Sequence[int]) -> Sequence[Any]:
-    """The part of a place in the order that the index agrees with: a text of digits may be a time."""
+    """The prefix of a sort key by which the index is sure to be ordered.
+
+    It ends before the first string with a leading digit, which may be a time.
+    """
     for number in texts:
         if (TEXT, "0") <= place[number] < (TEXT, ":"):
             return place[:number]

@@ -91,7 +91,7 @@ class QueryPlanner:
         reads_former_indexes: bool = False,
         compiler_type: type[Compiler] = Compiler,
     ) -> None:
-        """Unless it `reads_former_indexes`, those of tables as of a moment are left to another planner."""
+        """Without `reads_former_indexes`, a second planner handles the indexes of AS OF tables."""
         former = {name for name, each in past_tables.items() if each.moments and indexes.get(name)}
         present = {name: each for name, each in indexes.items() if name not in former}
         self._indexes = indexes
@@ -148,7 +148,7 @@ class QueryPlanner:
         return self._set_operation(node, scope)
 
     def _with_former_indexes(self, node: Select | SetOperation, scope: Scope) -> Query:
-        """Plan with and without indexes of the past: only a run knows whether they can show its moments."""
+        """Plan with and without the indexes of AS OF tables: only a run knows if they are usable."""
         former, self._former = self._former, set()  # Both plans include the subqueries.
         try:
             with self.steps.left_out():
@@ -199,7 +199,7 @@ class QueryPlanner:
         sorts_first = is_single and not (is_grouped or windows) and self._sorts_first(node, order)
         filters_first = is_single and not sorts_first and node.where is not None
         if node.source is not None:
-            # Before LET, its names would mean fields.
+            # Skip conditions on LET variables: before LET, their names would resolve to fields.
             terms = tuple([each for each in terms_of(node.where) if not uses_let(each, node.let)])
             terms += (
                 implied_by(terms) if isinstance(node.source, Join) and not self.dialect.uses_v1_rules else ()
@@ -272,20 +272,20 @@ class QueryPlanner:
         return Query(_between(values, bounds), bool(sorts))
 
     def _sorts_first(self, node: Select, order: Sequence[Sort]) -> bool:
-        """Whether the columns are needed only of the rows that ORDER BY and LIMIT leave."""
+        """Whether computing the columns can wait until after ORDER BY and LIMIT."""
         if not order or node.limit is None or node.distinct or node.having is not None:
             return False
         checks_rows = self.dialect.refuses_wrong_types or self.binder.mistakes.suspects
         return not checks_rows and only_copies(node.columns)
 
     def _place(self, source: Source | Join, scope: Scope) -> Place | None:
-        """The place of a row in a scan; None if the rows have that order anyway."""
+        """The sort key that restores scan order; None if the rows already have that order."""
         table = table_of(source, scope)
         is_scanned = table is not None and all(each != table for each, _ in self.sources.used_indexes)
         return None if is_scanned else place_of(scope)
 
     def _row_key(self, node: Select | SetOperation) -> Key:
-        """What equal rows have in common, for DISTINCT and set operators."""
+        """The key function by which DISTINCT and set operators compare rows."""
         if isinstance(node, Select) and (names := node.distinct_on):
             return lambda row: order_key([row[each] for each in names])
         is_typed = self.binder.declarations and self.dialect.stores_as_texts
@@ -323,7 +323,7 @@ class QueryPlanner:
         return bound, scope
 
     def _bounds(self, node: Select | SetOperation, scope: Scope) -> _Bounds | None:
-        """The numbers of values skipped by OFFSET, and at which LIMIT ends."""
+        """Compile OFFSET and LIMIT to a function that returns the start and stop of a slice."""
         if node.limit is None and node.offset is None:
             return None
         limit = None if node.limit is None else self.compiler.compile(node.limit, scope)
@@ -350,10 +350,10 @@ class QueryPlanner:
     # GROUP BY and aggregates.
 
     def _first_known(self, rows: Rows, node: Select, scope: Scope, inner: Scope, extreme: Sort) -> Rows:
-        """The row with the answer of MIN or MAX, from rows in this order.
+        """Reduce sorted `rows` to the first with a non-null value, which answers MIN or MAX.
 
-        Statements that write also read the other end, which shows whether the values have several types.
-        Where types are checked, numbers that are stored as texts are all read.
+        Statements that write also read the other end, to detect mixed types. Where types are checked and the
+        index holds numeric strings, all rows are read.
         """
         value = self.compiler.compile(extreme.expression, inner)
         ends, is_checked = [rows], self.dialect.refuses_wrong_types
@@ -383,7 +383,7 @@ class QueryPlanner:
     def _grouped(
         self, node: Select, rows: Rows, scope: Scope, calls: tuple[Aggregate, ...], place: Place | None
     ) -> tuple[Rows, Scope]:
-        """Rows with the group's keys, its aggregates, and the group itself if it is named."""
+        """Plan GROUP BY. Each row has a group's keys, its aggregates, and any GROUP AS value."""
         keys = [key.expression for key in node.group or ()]
         base, names = _width_before(scope), clauses.key_names(node.group or ())
         variables = [Variable(name, slot, has_fields=False) for slot, name in enumerate(names, base)]
@@ -417,7 +417,7 @@ class QueryPlanner:
         return lambda row: grouping.rows(row, rows(row)), replace(after, aggregates=slots)
 
     def _argument(self, aggregate: Aggregate, node: Node, scope: Scope) -> Evaluate:
-        """Only the result of a sum is rounded."""
+        """Compile an aggregate's argument. For SUM and AVG, only the total is rounded."""
         is_term = aggregate.function in ("SUM", "AVG") and overloads.is_arithmetic(node)
         return self.compiler.unwrapped(
             self.compiler.compile(node, scope, Role.TERM if is_term else Role.COLUMN)
@@ -509,7 +509,7 @@ class QueryPlanner:
         return Query(values, is_ordered=False)
 
     def _streamed(self, node: Node, scope: Scope) -> Values:
-        """The rows of a query or collection, which a query computes on demand."""
+        """Compile a query or collection to an iterable. A query's rows are computed lazily."""
         if isinstance(node, SetOperation) or (
             isinstance(node, Select) and not isinstance(node.columns, Pivot)
         ):
@@ -542,12 +542,12 @@ class QueryPlanner:
 
 
 def _once_each(aggregates: Sequence[Aggregate], scope: Scope) -> dict[Aggregate, Aggregate]:
-    """Aggregates by their normal forms, in the order of their slots."""
+    """Deduplicate aggregates by their normal forms, in the order of their slots."""
     return {normal(each, scope, is_exact=True): each for each in aggregates}
 
 
 def _counted(rows: Rows, table: str, width: int) -> Rows:
-    """A row of this width with the number of documents if the table knows it, otherwise `rows`."""
+    """Answer COUNT(*) from the table's size if that is exact; otherwise use `rows`."""
 
     def counted(row: Row) -> Iterable[Row]:
         found = row[0].tables[table]
@@ -604,7 +604,7 @@ def _ordered(
 
 
 def _or_zero(offset: Evaluate) -> Evaluate:
-    """In permissive mode, a computed OFFSET that is not a number of rows skips none."""
+    """Wrap a computed OFFSET so that an invalid value counts as 0, for permissive mode."""
     return lambda row: found if type(found := offset(row)) is int and found > 0 else 0
 
 

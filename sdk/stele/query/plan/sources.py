@@ -67,7 +67,7 @@ UNNAMED = Name("", is_quoted=True)
 
 
 class Needs(NamedTuple):
-    """All that a query with one source takes from the rows that meet its conditions.
+    """The parts of a single-table query that can be pushed down to a provable index.
 
     These are `aggregates` over all rows or each `group`, or the first rows up to a `limit`.
     """
@@ -78,12 +78,12 @@ class Needs(NamedTuple):
 
 
 class Wishes(NamedTuple):
-    """What the query needs of the rows.
+    """The conditions, order and hints that a query pushes down to a source.
 
-    These are conditions that they must finally meet, and their order. `may_stop`: if rows arrive in this
-    order, only the first ones are needed. `is_kept`: the rows must not depend on other sources. `is_for_all`:
-    they are read again for each row of a full scan. `first` are the only expressions that the query evaluates
-    before it completes the documents of its one source (stele.query.values.projection).
+    `may_stop`: if rows arrive in `order`, only the first ones are needed. `is_kept`: the rows are cached, so
+    must not depend on other sources. `is_for_all`: the source is read again for each row of a full scan.
+    `first` are the only expressions that the query evaluates before it completes the documents of its one
+    source (stele.query.values.projection).
     """
 
     where: tuple[Condition, ...] = ()
@@ -96,7 +96,7 @@ class Wishes(NamedTuple):
 
 
 class Found(NamedTuple):
-    """How a source is read. `slots`: the slots of earlier sources that it depends on.
+    """A planned source or join. It depends on the `slots` of earlier sources.
 
     `is_ordered`: the rows arrive in the required order. `is_all`: no condition filters them.
     """
@@ -126,12 +126,12 @@ class SourcePlanner:
         self._past_tables = past_tables
         self._indexes = indexes
         self._readings: dict[str, int] = {}
-        """By table: 1 if a run reads it only once, so that it need not be cached."""
+        """The planned full scans of each table. A table with only one need not be cached."""
         self.used_fields: Mapping[str, Paths] = {}
-        """By table, what the statement uses of its documents; all for a table that is not here."""
+        """The paths that the statement uses, by table. A table that is not listed is read whole."""
         self.used_tables: set[str] = set()
         self.used_indexes: dict[tuple[str, str], None] = {}
-        """The indexes that a run may read, by their tables' names and their own."""
+        """The (table, index) pairs that a run may read, as an ordered set."""
 
     def ordered_source(
         self,
@@ -145,7 +145,7 @@ class SourcePlanner:
         needs: Needs | None = None,
         first: object = None,
     ) -> tuple[Found, Scope]:
-        """The rows for a row of the enclosing query, and the scope after FROM.
+        """Plan a FROM clause. Return the plan and the scope after FROM.
 
         `where` are conditions that all rows must finally meet. They are used to find rows; the caller must
         still evaluate them. Rows are sorted if an index allows it. `is_fixed`: the first source stays the
@@ -174,7 +174,7 @@ class SourcePlanner:
         found = self._counted(self._found(joined, scope, inner, wishes), joined)
         if not on:
             return found, inner
-        # In statements that write, a condition of ON that fails has no effect on rows that WHERE excludes.
+        # In a write, an error in ON is ignored for rows that WHERE excludes.
         parts = [
             self.compiler.condition(*each)
             for each in (wishes.where if self.dialect.refuses_mixed_types else on)
@@ -183,7 +183,7 @@ class SourcePlanner:
         return found._replace(rows=lambda row: filter(is_met, found.rows(row))), inner
 
     def _from_working_table(self, node: Source | Join, scope: Scope) -> Source | Join:
-        """Rewrite joins, among which are outer ones, to begin with the previous level of a recursion."""
+        """Reorder joins, including outer joins, to read a recursion's working table first."""
         if isinstance(node, Source):
             return node
         chain = chain_of(node)
@@ -321,7 +321,7 @@ class SourcePlanner:
             if each.index is not None:
                 self.used_indexes[table, each.index.name] = None
                 if past is not None and (present := scope.table(past.table)) is not None:
-                    # The advice must not take the index for unused.
+                    # Record the read, so that the index advice does not report the index as unused.
                     self.steps.readings.append(Reading(present, each, each.text, ()))
         lacking = _usable(found, wishes.is_for_all)
         ors = [[_usable(arm, wishes.is_for_all) for arm in arms] for arms in alternatives]
@@ -342,7 +342,7 @@ class SourcePlanner:
             self.steps.read(Reading(table, access, conditions, wanted, summed=summed), own[0].name)
         projection = None
         if (used := self.used_fields.get(table)) is not None:
-            # The order of an index is checked with its documents.
+            # Correcting an index's order needs the fields, so they cannot be converted late.
             is_late = wishes.first is not None and not access.order
             projection = Projection(used, used_by(wishes.first, node, scope) if is_late else used)
         rows = self._documents(
@@ -376,7 +376,7 @@ class SourcePlanner:
         return with_key_term(terms, None if past and past.is_history else self.binder.declarations.get(table))
 
     def _index_matches(self, table: str, terms: Terms, scope: Scope) -> list[IndexMatch]:
-        """The provable indexes of a table. They do not keep the past."""
+        """A matcher for each provable index of a table; none for the past, which they do not keep."""
         declaration = self.binder.declarations.get(table)
         if declaration is None or table in self._past_tables:
             return []
@@ -384,7 +384,7 @@ class SourcePlanner:
         return [IndexMatch(each, declaration, self.compiler, terms, scope) for each in provable]
 
     def _terms(self, node: Source, table: str, own: Sequence[Variable]) -> Terms:
-        """The terms of a source with these variables."""
+        """Build the finder of indexable conditions for the source with the variables `own`."""
         past = self._past_tables.get(table)
         of_revisions = past is not None and (past.is_history or past.is_committed)
         return Terms(
@@ -512,7 +512,10 @@ class SourcePlanner:
         return joins.LookedUp(lookups, kept(whole.rows, sides), table)
 
     def _early(self, conditions: Sequence[Condition], start: int, end: int, low: int) -> list[Evaluate]:
-        """The conditions whose highest slot is in [start, end). They use no slot below `low`."""
+        """Compile the conditions that can filter as soon as the slots [start, end) are bound.
+
+        Their highest slot is in that range, and they use no slot below `low`.
+        """
         found = [self.compiler.tracked(*each) for each in conditions]
         return [
             evaluate
@@ -521,7 +524,7 @@ class SourcePlanner:
         ]
 
     def _sides(self, condition: Condition, low: int, width: int, end: int) -> joins.Bound | None:
-        """The two sides of a join condition. None unless it is an equality between a left and a right row."""
+        """Compile a hash join key; None unless the condition equates a left and a right value."""
         node, scope = condition
         if not isinstance(node, Operation) or node.operator != "=":
             return None
@@ -534,7 +537,7 @@ class SourcePlanner:
     def _bounds_of(
         self, conditions: Sequence[Condition], low: int, width: int, end: int
     ) -> list[joins.Bound]:
-        """The conditions that give a right value bounds by a left one; all for the same right value."""
+        """The inequalities of a range join, such as `r.x < l.y`, all on the same right expression."""
         bounds: list[joins.Bound] = []
         bounded: Node | None = None
         for node, scope in conditions if self.dialect.searches_ranges else ():
@@ -550,9 +553,9 @@ class SourcePlanner:
     def _compared(
         self, left: Node, right: Node, scope: Scope, slots: tuple[int, int, int]
     ) -> tuple[Evaluate, Evaluate] | None:
-        """Both operands, if one is of a left row and the other one of a right row.
+        """Compile both operands; None unless each reads only its own side of a join.
 
-        `slots` are the first of the left row, the first of the right one, and the first behind that.
+        `slots` are the start of the left row, the start of the right row, and the end of the right row.
         """
         low, width, end = slots
         (of_left, uses_left), (of_right, uses_right) = (
@@ -567,7 +570,7 @@ class SourcePlanner:
 def _first_rows(
     matches: Sequence[IndexMatch], access: Access, wishes: Wishes
 ) -> Callable[[Row], FirstRows | None]:
-    """The rows that a LIMIT takes, if they are known before any is read."""
+    """Push LIMIT down to a provable index, if its ranges match the conditions exactly."""
     limit = wishes.needs.limit
     match = next((each for each in matches if each.index is access.index), None)
     if limit is None or match is None or (wishes.order and not access.is_ordered):
@@ -582,7 +585,7 @@ def _first_rows(
 
 
 def _bounds(node: Node) -> Iterator[tuple[str, Node, Node]]:
-    """Each bound that a condition sets for an operand: the operator, the other operand and this one."""
+    """Yield (operator, bound, operand) for each inequality: `x < 5` gives ("<", 5, x)."""
     match node:
         case Operation(operator="BETWEEN", operands=(value, least, most)):
             yield ">=", least, value
@@ -617,7 +620,7 @@ def _counting(rows: Rows) -> Rows:
 
 
 def _binding(node: Source, elements: Callable[[Row], Iterable[Element]]) -> Rows:
-    """Append the variables that the source names to its rows."""
+    """Extend a row with each element, and with its AT and BY values if the source names them."""
     parts = [0, *[part for part, name in ((1, node.place), (2, node.key)) if name is not None]]
     if len(parts) == 1:
         return lambda row: ((*row, each[0]) for each in elements(row))
@@ -625,7 +628,7 @@ def _binding(node: Source, elements: Callable[[Row], Iterable[Element]]) -> Rows
 
 
 def _with_documents(node: Source, row: Row, pairs: Documents) -> Iterable[Row]:
-    """As `_binding`, for the documents of a table. They have no position."""
+    """Extend `row` with each document, and its key for BY. An AT variable is MISSING."""
     if node.place is not None:
         return _binding(node, lambda row: ((each, MISSING, key) for key, each in pairs))(row)
     if node.key is not None:
@@ -634,10 +637,9 @@ def _with_documents(node: Source, row: Row, pairs: Documents) -> Iterable[Row]:
 
 
 def _only(rows: Rows, conditions: Sequence[Evaluate]) -> Rows:
-    """Drop rows that cannot meet the conditions.
+    """Filter rows early by conditions that the query evaluates again later.
 
-    A row for which a condition fails is kept: the condition is evaluated again at the end, unless another one
-    drops the row.
+    A row whose condition raises an error is kept, so the error is raised only if no other condition drops it.
     """
     if not conditions:
         return rows

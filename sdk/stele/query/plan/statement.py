@@ -69,7 +69,7 @@ class Plan:
     """How the plan reads tables."""
 
     collection_tables: frozenset[str] = frozenset()
-    """The tables whose names the statement has in FROM, or where else a collection can be."""
+    """The tables named in FROM, or elsewhere as a collection."""
 
     key_parameters: Mapping[int, bool] = field(default_factory=dict)
     """The parameters that are compared with the key of a document; True for a list of keys."""
@@ -78,7 +78,7 @@ class Plan:
     """EXPLAIN, which also runs without parameters."""
 
     tree: Node | None = None
-    """The statement as it is written, unless it is explained."""
+    """The syntax tree before binding; None for EXPLAIN."""
 
     from_tables: frozenset[str] = frozenset()
     """The tables in FROM, also of the past, by their names in the plan."""
@@ -96,7 +96,7 @@ class Plan:
         return tuple([past[name](row) if name in past else Snapshot(name) for name in names])
 
     def check_parameters(self, count: int) -> None:
-        """Raises QueryError unless the plan takes this many."""
+        """Raise QueryError unless the statement takes `count` parameters."""
         if count != self.parameters and not (self.is_explained and count == 0):
             raise QueryError(f"the statement has {plural(self.parameters, 'parameter')}, but got {count}")
 
@@ -213,7 +213,7 @@ def past_sources(
 def _past(
     past_tables: Mapping[str, PastTable], reader: Binder, steps: Steps, scope: Scope, dropped: Iterable[str]
 ) -> dict[str, Callable[[Row], Past]]:
-    """A moment chooses what to read, so `reader` has the rules of a query also in a write."""
+    """Compile the past tables. Their moments follow a query's rules (`reader`), even in a write."""
     return {
         name: past_of(each, QueryPlanner(reader, steps, {}, {}).compiler, scope, dropped)
         for name, each in past_tables.items()
@@ -223,7 +223,7 @@ def _past(
 def _declared(
     tree: Node, scope: Scope, past_tables: Mapping[str, PastTable], given: Mapping[str, Declaration | None]
 ) -> dict[str, Declaration]:
-    """The declarations of the tables that a statement reads or changes. The past has its own."""
+    """The declarations of the tables that a statement uses. Past tables have separate entries."""
     if not given:
         return {}
     names = [each.expression for each in sources_in(tree)]

@@ -62,17 +62,17 @@ class FieldPath(NamedTuple):
     may_be_elsewhere: bool = False
     """In documents without the field, the name may mean another variable's field."""
     steps: Steps = ()
-    """From the source's variable to the field. An index finds quoted names in other cases, too."""
+    """The path from the source's variable. An index ignores case even for quoted names."""
 
 
 class Term(NamedTuple):
-    """A condition on one field.
+    """An indexable condition on one field.
 
-    It has either possible `values`, or the `spans` that contain them. Both are computed from `slots` of the
-    row of earlier sources, for the field of an index.
+    An equality has `values`, and a range has `spans`. Both are functions of the index field and of the
+    `slots` of earlier sources.
 
-    In statements that write, a document fails if its value has another type than those of the condition.
-    `others` are such values, besides `values`; `spans` contain them.
+    A write must fail if a document's value cannot be compared with the condition's. `others` gives the ranges
+    of such values for an equality; `spans` already includes them.
     """
 
     path: tuple[str, ...]
@@ -90,9 +90,9 @@ ALTERNATIVES_MAX = 50
 
 
 class Terms:
-    """Finds the terms on one source.
+    """Finds the indexable conditions on one source of FROM.
 
-    Its variables begin at slot `own`; `key` is that of its key.
+    The source's variables begin at slot `own`. `key` is the variable of its document key.
     """
 
     def __init__(
@@ -117,7 +117,10 @@ class Terms:
         return [self._of_tested_type(each, conditions) for each in terms] if terms else terms
 
     def _of_tested_type(self, term: Term, conditions: Sequence[Condition]) -> Term:
-        """With `a IS INT AND a = 5`, documents with a text in `a` do not fail, so they need not be read."""
+        """Narrow a write's term to the type that an IS condition requires.
+
+        With `a IS INT AND a = 5`, documents with a text in `a` do not fail, so they need not be read.
+        """
         for node, scope in conditions if self._finds_others else ():
             if not isinstance(node, IsType) or (value := types.example(node.type)) is None:
                 continue
@@ -150,7 +153,7 @@ class Terms:
         return None
 
     def known(self, field: FieldPath) -> Term:
-        """The documents in which the field is neither null nor missing."""
+        """The term for `field IS NOT NULL`, which also excludes missing fields."""
         return Term(
             field.names,
             f"{self._name(field)} IS NOT NULL",
@@ -224,7 +227,7 @@ class Terms:
                 return found
             if isinstance(value, (list, dict)):
                 return [ranges.KNOWN]
-            # It also fails for two texts that have another order as numbers.
+            # A write also fails on numeric strings that sort differently as numbers.
             may_fail = is_number_text(value) and held.contents(False).has_number_texts
             return [*found, *held.others([value]), *[NUMBER_TEXTS] * may_fail]
 
@@ -266,7 +269,7 @@ class Terms:
                 type(each) is not str if self._finds_others else type(each) in TAKING_TEXTS for each in given
             ):
                 raise EvaluationFailed("keys are text")
-            # IN takes all its texts as times, or as numbers, if one of its values is such.
+            # If one value of IN is a time or a declared decimal, all its strings are coerced to that type.
             for kind, convert in ((Timestamp, as_time), (DeclaredDecimal, as_number)):
                 if kind in map(type, given):
                     given += [convert(each) for each in given if type(each) is str]
@@ -287,7 +290,7 @@ class Terms:
         if pattern is None or escape is None:
             return
         (of_pattern, slots), (of_escape, others) = pattern, escape
-        # Conditions turn numbers into text, or refuse them.
+        # LIKE formats numbers as text, or refuses them, so other types must be read too.
         has_others = self._dialect.formats_as_texts
 
         def spans(row: Row, held: IndexField) -> list[Span]:
@@ -316,7 +319,10 @@ class Terms:
     def operand(
         self, node: Node, scope: Scope, compile_: Callable[[Node, Scope], Evaluate] | None = None
     ) -> tuple[Evaluate, frozenset[int]] | None:
-        """Compile the other operand. None if it depends on documents of this source, or of later ones."""
+        """Compile the value that a field is compared with, and return the slots that it uses.
+
+        None if the value depends on documents of this source, or of later sources.
+        """
         evaluate, uses = self._compiler.tracked(node, scope, compile_)
         if any(self._own <= slot < scope.width for slot in uses.certain):
             return None
@@ -351,7 +357,7 @@ def is_quoted(steps: Steps) -> bool:
 
 
 def _absent(field: FieldPath) -> Callable[[Row, IndexField], Matches]:
-    """The documents in which the field is null or missing."""
+    """The index lookup for `field IS NULL` and `field IS MISSING`."""
 
     def values(row: Row, held: IndexField) -> Matches:
         is_anywhere = is_quoted(field.steps) and held.contents(True).has_other_case
@@ -361,7 +367,7 @@ def _absent(field: FieldPath) -> Callable[[Row, IndexField], Matches]:
 
 
 def _of_type(find: Spans, example: Value) -> Spans:
-    """Only the spans in which values of the example's type can be."""
+    """Restrict the spans of `find` to values with the type of `example`."""
 
     def spans(row: Row, held: IndexField) -> list[Span]:
         return ranges.intersection(find(row, held), held.like_type(example))

@@ -22,7 +22,7 @@ from stele.query.values.model import Value, is_known, plain
 _SUMMING = ("SUM", "AVG")
 
 _Groups = Iterable[tuple[Sequence[Value], int, int]]
-"""The keys, count and sum in units of each group."""
+"""Each group's keys, count, and sum as a scaled integer."""
 
 
 class Totals(NamedTuple):
@@ -37,7 +37,7 @@ class Totals(NamedTuple):
     grouped: tuple[int, ...] = ()
 
     def instead_of(self, rows: Rows, aggregates: Iterable[Aggregate], dialect: Dialect) -> Rows:
-        """The rows of these aggregates from the summaries where a run allows it, otherwise `rows`."""
+        """Answer the aggregates from the index's totals, falling back to `rows` at run time."""
         functions = [each.function for each in aggregates]
 
         def totalled(row: Row) -> Iterable[Row]:
@@ -95,7 +95,7 @@ def totals_of(
     where: Sequence[Node],
     group: Sequence[Node] = (),
 ) -> Totals | None:
-    """The totals of the first index that has them."""
+    """Find the first provable index that can answer the aggregates, if any."""
     for match in matches if aggregates or group else ():
         places = match.group_places(group)
         if places is None or not all(_is_summarized(each, match) for each in aggregates):

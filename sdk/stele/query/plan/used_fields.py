@@ -35,7 +35,7 @@ from stele.query.values.names import fold
 from stele.query.values.projection import Paths
 
 _DEPTH = 2
-"""Enough for the fields of a revision's `data`."""
+"""Paths are cut to this length, which reaches the fields of a revision's `data`."""
 
 _USING = Name, Path, Source, Select, Call, IsType, Column, GroupKey, Binding
 
@@ -113,7 +113,7 @@ def _uses(tree: object, scope: Scope) -> Iterator[_Use]:
 
 
 def _uses_through_variable(query: Select, scope: Scope) -> list[_Use] | None:
-    """The uses of a query `FROM << h.data >> AS d`, whose variable is another name for a path."""
+    """The fields used through an alias for a path, as in `FROM << h.data >> AS d`; else None."""
     match query:
         case Select(
             columns=tuple() | OnlyValue(),
@@ -145,7 +145,7 @@ def _own_sources(node: Source | Join | None) -> Iterator[Source]:
 
 
 def only_copies(columns: object) -> bool:
-    """Whether the columns of a query with one declared source are the same without errors and warnings."""
+    """Whether the columns only copy fields. Over one declared source, they cannot fail or warn."""
     if isinstance(columns, Star):
         return True
     if isinstance(columns, OnlyValue):
