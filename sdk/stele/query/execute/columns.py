@@ -117,7 +117,7 @@ def _columns(compiler: Compiler, columns: tuple[Column, ...], scope: Scope) -> E
 
 
 def _without_prefix(node: Node, scope: Scope) -> Node:
-    """`z` for `x.z`, if `x` is the only variable whose field `z` can be."""
+    """Simplify `x.z` to `z` if `x` is the query's only variable with fields."""
     match node:
         case Path(root, (Field(name), *steps)) if scope.variable(name) is None:
             if with_fields(scope.levels[0]) == (scope.variable(root),):
@@ -133,7 +133,7 @@ def _spread(value: Value, number: int) -> dict[str, Value]:
 
 
 def _repeated(parts: Iterable[dict[str, Value]]) -> Value:
-    """A struct that may have repeated fields."""
+    """Merge objects into an Ion struct, keeping repeated field names."""
     fields = [field for part in parts for field in part.items()]
     merged = dict(fields)
     return merged if len(merged) == len(fields) else Exact(merged, Fields(fields))

@@ -104,9 +104,9 @@ class Uses(NamedTuple):
 
 
 def of_parts(parts: Sequence[Holds], *, is_any: bool = False) -> Holds:
-    """Whether a row meets all parts of a condition, or any of them.
+    """Combine predicates with AND, or with OR if `is_any`.
 
-    A part that fails has no effect if another one decides the result. So the order of the parts does not
+    An error in one part is ignored if another part decides the result. So the order of the parts does not
     matter, nor whether an index leaves out rows.
     """
 
@@ -126,7 +126,7 @@ def of_parts(parts: Sequence[Holds], *, is_any: bool = False) -> Holds:
 
 
 class Compiler:
-    """Emits the closures for the meanings that the binder finds. `subquery` plans a nested query."""
+    """Compiles bound expressions to functions of a row. `subquery` plans a nested query."""
 
     def __init__(self, binder: Binder, subquery: Callable[[Select | SetOperation, Scope], Evaluate]) -> None:
         self.binder = binder
@@ -165,7 +165,7 @@ class Compiler:
         }
 
     def compile(self, node: Node, scope: Scope, role: Role = Role.VALUE) -> Evaluate:
-        """Raises QueryInvalid."""
+        """Compile an expression to a function of a row. Raises QueryInvalid."""
         slot = key_slot(node, scope)
         if slot is not None:
             return self._slot(slot)
@@ -179,10 +179,7 @@ class Compiler:
     def tracked(
         self, node: Node, scope: Scope, compile_: Callable[[Any, Scope], Evaluate] | None = None
     ) -> tuple[Evaluate, Uses]:
-        """As `compile`, and the slots that the expression uses.
-
-        These include the slots of its subqueries.
-        """
+        """Compile an expression, and return the slots that it and its subqueries read."""
         outer, self.uses = self.uses, Uses(set(), set())
         try:
             return (compile_ or self.compile)(node, scope), self.uses
@@ -202,7 +199,7 @@ class Compiler:
         return compute
 
     def placed(self, error: EvaluationFailed, node: Node, scope: Scope, row: Row) -> EvaluationFailed:
-        """The error of evaluating `node`, with its position and the document that it reads."""
+        """Add the position of `node`, and the document and field that it reads, to an error."""
         if error.is_placed:
             return error
         return self.binder.failed(f"{field_read(node, scope, row)}{error}", node)
@@ -213,11 +210,11 @@ class Compiler:
         return itemgetter(slot)
 
     def operand(self, node: Node, scope: Scope) -> Evaluate:
-        """As `compile`, for operands."""
+        """Compile an operand, unwrapping Exact values."""
         return self.unwrapped(self.single(node, scope))
 
     def single(self, node: Node, scope: Scope) -> Evaluate:
-        """As `compile`, where a name is that of a field rather than of a whole document."""
+        """Compile a single value, in which a name means a field rather than a whole document."""
         checks.check_column(self.binder, node)
         return self.compile(node, scope, Role.OPERAND)
 
@@ -246,7 +243,7 @@ class Compiler:
         return lambda row: [next(iter(each.values()), MISSING) for each in found(row)]
 
     def one_value(self, node: Select | SetOperation, scope: Scope) -> Evaluate:
-        """A query as a single value: NULL without rows, MISSING and a warning with several."""
+        """Compile a scalar subquery: NULL without rows, MISSING and a warning with several."""
         found = self.collection(node, scope)
         if not has_one_column(node):
             return found
@@ -319,7 +316,7 @@ class Compiler:
                 return self.compile(meaning.expression, meaning.scope)
         before, slots = self.uses, [each.slot for each in meaning.holders]
         before.add(Uses({slots[0]}, {*slots}))
-        self.uses = Uses(set(), before.possible)  # The outer meaning is only a possible one.
+        self.uses = Uses(set(), before.possible)  # The outer field's slots are possible uses only.
         outer = None if meaning.outer is None else self._name(node, meaning.outer)
         self.uses = before
         if outer is not None and meaning.name.outer is not None:
@@ -354,7 +351,10 @@ class Compiler:
         return followed(node, root, steps, absent)
 
     def _root(self, node: Path, scope: Scope) -> Evaluate:
-        """In `FROM cars, cars.owners`, the second `cars` is the variable: a table has no fields."""
+        """Compile the root of a path.
+
+        In `FROM cars, cars.owners`, the second `cars` is the variable, because a table has no fields.
+        """
         root = self.compile(node.root, scope, Role.PREFIX)
         if not scope.in_from or not isinstance(node.root, Name) or not isinstance(node.steps[0], Field):
             return root
@@ -414,7 +414,7 @@ class Compiler:
         return with_both
 
     def _term(self, node: Node, scope: Scope) -> Evaluate:
-        """An operand of arithmetic. Only the result of the whole expression is rounded."""
+        """Compile an arithmetic operand without rounding: only the final result is rounded."""
         if overloads.is_arithmetic(node):
             return self.compile(node, scope, Role.TERM)
         return self.operand(node, scope)
@@ -438,7 +438,7 @@ class Compiler:
     def _between(
         self, node: Operation, scope: Scope, value: Evaluate, low: Evaluate, high: Evaluate
     ) -> Evaluate:
-        """BETWEEN. As with AND, a bound that fails has no effect if the other one is not met."""
+        """Compile BETWEEN. As with AND, an error in one bound is ignored if the other is not met."""
         operand, least, most = node.operands
         compare = [
             (
@@ -468,14 +468,14 @@ class Compiler:
         return compute
 
     def _logic_of(self, node: Node, scope: Scope) -> tuple[str, Sequence[Node]] | None:
-        """The operator and the operands of AND and OR."""
+        """Split an AND or OR chain into its operator and operands; None for other nodes."""
         if not isinstance(node, Operation) or node.operator not in ("AND", "OR"):
             return None
-        # GROUP BY may have an expression that is the beginning of the chain.
+        # A GROUP BY key may be a prefix of the chain, so a grouped chain is not flattened.
         return node.operator, node.operands if scope.grouped is not None else chain(node)
 
     def _logic(self, operator: str, nodes: Sequence[Node], scope: Scope) -> Evaluate:
-        """AND and OR. An operand that fails has no effect if another one decides the result."""
+        """Compile AND or OR. An operand's error is ignored if another operand decides the result."""
         operands = [(self._truth(each, scope), each) for each in nodes]
         decided, combine = (False, operators.both) if operator == "AND" else (True, operators.either)
         combine = self.dialect.checked(combine, f"{operator} does not take values of these types")
@@ -491,7 +491,8 @@ class Compiler:
                     value = combine(value, found)
                 except EvaluationFailed as error:
                     failed = failed or self.placed(error, node, scope, row)
-                # In `SET a = a - 100 AND b = 1`, the comma is missing, although FALSE would decide.
+                # Do not short-circuit a write: that could hide the missing comma in
+                # `SET a = a - 100 AND b = 1`.
                 if checks_all:
                     self._check_truth(found, node, scope, row)
                 elif value is decided:
@@ -503,7 +504,7 @@ class Compiler:
         return compute
 
     def _truth(self, node: Node, scope: Scope) -> Evaluate:
-        """An operand of AND and OR."""
+        """Check and compile an operand of AND or OR."""
         checks.check_condition(self.binder, node, scope)
         return self.operand(node, scope)
 
@@ -513,7 +514,7 @@ class Compiler:
             raise self.placed(error, node, scope, row)
 
     def condition(self, node: Node, scope: Scope) -> Holds:
-        """Whether a row meets a condition. It does not if the value is NULL or MISSING."""
+        """Compile a condition to a predicate on rows. NULL and MISSING count as false."""
         logic = None if key_slot(node, scope) is not None else self._logic_of(node, scope)
         if logic is None:
             return self._part(node, scope)
@@ -600,7 +601,7 @@ class Compiler:
                 and not any(isinstance(plain(each), list) for each in elements)
             ):
                 return equals(value, elements)  # An array is compared with the list itself.
-            if whole and (not is_table or type(elements) is Bag):  # A field has an array.
+            if whole and (not is_table or type(elements) is Bag):  # A field of that name gives an array.
                 check_single(value, elements, whole)
             run: Run = row[0]
             built: Any = run.built.get(is_among)
@@ -657,7 +658,7 @@ class Compiler:
         return _applied(overload, [compile_(each, scope) for each in node.arguments])
 
     def aggregated(self, function: str, argument: Evaluate, node: Node, scope: Scope) -> Evaluate:
-        """The argument `node` of an aggregate."""
+        """Wrap an aggregate's argument to fail on wrong types, if the dialect checks them."""
         if not self.dialect.refuses_wrong_types or function == "STRING_AGG":
             return argument
         check = typed(
@@ -674,7 +675,7 @@ class Compiler:
         return self.located(compute, node, scope)
 
     def aggregating(self, node: Aggregate, scope: Scope) -> Callable[[list[Value], Row], Value]:
-        """The aggregate of a group's known values."""
+        """Compile an aggregate to a function of a group's non-null values."""
         if (routine := node.routine) is not None:
             return lambda values, row: routine.compute(values)
         compute = overloads.aggregating(self.binder, node.function, node, distinct=node.distinct)
@@ -723,7 +724,7 @@ def _once(evaluate: Evaluate, node: Node) -> Evaluate:
 
 
 def _is_constant(node: object) -> bool:
-    """A routine may be volatile."""
+    """Whether an expression is the same for all rows. Routines are not: they may be volatile."""
     return all(
         isinstance(part, Call) and part.routine is None and _is_constant(part.arguments)
         for part in outermost(node, (Name, Select, SetOperation, Aggregate, Window, WorkingTable, Call))
@@ -736,7 +737,7 @@ def _members(items: list[Value]) -> Value:
 
 
 def _with_fixed_pattern(overload: overloads.Overload, given: Sequence[Evaluate]) -> Evaluate:
-    """LIKE with one pattern for all rows. It is checked with the first text, and the others reuse it."""
+    """Compile LIKE with a constant pattern, which is validated and compiled once per run."""
     operand, convert = given[0], overload.conversions[0]
     pattern = [*map(converted, given[1:], overload.conversions[1:])]
 

@@ -45,7 +45,7 @@ _Place = Step
 
 class Editor:
     def __init__(self, compiler: Compiler, node: Update | Delete, slot: int, scope: Scope) -> None:
-        """`slot` is the first one after the document and its key."""
+        """`slot` is the first slot after those of the document and its key."""
         self._compiler = compiler
         self.binder = compiler.binder
         self.dialect = compiler.dialect
@@ -60,7 +60,7 @@ class Editor:
             slot += 2 if each.key is None else 3
 
     def compile(self, node: Update, scope: Scope, slot: int) -> Callable[[str, Sequence[Row]], Value]:
-        """All edits of the document in `slot`, given its key and its matching rows."""
+        """Compile the edits of the document in `slot` to a function of its key and matching rows."""
         self._check_assigned(node, scope)
         edits: list[tuple[_Edit, bool]] = []
         """The edits, each with a flag for removals."""
@@ -100,7 +100,7 @@ class Editor:
         return not any(isinstance(_identity(step), Node) for _, step in self._places(edit.target, scope))
 
     def _check_assigned(self, node: Update, scope: Scope) -> None:
-        """Refuse to set a field twice, or with a part of it, because one of the values would be lost."""
+        """Refuse to set a field twice, or both `a` and `a.b`, because one value would be lost."""
         wholes: set[tuple[object, ...]] = set()
         begun: set[tuple[object, ...]] = set()
         for each in node.edits:
@@ -194,8 +194,8 @@ class Editor:
         return assign
 
     def _missing_part(self, node: Node, scope: Scope, row: Row) -> Node:
-        """The first field that makes a value missing, or else all of the expression."""
-        if isinstance(node, Case):  # A missing condition is not true, which makes no value missing.
+        """For an error, the first MISSING field that `node` reads, or else `node` itself."""
+        if isinstance(node, Case):  # A MISSING condition counts as false, so only results matter.
             results = (*[then for _, then in node.branches], node.otherwise)
         else:
             results = (node,)
@@ -325,7 +325,10 @@ class Editor:
     def _found(
         self, document: Value, places: list[tuple[_Place, Node]], row: Row
     ) -> tuple[list[str | int], Value]:
-        """The names and indexes on a path, and the value at its end; nothing for documents without `$ion`."""
+        """Resolve a path to its names and indexes and its value, to keep `$ion` up to date.
+
+        Returns an empty path for documents without `$ion`.
+        """
         path: list[str | int] = []
         if self.dialect.has_exact_values or not isinstance(document, dict) or ION not in document:
             return path, MISSING
@@ -363,7 +366,7 @@ class Editor:
 
 
 def _identity(step: Node) -> object:
-    """What tells a step of a path from others."""
+    """A key for comparing path steps: the field name or constant index, else the node."""
     match step:
         case Field(name=name):
             return name.text if name.is_quoted else fold(name.text)

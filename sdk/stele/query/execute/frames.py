@@ -19,13 +19,13 @@ from stele.query.values.model import is_number, shown
 from stele.query.values.order import ABSENT, NUMBER
 
 Span = tuple[int, int]
-"""The first row, and the first one after it."""
+"""A half-open range of row positions."""
 
 Frames = Callable[["Partition"], Sequence[Span]]
 """The frame of each row of a partition."""
 
 _Bound = Callable[["Partition", int], Span]
-"""The rows at a bound of the frame of the row with this number."""
+"""Given a row's position, returns the span of rows at one bound of its frame."""
 
 
 class Partition(NamedTuple):
@@ -51,7 +51,7 @@ def partition(rows: Sequence[Row], keys: Sequence[Sequence[Any]]) -> Partition:
 
 
 def compile_frames(node: Window, scope: Scope, compiler: Compiler) -> Frames:
-    """Raises QueryInvalid."""
+    """Compile a window's frame clause. Raises QueryInvalid."""
     # Without a frame: all peers, and all rows before them.
     frame = node.frame or Frame("RANGE", FrameBound(None), FrameBound(Literal_(0)))
     start, end = (_bound(each, frame.unit, node, scope, compiler) for each in (frame.start, frame.end))
@@ -102,7 +102,10 @@ def _by_group(distance: Callable[[Partition], int], whole: Partition, place: int
 
 
 def _by_value(distance: Callable[[Partition], Any], order: Sort, whole: Partition, place: int) -> Span:
-    """The rows whose number differs by the distance. Other values only have their peers."""
+    """A RANGE bound: the rows whose sort key is `distance` from that of the row at `place`.
+
+    If that row's key is not a number, the bound is its peer group.
+    """
     (key,) = whole.keys[place]
     if key[0] != NUMBER:
         return whole.groups[whole.group_of[place]]
@@ -112,7 +115,7 @@ def _by_value(distance: Callable[[Partition], Any], order: Sort, whole: Partitio
         return 1, exact.copy_negate() if order.descending else exact
 
     def rank(keys: Sequence[Any]) -> tuple[Any, ...]:
-        """The place of a row before, among or behind the numbers."""
+        """A key for bisection, which puts other types before or after the numbers."""
         kind, *value = keys[0]
         if kind == NUMBER:
             return place_of(value[0])

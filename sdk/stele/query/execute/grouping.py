@@ -1,7 +1,7 @@
 """GROUP BY and aggregates.
 
-A group collects its values, and from time to time hands them to accumulators. An accumulator keeps a few
-values that have the same aggregate as all of them, so results, warnings and errors do not depend on it.
+Each group buffers its values, and periodically flushes them to accumulators. An accumulator reduces them to a
+few values with the same aggregate, so flushing does not change results, warnings or errors.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from stele.query.values.number_texts import witnesses_of_order
 from stele.query.values.order import TEXT, order_key
 
 COLLECTED_ROWS = 262_144
-"""The rows whose values all groups together may collect."""
+"""The number of rows that all groups together buffer between flushes."""
 
 COLLECTED_ROWS_OF_GROUP_MIN = 4
 COLLECTED_ROWS_OF_GROUP_MAX = 512
@@ -34,14 +34,17 @@ Compute = Callable[[list[Value], Row], Value]
 
 class Accumulator(Protocol):
     def add(self, values: list[Value]) -> None:
-        """Take further known values, at least one. The caller reuses the list."""
+        """Add one or more non-null values. The caller reuses the list."""
         ...
 
     def result(self, row: Row) -> Value: ...
 
 
 class Aggregation(NamedTuple):
-    """`argument` is None for COUNT(*). Without an `accumulator`, a group keeps all its values."""
+    """A compiled aggregate.
+
+    `argument` is None for COUNT(*). Without an `accumulator`, a group keeps all its values.
+    """
 
     compute: Compute
     argument: Evaluate | None
@@ -130,7 +133,7 @@ class Grouping:
 
 
 def _identity(value: Value) -> object:
-    """As `order_key`, but a text is its own key. So is a symbol of Ion, which equals the text."""
+    """The hash key of a group: the text of a string or Ion symbol, else `order_key`."""
     key = order_key(value)
     return key[1] if key[0] == TEXT else key
 
@@ -142,7 +145,10 @@ def _identities(values: Sequence[Value]) -> object:
 def accumulator_of(
     binder: Binder, node: Aggregate, scope: Scope, compute: Compute
 ) -> Callable[[], Accumulator] | None:
-    """None for an aggregate that needs all its values, and in statements that write or are over Ion."""
+    """The factory of an aggregate's incremental accumulator.
+
+    None if the aggregate needs all its values, and in statements that write or are over Ion.
+    """
     function = node.function
     if binder.dialect.has_exact_values or binder.dialect.refuses_mixed_types or function == "STRING_AGG":
         return None
@@ -195,7 +201,7 @@ class _Sum:
 
 
 class _Folded:
-    """`fold` gives a shorter list that can take the place of the first values."""
+    """An accumulator that uses `fold` to reduce its values to a shorter, equivalent list."""
 
     __slots__ = ("_compute", "_fold", "_values")
 

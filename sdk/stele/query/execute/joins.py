@@ -22,9 +22,10 @@ _Kinds = tuple[int, ...] | None
 
 
 class _Hashed(NamedTuple):
-    """Rows by the values of their sides, and by the types of these; those for which one fails have None.
+    """The hash table of a join: the right rows by join key, and by the key's types.
 
-    `take_texts`: a value is a time or a declared decimal, which can equal a text.
+    `by_kind[None]` has the rows whose key raised an error. `take_texts`: some key is a time or a declared
+    decimal, which can equal a string.
     """
 
     rows: dict[object, list[Row]]
@@ -42,9 +43,10 @@ class Bound(NamedTuple):
 
 
 class _Sorted(NamedTuple):
-    """Rows by the value of their side. `failed`: those for which it fails.
+    """The right rows of a range join, sorted by join key.
 
-    `types` are those of the values. `has_times`: `sort_key` and `order_key` differ for one of them.
+    `failed` has the rows whose key raised an error. `types` are the types of the keys. `has_times`:
+    `sort_key` and `order_key` differ for some key.
     """
 
     keys: list[tuple[Any, ...]]
@@ -70,12 +72,11 @@ class Computed:
 
 
 class Kept:
-    """Reads the right side once per run, because it does not depend on the left row.
+    """Caches the right side of a join, which does not depend on the left row.
 
-    With `sides`, it is a hash join on all of these. Otherwise it searches in a sorted copy for values within
-    `bounds`, which have the same right side.
-
-    `finds_other_types`: it also finds rows whose values have other types, for which the condition fails.
+    With the equalities `sides`, this is a hash join. With the inequalities `bounds`, which share one right
+    expression, it searches a sorted copy. `finds_other_types`: it also returns rows whose keys have other
+    types, so that the condition raises its error.
     """
 
     def __init__(
@@ -130,13 +131,13 @@ class Kept:
             others = chain(rows[: bisect_left(keys, (kind,))], rows[bisect_left(keys, (kind + 1,)) :])
         found = self._between(copy, values, order_key)
         if kind == TEXT and (copy.has_times or any(sort_key(each) != order_key(each) for each in values)):
-            # The dialect has one of the two orders, and the condition is evaluated again.
+            # Search in both string and time order. The dialect's condition then filters the rows.
             by_instant = self._between(self._sorted(left, sort_key), values, sort_key)
             found = [*{id(each): each for each in (*by_instant, *found)}.values()]
         return chain(found, copy.failed, others)
 
     def _between(self, copy: _Sorted, values: Sequence[Value], key: Key) -> list[Row]:
-        """The rows within the bounds, which have these values of one type."""
+        """Binary-search `copy` for the rows within the bounds, whose `values` have one type."""
         kind = key(values[0])[0]
         start, end = bisect_left(copy.keys, (kind,)), bisect_left(copy.keys, (kind + 1,))
         for bound, each in zip(self._bounds, values, strict=True):
@@ -167,7 +168,11 @@ class Kept:
         return found
 
     def _hashed(self, left: Row, *, converts: bool = False) -> _Hashed:
-        """`converts`: by what texts stand for. The condition is evaluated again on the rows found."""
+        """Build the hash table, once per run.
+
+        `converts`: strings are hashed as the times or numbers that they spell. The join checks each match
+        again.
+        """
         run, place = left[0], (id(self), converts)
         found: _Hashed | None = run.built.get(place)
         if found is not None:
@@ -239,7 +244,7 @@ def joined(
     def rows(row: Row) -> Iterator[Row]:
         matched: set[int] = set()
         beginning = (*row, *left_nulls)
-        # Such a right side depends on an outer query alone. Its rows must keep their identities.
+        # Here the right side depends only on an outer query. Read it once: matches are tracked by id().
         fixed = [*matches.all(beginning)] if keeps_right and isinstance(matches, Computed) else None
         for left in lefts(row):
             is_matched = False

@@ -43,9 +43,10 @@ def finder(name: Name) -> Callable[[dict[str, Value]], Value]:
 
 
 def has_field(name: Name, *, in_any_case: bool = False) -> Callable[[Value], bool]:
-    """Tells whether a value has a field, for names that could mean it, too.
+    """Build a test for whether a document has the field `name`, to detect ambiguity.
 
-    A query looks only for the name as written and in lower case, because this runs for each document.
+    Unless `in_any_case`, it tries only the name as written and in lower case, because it runs for each
+    document.
     """
     if in_any_case:
         find = finder(name)
@@ -55,11 +56,11 @@ def has_field(name: Name, *, in_any_case: bool = False) -> Callable[[Value], boo
 
 
 def table_value(binder: Binder, node: Name, meaning: WholeTable) -> Evaluate:
-    """A table as a value, which only a collection can be."""
+    """Compile a table name used as a value. It fails unless a collection is allowed there."""
     table, is_collection = meaning
 
     def compute(row: Row) -> Value:
-        # A value given by a test may also be a number.
+        # Tests may pass any value as a table, such as a number.
         if not is_collection and isinstance(row[0].tables[table], Table):
             message = f"{quoted(table)} is a table, not a value: name a field, or write a subquery"
             raise binder.failed(no_variable(node) if node.scoped else message, node)
@@ -98,7 +99,7 @@ class Ranged(NamedTuple):
 def inner_or_outer(
     binder: Binder, field: BareField, outer: Evaluate, sources: Mapping[tuple[int | None, int], Ranged]
 ) -> Evaluate:
-    """Read a name that an outer query declares. It means the subquery's field if any document has that.
+    """Read a name as the subquery's field if any of its documents has it, else as the outer field.
 
     The choice is the same for all documents of the subquery, and does not depend on its conditions.
     `sources` are by the origins and slots of their variables.
@@ -133,7 +134,7 @@ def inner_or_outer(
 
 
 class FieldName:
-    """Reads a field named without its table. `outer` evaluates its meaning in the enclosing query."""
+    """Reads an unqualified field. `outer` evaluates the name in the enclosing query."""
 
     def __init__(self, binder: Binder, field: BareField, outer: Evaluate | None) -> None:
         self._binder = binder
@@ -165,7 +166,7 @@ class FieldName:
             value = plain(row[holder.slot])
             if value is UNBOUND:
                 if provider is not None:
-                    return found  # To find candidates. The condition is evaluated again with all documents.
+                    return found  # Enough for a lookup. The condition is checked again on the full row.
                 raise Unbound
             if provider is not None:
                 if self._is_there(value):
@@ -205,12 +206,12 @@ class FieldName:
 
 
 def _other_meaning(meaning: Variable | WholeTable) -> tuple[Evaluate, str]:
-    """The value of a name in documents without the field, and how to write that."""
+    """The fallback for a name that is not a field, and its description for errors."""
     if isinstance(meaning, Variable):
         return itemgetter(meaning.slot), f"the document, x in FROM {quoted(meaning.name)} AS x"
     table, is_collection = meaning
 
-    # A value given by a test may also be a number.
+    # Tests may pass any value as a table, such as a number.
     def of_table(row: Row) -> Value:
         is_meant = is_collection or not isinstance(row[0].tables[table], Table)
         return row[0].table(table) if is_meant else MISSING
@@ -219,7 +220,7 @@ def _other_meaning(meaning: Variable | WholeTable) -> tuple[Evaluate, str]:
 
 
 def resolved_field(variable: Variable, name: Name) -> Evaluate:
-    """Read a field of a variable, without the checks that a name needs if its meaning is open."""
+    """Compile a read of `variable.name`, without checks for ambiguity."""
     slot, may_be_unmatched, find = variable.slot, variable.may_be_unmatched, finder(name)
     text = name.text
 
@@ -237,10 +238,7 @@ def resolved_field(variable: Variable, name: Name) -> Evaluate:
 
 
 def table_prefix(binder: Binder, root: Evaluate, node: Path, variable: Variable) -> Evaluate:
-    """The document of a table whose name begins a path.
-
-    Refuses a name that can also mean a field of the document.
-    """
+    """Wrap the root of `table.field` to fail if the document also has a path `table.field`."""
     table, first = node.root, node.steps[0]
     if not isinstance(table, Name) or not isinstance(first, Field) or variable.is_named(first.name):
         return root
@@ -259,7 +257,7 @@ def table_prefix(binder: Binder, root: Evaluate, node: Path, variable: Variable)
 
 
 def index_step(binder: Binder, node: Index, key: Evaluate) -> Step:
-    # Any other expression is the place in an array, so that its type does not depend on the data.
+    # Other expressions index only arrays, so that the kind of step does not depend on the data.
     names_field = isinstance(node.key, (Literal_, Parameter, Cast))
     if not isinstance(node.key, Literal_):
         key = converted(key, as_whole)
@@ -284,7 +282,7 @@ def index_step(binder: Binder, node: Index, key: Evaluate) -> Step:
 
 
 def followed(node: Path, root: Evaluate, steps: Sequence[Step], absent: Value) -> Evaluate:
-    """The value of a path. It is `absent` if the root is null."""
+    """Combine a compiled root and steps into a path. A null root gives `absent`."""
     first_each = next((n for n, each in enumerate(node.steps) if isinstance(each, Each)), len(steps))
     before, behind = steps[:first_each], list(zip(node.steps, steps, strict=True))[first_each:]
 
@@ -326,7 +324,7 @@ def each_field(value: Value, row: Row) -> Value:
 
 
 def field_read(node: Node, scope: Scope, row: Row) -> str:
-    """The first field that an expression reads, and the key of its document, for errors; empty if unknown."""
+    """An error prefix with the document and first field that `node` reads; empty if unknown."""
     for each in () if scope.grouped is not None else own_references(node):
         root, steps = (each.root, each.steps) if isinstance(each, Path) else (each, ())
         variable = scope.variable(root)

@@ -1,4 +1,4 @@
-"""Call routines. They do not tell MISSING from null."""
+"""Compile calls of resolved functions (Routine), which treat MISSING as null."""
 
 from __future__ import annotations
 

@@ -24,16 +24,16 @@ Step = Callable[[Value, Row], Value]
 """A step of a path, from a value to a part of it."""
 
 Documents = Iterable[tuple[str, Value]]
-"""Keys and contents."""
+"""(key, document) pairs."""
 
 Find = Callable[[str | None, Sequence[Range], bool], Documents]
 """Reads documents within ranges of an index (None: the table's keys), in ascending or descending order."""
 
 Total = Callable[[str, Sequence[index_keys.Range]], tuple[int, int] | None]
-"""The count, and the sum in units, of disjoint ranges of a provable index. None: read the documents."""
+"""Returns the count and scaled-integer sum of disjoint provable index ranges; None if unavailable."""
 
 Subtotals = Callable[[str, Sequence[index_keys.Range], int], Iterable[tuple[bytes, int, int]] | None]
-"""As `Total`, for each value of so many first fields: addends of encoded values, count and sum."""
+"""As `Total`, grouped by the first n fields. Yields (encoded values, count, sum); a group may repeat."""
 
 
 WARNINGS_MAX = 10
@@ -49,7 +49,7 @@ class Unbound(Exception):
 
 
 UNBOUND: Final = object()
-"""The slot of a variable that is not bound yet."""
+"""The placeholder in the slot of a variable that is not bound yet."""
 
 
 class Table:
@@ -79,15 +79,15 @@ class Table:
         self.total = total
         self.subtotals = subtotals
         self.has_key: Callable[[str], bool] = lambda key: any(get(key))
-        """Whether a reference may name a key. In a node, it may also name an erased document."""
+        """Whether a foreign key may refer to a key. In a node, keys of erased documents count too."""
         self.taken_keys: Container[str] = ()
-        """Among the keys that were looked up, those of erased documents that no new document may get."""
+        """The keys looked up so far that belong to erased documents and cannot be reused."""
         self.has_field: Callable[[Name, Callable[[Value], bool]], bool] = self._has_field
         """Whether any document has a field, given its name and the test of one document."""
         self.projected: Callable[[Projection], Table] | None = None
-        """The same table, whose documents may lack the parts that a statement does not use."""
+        """Returns a view of the table whose documents may lack the fields outside a projection."""
         self.lookups_max: float = inf
-        """A join scans the table after so many lookups by key or index, if its size allows more."""
+        """A join switches to a scan after this many lookups, however large the table is."""
         self.is_large = False
         self._reads = 0
         self._kept: list[tuple[str, Value]] | None = None
@@ -110,11 +110,11 @@ class Table:
         return self.documents(keep=False)
 
     def is_worth_looking_up(self, lookups: int) -> bool:
-        """Whether so many lookups cost less than a scan."""
+        """Whether this number of lookups costs no more than a scan."""
         return lookups * LOOKUP_DOCUMENTS <= self.size and lookups <= self.lookups_max
 
     def is_worth_keeping(self) -> bool:
-        """Count a read that may be repeated. A large table is kept in memory only after a few such reads."""
+        """Count a scan, and say whether to cache it. A large table is cached only after a few scans."""
         self._reads += 1
         return not self.is_large or self._reads > _LARGE_READS_UNKEPT
 
@@ -128,10 +128,10 @@ class Table:
 
 
 class RunContext:
-    """The transaction of a run, its time, its warnings, and its number of rows read.
+    """The transaction, time, warnings and row count of one run.
 
-    Includes rows between joins. The time is that of the start, unless given. `user` is the principal whom
-    the node has authenticated.
+    `rows` counts rows read, including intermediate rows of joins. `now` defaults to the start of the run.
+    `user` is the principal whom the node has authenticated.
     """
 
     __slots__ = (
@@ -157,9 +157,9 @@ class RunContext:
         self.whole_tables: set[str] = set()
         """The tables that expressions have used as values."""
         self.as_stored: Callable[[str, str | None, Value], Value] = lambda table, key, document: document
-        """A new document as later reads of its table return it, for RETURNING."""
+        """Converts a new document to the form that later reads return, for RETURNING."""
         self.numbers: Callable[[str, str, int], Sequence[int]] = lambda table, column, count: ()
-        """Takes so many numbers from the counter of a column; fewer if it has no more."""
+        """Allocates `count` numbers from a column's counter; fewer if the counter is exhausted."""
 
     @property
     def now(self) -> Timestamp:
@@ -174,7 +174,7 @@ class RunContext:
 
 
 class Run:
-    """One run.
+    """The state of one execution of a plan. It is the first slot of every row.
 
     `tables` are values of any type by name: a database's tables, or values given by a test.
     """
@@ -189,7 +189,7 @@ class Run:
         """Cache of what is computed once per run, such as the hash table of a join."""
 
         self.orders_number_texts = False
-        """Whether an index has given its order to a field that holds numbers as texts."""
+        """Whether an index has provided the order of a field that holds numeric strings."""
 
     def table(self, name: str) -> Value:
         """The value of a table used in an expression."""
@@ -201,9 +201,9 @@ class Run:
 
 
 def once_a_run(evaluate: Evaluate, width: int) -> Evaluate:
-    """Evaluate an expression only once per run, if possible.
+    """Cache an expression's value for the run, unless it turns out to read the outer row.
 
-    It must not depend on outer rows, which have this width.
+    `width` is the number of slots in the outer row.
     """
 
     def compute(row: Row) -> Value:

@@ -14,7 +14,7 @@ from stele.query.values.timestamps import Timestamp
 
 
 def alike_rows(lefts: list[Value], rights: list[Value]) -> Sequence[list[Value]]:
-    """The rows of both sides. Texts are converted in columns that have times or declared decimals."""
+    """Coerce strings on both sides, in columns that also hold times or declared decimals."""
     converters = {
         name: as_time if type(value) is Timestamp else as_number
         for each in (*lefts, *rights)
@@ -36,7 +36,7 @@ def alike_rows(lefts: list[Value], rights: list[Value]) -> Sequence[list[Value]]
 
 
 def row_key(rows: Type) -> Key:
-    """As `order_key`. As in SQL, a column with a known type is null where a row lacks it."""
+    """The key function for comparing rows. As in SQL, a missing typed column counts as null."""
     absent = {name: None for name, each in rows.fields.items() if each.kind != "ANY"}
     return (lambda row: order_key(absent | row if type(row) is dict else row)) if absent else order_key
 

@@ -39,7 +39,7 @@ class SortKey:
 
 
 def sort(found: list[Keyed], order: Sequence[Sort]) -> None:
-    """The sort is stable, so the last key is sorted first."""
+    """Sort in place by `order`, with one stable pass per key from last to first."""
     for place in reversed(range(len(order))):
         sort = order[place]
         found.sort(key=lambda each: each[0][place], reverse=sort.descending)
@@ -48,7 +48,7 @@ def sort(found: list[Keyed], order: Sequence[Sort]) -> None:
 
 
 def check_order(rows: Sequence[Keyed], keys: Sequence[SortKey], row: Row) -> None:
-    """Report texts that have put sorted rows in another order than their numbers would."""
+    """Report numeric strings that sorted differently from their numbers, like "10" before "9"."""
     for place, type_warning in enumerate(key.type_warning for key in keys):
         if type_warning is None or not any(
             own[place][0] == TEXT and is_numeric(own[place][1]) for own, _ in rows
@@ -64,7 +64,7 @@ def check_order(rows: Sequence[Keyed], keys: Sequence[SortKey], row: Row) -> Non
 
 
 def with_order_check(rows: Rows, keys: Sequence[SortKey], order: Sequence[Sort]) -> Rows:
-    """Rows that an index has sorted. If it holds numbers as texts, all are read and checked as in a sort."""
+    """Wrap index-ordered rows: if the index has numeric strings, sort all rows to check the order."""
 
     def checked(row: Row) -> Iterable[Row]:
         rest = iter(rows(row))
@@ -75,7 +75,7 @@ def with_order_check(rows: Rows, keys: Sequence[SortKey], order: Sequence[Sort])
 
 
 ROWS_MAX = 1 << 60
-"""Larger values of LIMIT and OFFSET mean the same. Python's iterators need a machine word."""
+"""LIMIT and OFFSET are clamped to this, because `islice` needs a machine word."""
 
 
 def ordered(
@@ -85,7 +85,7 @@ def ordered(
     order: Sequence[Sort],
     end: int | None,
 ) -> list[Any]:
-    """The values of the rows, sorted in memory by `keys`, up to `end`. Keeps little more than these."""
+    """Sort rows by `keys`, and return the first `end` values. Memory is proportional to `end`."""
     sorts = [each if isinstance(each, SortKey) else SortKey(each) for each in keys]
     first, later = sorts[0].value, [by.value for by in sorts[1:]]
     is_behind = lt if order[0].descending else gt
@@ -118,7 +118,7 @@ def ordered(
 
 
 def _limits(rows: Sequence[Keyed], keys: Sequence[SortKey]) -> dict[type, Any]:
-    """The first key of the last row, for the types of numbers that compare with it as their keys do.
+    """The cutoff of a top-N sort: the last kept row's first key, for each numeric type.
 
     Empty if a dropped row could cause a warning about the order of a later key.
     """

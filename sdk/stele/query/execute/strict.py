@@ -17,7 +17,7 @@ class Strict:
         self.failed = binder.failed
 
     def field(self, evaluate: Evaluate, slots: Sequence[int], node: Name) -> Evaluate:
-        """Look up a field in the documents in these slots."""
+        """Wrap a field read to fail if the field is missing, unless all `slots` are null or missing."""
 
         def present(row: Row) -> Value:
             found = evaluate(row)
@@ -28,7 +28,7 @@ class Strict:
         return present
 
     def step(self, step: Step, node: Node) -> Step:
-        """Wrap a step of a path. On an unknown value it may return MISSING."""
+        """Wrap a path step to fail if it finds nothing. A field or index of null is still MISSING."""
         if isinstance(node, Each):
             kind, message = (dict, ".* needs an object") if node.of_object else (list, "[*] needs an array")
 

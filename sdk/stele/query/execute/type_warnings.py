@@ -30,7 +30,7 @@ from stele.query.values.number_texts import (
 from stele.query.values.timestamps import Timestamp
 
 TypeWarning = Callable[[Row, str], None]
-"""Reports a message."""
+"""Reports a type problem for a row, as a warning or an error."""
 
 Watch = Callable[[Row, Value, Value], None]
 """Examines the operands of a comparison, of which one has a type in WATCHED."""
@@ -42,7 +42,7 @@ _COMPARISONS = _ORDERINGS | {"=", "<>"}
 
 
 def type_warning_of(binder: Binder, node: Node, operands: Sequence[Node], scope: Scope) -> TypeWarning | None:
-    """How to report the use of these operands in `node`. None if there will be nothing to report."""
+    """Build the reporter of type problems at `node`; None if its operands need no check."""
     if not binder.dialect.converts_texts or any(_is_text(binder, operand, scope) for operand in operands):
         return None
     places: dict[str, str] = {}
@@ -73,7 +73,7 @@ def _is_text(binder: Binder, node: Node, scope: Scope) -> bool:
 def watch_of(
     binder: Binder, operator: str, node: Node, operands: Sequence[Node], scope: Scope
 ) -> Watch | None:
-    """The check of an operator; None unless it is a comparison that needs one."""
+    """Build the run-time type check of a comparison; None if the operator needs none."""
     sides = [*map(type_of, operands)]
     if operator != "IS DISTINCT FROM" and (operator not in _COMPARISONS or is_decided(*sides)):
         return None
@@ -97,7 +97,7 @@ def watch_of(
 
 
 def clearing_suspects(binder: Binder, rows: Rows, scope: Scope) -> Rows:
-    """The rows after WHERE. If one has a field that looks misspelt, the warning is withdrawn."""
+    """Wrap filtered rows to withdraw a misspelling warning once a row has the field."""
     suspects = binder.mistakes.suspects
     own = [
         (variable.slot, each) for variable in scope.levels[0] for each in suspects.get(variable.origin, ())

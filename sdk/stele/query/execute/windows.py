@@ -22,7 +22,7 @@ from stele.query.values.order import order_key
 from stele.query.values.routines import Routine
 
 _FRAMED_VALUES_MAX = 50_000_000
-"""In all distinct frames of a partition, for an aggregate that must read each frame whole."""
+"""Maximum values in all distinct frames of a partition, for an aggregate that is not incremental."""
 
 _Compute = Callable[[Partition], Iterable[Value]]
 """The values of a function for each row of a partition."""
@@ -76,7 +76,7 @@ def windowed(node: Window, rows: Rows, scope: Scope, compiler: Compiler) -> tupl
 def _with_check(
     compute: _Compute, node: Window, argument: Evaluate, scope: Scope, compiler: Compiler
 ) -> _Compute:
-    """MIN and MAX, with a check of the order of all values in the partition."""
+    """Wrap a windowed MIN or MAX to report misordered numeric strings in the partition."""
     key = compiler.sort_key(node.arguments[0], scope)
 
     def checked(whole: Partition) -> Iterable[Value]:
@@ -149,7 +149,7 @@ def _neighbour(sign: int) -> _Compile:
 
 
 def _value_at(place_of: Callable[[int, int, int], int]) -> _Compile:
-    """FIRST_VALUE, LAST_VALUE and NTH_VALUE. `place_of` takes the frame's span and the number of the row."""
+    """Build FIRST_VALUE, LAST_VALUE or NTH_VALUE. `place_of(start, end, n)` picks the frame's row."""
 
     def compile_(node: Window, arguments: Sequence[Evaluate], frames: Frames, compiler: Compiler) -> _Compute:
         value = arguments[0]
@@ -204,7 +204,7 @@ def _aggregate(node: Window, arguments: Sequence[Evaluate], frames: Frames, comp
 
 
 def _routine(node: Window, arguments: Sequence[Evaluate], frames: Frames, compiler: Compiler) -> _Compute:
-    """An aggregate that cannot add to a previous total."""
+    """Compile a Routine as a window aggregate, computed anew for each distinct frame."""
     routine = cast("Routine", node.routine)
 
     def compute(whole: Partition) -> Iterable[Value]:
