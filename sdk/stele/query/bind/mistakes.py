@@ -39,7 +39,7 @@ class Suspect(NamedTuple):
     warning: str
 
 
-class _Expected(NamedTuple):
+class _ParameterCheck(NamedTuple):
     """A parameter to check against a declared type in each run. `is_list`: it may be a list."""
 
     parameter: int
@@ -57,7 +57,7 @@ class Mistakes:
         self._dialect = dialect
         self._type_warnings: dict[str, None] = {}
         self._warnings: dict[str, None] = {}
-        self._expected: list[_Expected] = []
+        self._expected: list[_ParameterCheck] = []
         self.suspects: dict[int | None, list[Suspect]] = {}
         """Possibly misspelt paths, by the `origin` of their root variable."""
 
@@ -106,7 +106,7 @@ class Mistakes:
         is_compared = is_compared and not self._dialect.refuses_mixed_types
         if other.parameter is not None:
             if is_compared or declared.kind in TIMES:
-                self._expected.append(_Expected(other.parameter, declared, node, is_compared, is_list))
+                self._expected.append(_ParameterCheck(other.parameter, declared, node, is_compared, is_list))
         elif fact := _impossible(declared, other):
             if is_ordering(node):
                 raise LiteralInvalid(fact, self._text, node.at)

@@ -153,7 +153,7 @@ def accumulator_of(
     if binder.dialect.has_exact_values or binder.dialect.refuses_mixed_types or function == "STRING_AGG":
         return None
     if node.routine is not None:
-        return None if node.routine.fold is None else partial(_Folded, node.routine.fold, compute)
+        return None if node.routine.fold is None else partial(_FoldAccumulator, node.routine.fold, compute)
     if node.distinct:
         return None if function in EXTREMES else partial(_Distinct, compute)
     if function == "COUNT":
@@ -164,9 +164,11 @@ def accumulator_of(
         return partial(_Sum, of_values, is_mean=function == "AVG")
     if function in EXTREMES and node.argument and order_warning_of(binder, node, node.argument, scope):
         return partial(
-            _Folded, lambda values: [of_values(values), *witnesses_of_order(function, values)], compute
+            _FoldAccumulator,
+            lambda values: [of_values(values), *witnesses_of_order(function, values)],
+            compute,
         )
-    return partial(_Folded, lambda values: [of_values(values)], compute)
+    return partial(_FoldAccumulator, lambda values: [of_values(values)], compute)
 
 
 class _Count:
@@ -200,7 +202,7 @@ class _Sum:
         return mean(total, self._count) if self._is_mean and self._count and total is not MISSING else total
 
 
-class _Folded:
+class _FoldAccumulator:
     """An accumulator that uses `fold` to reduce its values to a shorter, equivalent list."""
 
     __slots__ = ("_compute", "_fold", "_values")

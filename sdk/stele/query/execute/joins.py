@@ -21,7 +21,7 @@ _kind = itemgetter(0)
 _Kinds = tuple[int, ...] | None
 
 
-class _Hashed(NamedTuple):
+class _HashTable(NamedTuple):
     """The hash table of a join: the right rows by join key, and by the key's types.
 
     `by_kind[None]` has the rows whose key raised an error. `take_texts`: some key is a time or a declared
@@ -42,7 +42,7 @@ class Bound(NamedTuple):
     name: str
 
 
-class _Sorted(NamedTuple):
+class _SortedRows(NamedTuple):
     """The right rows of a range join, sorted by join key.
 
     `failed` has the rows whose key raised an error. `types` are the types of the keys. `has_times`:
@@ -136,7 +136,7 @@ class Kept:
             found = [*{id(each): each for each in (*by_instant, *found)}.values()]
         return chain(found, copy.failed, others)
 
-    def _between(self, copy: _Sorted, values: Sequence[Value], key: Key) -> list[Row]:
+    def _between(self, copy: _SortedRows, values: Sequence[Value], key: Key) -> list[Row]:
         """Binary-search `copy` for the rows within the bounds, whose `values` have one type."""
         kind = key(values[0])[0]
         start, end = bisect_left(copy.keys, (kind,)), bisect_left(copy.keys, (kind + 1,))
@@ -145,9 +145,9 @@ class Kept:
             start, end = (start, min(end, place)) if bound.operator[0] == "<" else (max(start, place), end)
         return copy.rows[start:end]
 
-    def _sorted(self, left: Row, key: Key) -> _Sorted:
+    def _sorted(self, left: Row, key: Key) -> _SortedRows:
         run, place = left[0], (id(self), key)
-        found: _Sorted | None = run.built.get(place)
+        found: _SortedRows | None = run.built.get(place)
         if found is not None:
             return found
         side = self._bounds[0].right
@@ -164,17 +164,17 @@ class Kept:
         entries.sort(key=itemgetter(0))
         keys, rows, values = ([each[part] for each in entries] for part in range(3))
         has_times = any(type(each) is str and sort_key(each)[1] != each for each in values)
-        found = run.built[place] = _Sorted(keys, rows, failed, set(map(type, values)), has_times)
+        found = run.built[place] = _SortedRows(keys, rows, failed, set(map(type, values)), has_times)
         return found
 
-    def _hashed(self, left: Row, *, converts: bool = False) -> _Hashed:
+    def _hashed(self, left: Row, *, converts: bool = False) -> _HashTable:
         """Build the hash table, once per run.
 
         `converts`: strings are hashed as the times or numbers that they spell. The join checks each match
         again.
         """
         run, place = left[0], (id(self), converts)
-        found: _Hashed | None = run.built.get(place)
+        found: _HashTable | None = run.built.get(place)
         if found is not None:
             return found
         take_texts = False
@@ -194,7 +194,7 @@ class Kept:
                     by_kind.setdefault(_kinds(keys), []).append(each)
                 elif _kinds(keys) not in by_kind and any(map(_spells_number, values)):
                     by_kind[_kinds(keys)] = [each]  # One is enough for the condition to warn.
-        found = run.built[place] = _Hashed(hashed, by_kind, take_texts)
+        found = run.built[place] = _HashTable(hashed, by_kind, take_texts)
         return found
 
 

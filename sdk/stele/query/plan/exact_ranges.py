@@ -53,7 +53,7 @@ class Column(NamedTuple):
 
 
 @dataclass(frozen=True, eq=False)
-class _Test:
+class _Predicate:
     """A comparison of the index's field at `place`."""
 
     place: int
@@ -61,7 +61,7 @@ class _Test:
     operand: Evaluate = lambda row: None
 
 
-_Alternatives = list[list[_Test]]
+_Alternatives = list[list[_Predicate]]
 """A condition in disjunctive normal form."""
 
 
@@ -169,29 +169,29 @@ class IndexMatch:
                 return [[self._comparison(">=", value, low), self._comparison("<=", value, high)]]
         return [[self._test(node)]]
 
-    def _test(self, node: Node) -> _Test:
+    def _test(self, node: Node) -> _Predicate:
         match node:
             case Operation(operator=operator, operands=(left, right)) if operator in _MIRRORED:
                 return self._comparison(operator, left, right)
             case In():
                 candidates = self._operand(node.collection, self._compiler.candidates)
-                return _Test(self._place(node.operand), "IN", candidates)
+                return _Predicate(self._place(node.operand), "IN", candidates)
             case Like(escape=None):
-                return _Test(self._place(node.operand), "LIKE", self._operand(node.pattern))
+                return _Predicate(self._place(node.operand), "LIKE", self._operand(node.pattern))
             case IsType(type="NULL"):
-                return _Test(self._place(node.operand), "IS NULL")
+                return _Predicate(self._place(node.operand), "IS NULL")
             case Operation(operator="NOT", operands=(IsType(type="NULL", operand=operand),)):
-                return _Test(self._place(operand), "IS NOT NULL")
+                return _Predicate(self._place(operand), "IS NOT NULL")
             case Operation(operator="NOT", operands=(operand,)):
                 return self._comparison("=", operand, Literal_(False))
             case Name() | Path():
                 return self._comparison("=", node, Literal_(True))
         raise _Inexact
 
-    def _comparison(self, operator: str, left: Node, right: Node) -> _Test:
+    def _comparison(self, operator: str, left: Node, right: Node) -> _Predicate:
         if self.column(left) is None:
             operator, left, right = _MIRRORED[operator], right, left
-        return _Test(self._place(left), operator, self._operand(right))
+        return _Predicate(self._place(left), operator, self._operand(right))
 
     def _place(self, node: Node) -> int:
         found = self.column(node)
@@ -216,7 +216,7 @@ class IndexMatch:
             return None
         return found if len(found) <= RANGES_MAX else None
 
-    def _keys(self, test: _Test, value: Value) -> _Keys:
+    def _keys(self, test: _Predicate, value: Value) -> _Keys:
         field = self._columns[test.place].field
         match test.operator:
             case "IS NULL":
@@ -259,16 +259,16 @@ def _declared(declaration: Declaration, steps: Steps) -> Column | None:
     return Column(path, found[-1], all(each.not_null for each in found)) if found else None
 
 
-def _is_prefix(tests: Sequence[_Test]) -> bool:
+def _is_prefix(tests: Sequence[_Predicate]) -> bool:
     """Whether all fields before the last tested one have an equality."""
     return _equal_places(tests).issuperset(range(max([each.place for each in tests], default=0)))
 
 
-def _equal_places(tests: Sequence[_Test]) -> set[int]:
+def _equal_places(tests: Sequence[_Predicate]) -> set[int]:
     return {each.place for each in tests if each.operator in _EQUALITIES}
 
 
-def _composite(tests: Sequence[_Test], keys: dict[_Test, _Keys]) -> list[Range]:
+def _composite(tests: Sequence[_Predicate], keys: dict[_Predicate, _Keys]) -> list[Range]:
     """The ranges of the entries that pass all tests."""
     starts, spans = [b""], list[Range]()
     for place in sorted({each.place for each in tests}):

@@ -84,7 +84,7 @@ def documents_of(
             _warn(row, path, place, wanted, read)
     if in_any_order and table.in_any_order is not None:
         return table.in_any_order(name, wanted)
-    return _InOrder(access, fields, read).documents(wanted, row[0]) if access.order else read(wanted)
+    return _OrderedReader(access, fields, read).documents(wanted, row[0]) if access.order else read(wanted)
 
 
 def ranges_of(access: Access, row: Row, fields: Sequence[IndexField]) -> list[Range]:
@@ -133,7 +133,7 @@ def _warn(
             row[0].context.warn(f"field {field}: {COMPARED}")
 
 
-class _InOrder:
+class _OrderedReader:
     """Yields an index's documents in ORDER BY order, merging in those that it misplaces."""
 
     def __init__(

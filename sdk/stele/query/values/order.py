@@ -51,7 +51,7 @@ class Opaque(ABC):
         return hash(self.order_key())
 
 
-class _Digits(Decimal):
+class _DecimalKey(Decimal):
     """A Decimal for sort keys, which compares with a float's `repr`, not its binary value."""
 
     __slots__ = ()
@@ -103,7 +103,7 @@ def order_key(value: Value) -> tuple[Any, ...]:
     if isinstance(value, Decimal | float):
         # Use the equal float if there is one, so that equal numbers have equal hashes.
         found = None if isinstance(value, float) else float_of(value)
-        return NUMBER, _Digits(digits_of(value)) if found is None or abs(found) > INTEGER_MAX else found
+        return NUMBER, _DecimalKey(digits_of(value)) if found is None or abs(found) > INTEGER_MAX else found
     if kind is not list and isinstance(value, Opaque):
         return value.order_key()
     return ARRAY, tuple(map(order_key, value))
