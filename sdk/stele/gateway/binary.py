@@ -103,7 +103,10 @@ def _timestamp(zone: str) -> Codec:
     epoch = _EPOCH.replace(tzinfo=UTC) if zone else _EPOCH
 
     def since_epoch(text: str) -> timedelta:
-        """In a time zone, the years 1 to 9999 reach into their neighbours, which Python lacks."""
+        """The time from PostgreSQL's epoch to the timestamp `text`.
+
+        A time zone can shift it into 1 BC or the year 10000, which `datetime` cannot represent.
+        """
         if text.endswith(" BC"):
             return since_epoch("0400" + text[4:-3]) - _FOUR_CENTURIES
         if text.startswith("10000"):
@@ -204,7 +207,7 @@ def _codec(type_name: str) -> Codec:
 
 
 def encoder(type_name: str) -> Callable[[str], bytes]:
-    """Raises Refusal for a type without a binary format."""
+    """The function that converts a type's text to binary. Raises Refusal if it has no binary format."""
     return _codec(type_name).encode
 
 
@@ -217,12 +220,15 @@ def decode(type_name: str, content: bytes) -> str:
 
 
 def size_bytes_of(type_name: str) -> int:
-    """As pg_type.typlen."""
+    """The size of a type's values, as in pg_type.typlen."""
     return {"name": 64, "void": 4}.get(type_name) or _CODECS.get(type_name, _TEXT).size_bytes
 
 
 def bounded(texts: Iterable[str | None]) -> Iterator[str | None]:
-    """Raises Refusal when the texts exceed a message: ten bytes of a numeric can mean 131,072 digits."""
+    """Yield the texts, and raise Refusal once their total exceeds a message's limit.
+
+    Decoding can expand a value: ten bytes of a binary numeric can mean 131,072 digits.
+    """
     length = 0
     for each in texts:
         length += len(each or "")
@@ -232,7 +238,7 @@ def bounded(texts: Iterable[str | None]) -> Iterator[str | None]:
 
 
 def with_sizes(values: Iterable[bytes | None]) -> bytes:
-    """The values of a row or array."""
+    """Join the values of a row or array, each after its 4-byte length (-1 for null)."""
     return b"".join(
         [b"\xff\xff\xff\xff" if each is None else len(each).to_bytes(4) + each for each in values]
     )

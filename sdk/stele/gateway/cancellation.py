@@ -24,7 +24,7 @@ class Cancellation:
         self._cause = ""
         self._is_asked = False
         self.is_committing = False
-        """Holds from the start of a commit until the client has its outcome, or that of a part is known."""
+        """True from the start of a commit until the client has its outcome, or a part's outcome is known."""
 
     @asynccontextmanager
     async def statement(self, timeout_s: float | None, has_left: Callable[[], bool]) -> AsyncIterator[None]:
@@ -59,7 +59,7 @@ class Cancellation:
 
     @contextmanager
     def committing_part(self) -> Iterator[None]:
-        """Put off an interruption until after a commit that the statement outlasts."""
+        """Context manager: defer interruptions while a statement commits one of its parts."""
         timeout = self._timeout
         deadline_s = None if timeout is None else timeout.when()
         self.begin_commit()

@@ -22,7 +22,7 @@ class Disconnected(Exception):
 
 
 class Channel:
-    """Methods that wait raise Disconnected and Fatal."""
+    """Reads and writes one client's messages. Methods that wait raise Disconnected and Fatal."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader, self._writer = reader, writer
@@ -69,7 +69,7 @@ class Channel:
         return content
 
     async def receive_startup(self) -> bytes:
-        """A message that has no kind."""
+        """Read a start-up message, which has no type byte."""
         return await self._content(4, limits.LOGIN_MESSAGE_SIZE_BYTES_MAX)
 
     async def next_kind(self) -> str:
@@ -82,7 +82,7 @@ class Channel:
         return await self._size_bytes(_HEADER_SIZE_BYTES, limits.MESSAGE_SIZE_BYTES_MAX)
 
     async def skip(self) -> None:
-        """Drop the next message in pieces."""
+        """Discard the next message without holding all of it in memory."""
         rest_bytes = await self.next_size_bytes()
         while rest_bytes > _READ_SIZE_BYTES:
             await self._fill(_READ_SIZE_BYTES + 1)  # The input never gets empty, so that a stall times out.
@@ -164,7 +164,7 @@ class Channel:
                     raise Disconnected from error
 
     def close(self) -> None:
-        """Give the last output a moment to leave."""
+        """Close the connection, and allow `_LINGER_S` for sending the remaining output."""
         transport = self._writer.transport
         if not transport.is_closing():
             transport.write(bytes(self._output))

@@ -27,7 +27,7 @@ _SET_PHRASES = {"time zone": "TimeZone", "names": "client_encoding", "schema": "
 
 
 def command_of(statement: str) -> Command | None:
-    """None for a statement of the ledger or the catalogue. Raises Refusal."""
+    """Parse a statement that the gateway answers itself; None for any other. Raises Refusal."""
     first = found[0].lower() if (found := _first_word(statement)) else ""
     if first == "select":
         return selection_of(statement)
@@ -228,7 +228,7 @@ def _close(words: Words) -> Command:
 
 
 def _public_schema(statement: str) -> Command | None:
-    """Tools for migrations begin with CREATE SCHEMA IF NOT EXISTS."""
+    """Accept `CREATE SCHEMA IF NOT EXISTS public`, which migration tools send first, as a no-op."""
     words = Words(statement)
     if not words.accept("create schema if not exists") or words.name() != "public" or not words.is_at_end:
         return None

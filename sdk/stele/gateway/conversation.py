@@ -106,7 +106,7 @@ class Conversation:
             raise Fatal("25P03", "terminating connection due to idle-in-transaction timeout") from None
 
     async def _receive_within_budget(self) -> tuple[str, bytes | Refusal]:
-        """A message that does not fit is skipped, and has the refusal as its content."""
+        """Read a message's kind and content. Skip a message over the budget: its content is a Refusal."""
         channel = self._channel
         if (kind := await channel.next_kind()) == "d":
             return kind, await channel.receive_copy_data()

@@ -34,7 +34,7 @@ _decode = msgspec.msgpack.Decoder(Batch).decode
 
 
 def declare_of(text: str, prepare: Callable[[int], Prepared]) -> Declare:
-    """`prepare` takes the place of the query in the text. Raises Refusal."""
+    """Parse DECLARE. `prepare` is called with the offset of the query in `text`. Raises Refusal."""
     words = Words(text)
     words.expect("declare")
     name = words.name()
@@ -50,7 +50,7 @@ def declare_of(text: str, prepare: Callable[[int], Prepared]) -> Declare:
 
 
 def fetch_of(text: str) -> Fetch:
-    """Raises Refusal."""
+    """Parse FETCH or MOVE. Raises Refusal, also for any direction but forward."""
     words = Words(text)
     verb = words.expect("fetch", "move").upper()
     direction = words.accept("next", "forward", "prior", "first", "last", "absolute", "relative", "backward")
@@ -76,7 +76,10 @@ class Fill(Protocol):
 
 @dataclass
 class Cursors:
-    """`fill` gives a portal its next batch. Methods raise the errors in EXPECTED."""
+    """Runs DECLARE, FETCH and MOVE for one connection.
+
+    `fill` gives a portal its next batch. Methods raise the errors in EXPECTED.
+    """
 
     session: Session
     fill: Fill
@@ -136,7 +139,7 @@ def _in_zone(rows: list[Row], columns: Columns, zone: str) -> list[Row]:
 
 
 async def read_ahead(portal: Portal, memory: Account, *, must_end: bool) -> None:
-    """Read the portal's remaining rows into memory, while they fit. An error waits for the client's turn.
+    """Read the portal's remaining rows into memory, while they fit. An error is queued after the rows.
 
     `must_end`: rows that do not fit are an error, because the query cannot stay open.
     """
@@ -173,7 +176,7 @@ async def read_ahead(portal: Portal, memory: Account, *, must_end: bool) -> None
 
 
 def take_ahead(portal: Portal, memory: Account) -> Batch:
-    """The first batch that was read ahead. Raises the Refusal that ends them."""
+    """Pop the first batch that was read ahead. If a queued Refusal is next, raise it."""
     if isinstance(first := portal.ahead[0], Refusal):
         raise first
     portal.ahead.popleft()

@@ -19,7 +19,7 @@ INTERNAL = "XX000"
 
 
 class Refusal(Exception):
-    """An ErrorResponse. `fields` are further ones, by their codes in the protocol."""
+    """An error to send as an ErrorResponse. `fields` are extra fields by protocol code: H is the hint."""
 
     def __init__(self, sqlstate: str, message: str, **fields: str) -> None:
         super().__init__(message)
@@ -38,7 +38,7 @@ EXPECTED = (Refusal, SteleError, CatalogueError)
 
 
 def refusal_of(error: Refusal | SteleError | CatalogueError, offset: int = 0) -> Refusal:
-    """The response to one of EXPECTED. `offset` is that of the statement in the client's text."""
+    """Convert an error to a Refusal. `offset` is the statement's position in the client's text."""
     if isinstance(error, Refusal):
         return error
     if isinstance(error, CatalogueError):

@@ -43,7 +43,7 @@ from stele.wire import postgres as wire
 
 
 class Executor:
-    """Methods raise the errors in EXPECTED."""
+    """Prepares, describes and runs statements. Methods raise the errors in EXPECTED."""
 
     def __init__(self, session: Session, catalogue: Catalogue) -> None:
         self._session, self._catalogue, self._statements = session, catalogue, session.statements
@@ -51,7 +51,7 @@ class Executor:
         self._cursors = cursors.Cursors(session, self.fill)
 
     def prepare(self, text: str, offset: int, parameter_oids: Sequence[int] = ()) -> Prepared:
-        """Sends nothing. `text` is one statement, or empty."""
+        """Classify a statement without contacting a node. `text` is one statement, or empty."""
         count = parameter_count(text)
         if count > PARAMETERS_MAX:
             raise Refusal("42P02", f"there is no parameter ${count}")
@@ -110,7 +110,7 @@ class Executor:
             raise Refusal("55000", f"the cursor was opened without {COSIGNED}: open it again")
 
     async def describe(self, prepared: Prepared) -> Columns:
-        """Fix the types of the statement's parameters and columns."""
+        """Determine and store the types of the statement's parameters and columns."""
         if prepared.columns is None and isinstance(prepared.of_cursor, Declare):
             await self.describe(prepared.of_cursor.query)
             prepared.columns = ()
@@ -157,7 +157,7 @@ class Executor:
         portal.tag = batch.tag
 
     def _statement(self, prepared: Prepared, parameters: Row) -> Statement:
-        """The statement for the ledger, which knows no search_path."""
+        """Build the statement to send to a node. Enforces search_path, which nodes do not know."""
         if not search_path.sees_public(self._settings["search_path"]):
             node = None if first_word(prepared.text) in DEFINING else _syntax(prepared)
             search_path.check_qualified(prepared.text, node, prepared.offset)
@@ -307,7 +307,7 @@ class Executor:
         return Batch(_columns(part.columns), part.rows, part.tag)
 
     async def _of_catalogue(self, prepared: Prepared, parameters: Row | None = None) -> Answer | None:
-        """Run a query of the catalogue, or describe it without `parameters`. None for one of the ledger."""
+        """Run a catalogue query, or describe it if `parameters` is None. Return None for a ledger query."""
         if not prepared.is_of_catalogue:
             return None
         session = self._session

@@ -1,6 +1,7 @@
 """The functions of the session and `stele_receipt`, in a SELECT that has only calls with constants.
 
-Drivers send these when they connect. The nodes are not asked, because those of 0.3.0 know none of them.
+Drivers send such queries when they connect. The gateway answers them itself, because nodes of version 0.3.0
+lack these functions.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ _may_call = re.compile(rf"\b(?:{'|'.join(_FUNCTIONS)})\b", re.IGNORECASE).search
 
 
 class _Call(NamedTuple):
-    """An argument is a text, a null, or the index of a parameter."""
+    """A parsed function call. Each argument is a text, None for null, or a parameter's index."""
 
     function: str
     arguments: list[str | int | None]
@@ -44,7 +45,7 @@ class _Call(NamedTuple):
 
 
 def selection_of(statement: str) -> Command | None:
-    """None for any other SELECT. Raises Refusal."""
+    """Parse a SELECT that only calls this module's functions; None for any other. Raises Refusal."""
     if not _may_call(statement, 0, _FIRST_CALL_LENGTH_MAX):
         return None
     words = Words(statement)

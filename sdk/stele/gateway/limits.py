@@ -4,7 +4,10 @@ from __future__ import annotations
 
 CONNECTIONS_MAX_DEFAULT = 200
 LOGINS_MAX = 128
-"""Connections beyond the limit, to be refused or to cancel. A further one closes the oldest log-in."""
+"""Connections accepted beyond the limit, so that they can get an error or send a CancelRequest.
+
+One more connection closes the oldest connection that is still logging in.
+"""
 
 LOGIN_TIMEOUT_S = 10.0
 """For the client's part of logging in, including the TLS handshake."""
@@ -30,7 +33,10 @@ EARLY_ROWS_MEMORY_BYTES_MAX = 64 << 20
 """The encoded rows that a cursor or portal reads before its client asks for them."""
 
 MEMORY_BYTES_MAX = 256 << 20
-"""For all connections. The rest of the chart's 1 GiB is for the program, the catalogue and brief copies."""
+"""The budget of all connections together.
+
+The rest of the Helm chart's 1 GiB is for the program, the catalogue and short-lived copies.
+"""
 
 RESERVED_MEMORY_BYTES = 512 << 10
 """A connection gets this much even if the others have used up the memory."""

@@ -77,7 +77,7 @@ class Logins:
     async def open(
         self, parameters: Mapping[str, str], token: str | None, stack: AsyncExitStack
     ) -> tuple[Ledger, str]:
-        """The ledger and the user, who is the token's principal if there is a token."""
+        """Authenticate, and return the ledger and the user name. With a token, the user is its principal."""
         user, name = parameters["user"], parameters.get("database") or parameters["user"]
         headers = {USER_HEADER: quote(user)} if token is None else {}
         try:
@@ -102,12 +102,15 @@ class Logins:
 
 
 def _is_proxy_failure(error: SteleError) -> bool:
-    """Such an error says nothing about the token or the ledger. A proxy's 401 is about the token."""
+    """Whether the error came from a proxy, and so says nothing about the token or the ledger.
+
+    A proxy's 401 does not count, because it is about the token.
+    """
     return isinstance(error, Invalid) and (error.slug or "").startswith(FOREIGN_SLUG_PREFIX)
 
 
 async def ask_password(channel: Channel) -> str:
-    """Raises Refusal. In clear text, because nodes need the token itself."""
+    """Request the password in clear text, because nodes need the token itself. Raises Refusal."""
     channel.send(pg.AuthenticationCleartextPassword())
     await channel.flush()
     kind, content = await channel.receive(LOGIN_MESSAGE_SIZE_BYTES_MAX)
@@ -117,7 +120,7 @@ async def ask_password(channel: Channel) -> str:
 
 
 def apply_parameters(parameters: Mapping[str, str], settings: Settings) -> None:
-    """Raises Refusal."""
+    """Apply the start-up parameters as the connection's initial settings. Raises Refusal."""
     for name, value in _options(parameters.get("options", "")):
         settings.set(name, value)
     for name, value in parameters.items():

@@ -28,7 +28,7 @@ class Fields:
         return int.from_bytes(self.take(size_bytes), signed=signed)
 
     def integers(self, size_bytes: int) -> list[int]:
-        """A list after its length."""
+        """Read a 2-byte count, and then that many integers of `size_bytes` each."""
         return [self.integer(size_bytes) for _ in range(self.integer(2))]
 
     def value(self) -> bytes | None:
@@ -46,7 +46,7 @@ class Fields:
 
 
 def text_of(content: bytes) -> str:
-    """Raises Refusal."""
+    """Decode UTF-8. Raises Refusal for invalid bytes or a NUL."""
     try:
         if 0 not in content:
             return content.decode()

@@ -8,7 +8,7 @@ from stele.runner.metrics import ServedMetrics
 
 
 class Metrics(ServedMetrics):
-    """They have no label for the ledger, whose name any client can choose."""
+    """The gateway's metrics. None has a ledger label, because any client can choose that name."""
 
     def __init__(self) -> None:
         super().__init__()

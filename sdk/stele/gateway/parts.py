@@ -22,17 +22,17 @@ PART_ROWS_MAX = 1_000
 """The nodes' limit for a transaction."""
 
 _RETRIED = (SERIALIZATION_FAILURE, "57P03")
-"""These promise that nothing was written."""
+"""The SQLSTATEs that promise a client that nothing was written."""
 
 _OF_QUERIES = ("select", "table", "order", "limit", "offset", "fetch", "union", "intersect", "except")
-"""With these, the parts of an INSERT would not give the rows of the whole."""
+"""Keywords that prevent splitting an INSERT: its parts would not give the same rows as the whole."""
 
 _VERBS = {"INSERT": "inserted", "UPDATE": "updated", "DELETE": "deleted"}
 
 
 @dataclass
 class Tally:
-    """The statements that have written. `counts` has the rows or the definitions, by command."""
+    """Counts the statements that have written. `counts` has the rows or definitions, by command."""
 
     statements: int = 0
     counts: Counter[str] = field(default_factory=Counter)
@@ -58,7 +58,7 @@ class Tally:
         )
 
     def explain(self, refusal: Refusal) -> Refusal:
-        """An error of a transaction whose committed parts have this tally. A rollback repeats it."""
+        """Add to an error which parts are already committed. Keep the error's text for a later rollback."""
         if refusal.sqlstate != FAILED_TRANSACTION:
             self.failure = str(refusal)
         self.is_uncertain |= refusal.sqlstate == OUTCOME_UNKNOWN
@@ -83,7 +83,7 @@ class Tally:
 
 
 def parts_of(insert: Statement) -> list[Statement]:
-    """An INSERT with more rows in VALUES than a transaction takes, as several. Empty for other statements."""
+    """Split an INSERT whose VALUES exceed a transaction's row limit. Empty for other statements."""
     text, depth, is_in_values = insert.text, 0, False
     starts, ends = list[int](), list[int]()
     if text.count("(") <= PART_ROWS_MAX:

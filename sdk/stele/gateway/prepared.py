@@ -39,7 +39,7 @@ class Batch(NamedTuple):
 
 
 class Declare(NamedTuple):
-    """`is_held`: WITH HOLD."""
+    """A parsed DECLARE. `is_held` means WITH HOLD."""
 
     name: str
     query: Prepared
@@ -47,7 +47,7 @@ class Declare(NamedTuple):
 
 
 class Fetch(NamedTuple):
-    """`verb` is FETCH or MOVE. `rows_max` is None for all rows."""
+    """A parsed FETCH or MOVE, as `verb` says. `rows_max` is None for all rows."""
 
     verb: str
     name: str
@@ -56,7 +56,10 @@ class Fetch(NamedTuple):
 
 @dataclass(slots=True)
 class Prepared:
-    """`offset` is its place in the client's text. `columns` are None, and OIDs may be 0, until described."""
+    """A prepared statement, which begins at `offset` of the client's text.
+
+    Until the statement is described, `columns` is None and the parameters' OIDs may be 0.
+    """
 
     text: str
     offset: int
@@ -84,7 +87,10 @@ class Prepared:
 
 @dataclass(slots=True)
 class Portal:
-    """`rows` have arrived and are not yet sent. `owes_description`: the client waits for the columns."""
+    """A statement with bound parameters, and the state of its result.
+
+    `rows` have arrived and are not yet sent. `owes_description`: the client waits for the columns.
+    """
 
     statement: Prepared
     parameters: Row = ()
@@ -108,7 +114,7 @@ class Portal:
     sent: Statement | None = None
     read_seq: int | None = None
     erased: int = 0
-    """A query as the ledger got it; once it has ended, its block and the erased rows of its tables."""
+    """The number of erased rows in the tables of the query `sent`. Set with `read_seq` when it ends."""
 
     @property
     def size_bytes(self) -> int:
@@ -152,7 +158,7 @@ class StatementRegistry:
         return next((each for each in failures if each.sqlstate.startswith(_DATA_ERROR_CLASSES)), None)
 
     def keep_cursors(self) -> None:
-        """Follow a commit."""
+        """After a commit, keep the remaining cursors for the rest of the session."""
         for each in self._portals.values():
             each.scope = "session"
 
@@ -169,7 +175,10 @@ class StatementRegistry:
         self._portals[name] = portal
 
     def _admit(self, name: str, added: Prepared | Portal, count: int, count_max: int, what: str) -> None:
-        """Small unnamed ones are always admitted, so that a client can still send DEALLOCATE."""
+        """Count a new statement or portal against the connection's limits.
+
+        A small unnamed one is always admitted, so that a client can still send DEALLOCATE.
+        """
         if not name:
             self.memory.hold(added, added.memory_bytes, must_fit=added.memory_bytes > limits.SMALL_SIZE_BYTES)
             return

@@ -20,7 +20,7 @@ _SCHEMA = re.compile(r'\s*(?:"((?:[^"]|"")*)"|([^\s,"][^\s,]*))\s*(?:,(?!$)|$)')
 
 
 def schemas_of(path: str) -> list[str]:
-    """Raises Refusal."""
+    """Split a value of search_path into schema names. Raises Refusal."""
     schemas, at = [], 0
     while path[at:].strip():
         if (found := _SCHEMA.match(path, at)) is None:
@@ -40,7 +40,7 @@ def current_schema(path: str) -> str | None:
 
 
 def check_qualified(text: str, node: syntax.Node | None, offset: int) -> None:
-    """Refuse a table without its schema. `node` is the statement's syntax, or None for a definition."""
+    """Refuse an unqualified table name. `node` is the syntax tree, or None for CREATE, ALTER and DROP."""
     try:
         tokens = [*scan(text)]
     except Invalid as error:
@@ -74,7 +74,10 @@ def _tables_of(node: syntax.Node) -> Iterator[int]:
 
 
 def _tables_of_definition(tokens: Sequence[Token]) -> Iterator[int]:
-    """The parsers of definitions need the tables, so this looks at the word before a name."""
+    """The offsets of the table names in a CREATE, ALTER or DROP.
+
+    A name is recognised by the word before it, because the real parsers need the ledger's tables.
+    """
     words = [each for each in tokens if each.word not in ("IF", "NOT", "EXISTS", "ONLY", "CONCURRENTLY")]
     first = [each.word for each in words[:3]]
     leading = ["TABLE", "REFERENCES"]

@@ -28,7 +28,7 @@ _logger = logging.getLogger("stele.gateway")
 
 
 class Gateway:
-    """`client_of` makes a client with a connection's token."""
+    """The PostgreSQL server. `client_of` makes a Stele client with a connection's token."""
 
     def __init__(
         self,
@@ -48,7 +48,7 @@ class Gateway:
         self._tasks: set[asyncio.Task[None]] = set()
         self._logging_in: dict[Channel, asyncio.Task[None]] = {}
         self._sessions: dict[bytes, Session] = {}
-        """By the key that cancels their statements."""
+        """The open sessions, by their CancelRequest key."""
         self.metrics = Metrics()
         self.metrics.connections.set_function(lambda: len(self._sessions))
         self.metrics.connections_max.set(connections_max)
@@ -126,7 +126,7 @@ class Gateway:
         return Fatal("53300", f"sorry, too many clients already: the limit is {self._connections_max}")
 
     async def _log_in(self, channel: Channel, stack: AsyncExitStack) -> Session | None:
-        """None after a CancelRequest."""
+        """Run the start-up handshake, and open a session. Returns None after a CancelRequest."""
         try:
             async with asyncio.timeout(limits.LOGIN_TIMEOUT_S):
                 parameters = await negotiate(channel, self._tls)

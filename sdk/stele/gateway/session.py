@@ -22,11 +22,11 @@ from stele.rules.keys import key_fields
 _PING_TIMEOUT_S = 2.0
 
 _HIDDEN = {"warning": ("NOTICE",), "error": ("NOTICE", "WARNING")}
-"""By client_min_messages."""
+"""The severities that each value of client_min_messages suppresses."""
 
 
 class Session:
-    """`send_notice` takes a notice and its severity."""
+    """A connection's settings, statements and transaction. `send_notice` takes a notice and severity."""
 
     def __init__(
         self,
@@ -73,7 +73,10 @@ class Session:
         return receipt
 
     async def _check_spelling(self, table: str, key: str) -> None:
-        """Refuse to prove the absence of a row that SQL may find under this table and key."""
+        """Refuse a key that is not in its stored form.
+
+        A receipt would prove such a key absent, although SQL may find a row under it.
+        """
         if fields := key_fields((await self.ledger.table(table)).declaration):
             texts = key.split(",") if len(fields) > 1 else ["" if key == "%" else key]
             if (stored := key_of_values(fields, [*map(unquote, texts)])) != key:

@@ -22,7 +22,7 @@ HAS_TIMEOUT = "stele.statement_timeout_is_set"
 
 ISOLATION_LEVELS = ("serializable", "repeatable read", "read committed", "read uncommitted")
 OF_TRANSACTION = ("transaction_isolation", "transaction_read_only", "transaction_deferrable")
-"""Each begins a transaction with the value of `default_` and its name."""
+"""Per-transaction settings. Each starts with the value of the setting `default_<name>`."""
 
 _Check = Callable[[str], str | None]
 """Returns the value as SHOW has it, or None to refuse it."""
@@ -157,7 +157,7 @@ class Values(NamedTuple):
 
 
 class Settings:
-    """Methods raise Refusal."""
+    """The values of SET and SHOW for one connection. Methods raise Refusal."""
 
     def __init__(self, user: str, *, has_policy: bool, commits_in_parts: bool = False) -> None:
         self._has_policy = has_policy
@@ -176,7 +176,7 @@ class Settings:
         return self[COMMIT_IN_PARTS] == "on"
 
     def duration_s(self, name: str) -> float | None:
-        """None for no limit."""
+        """The value of a timeout setting in seconds, or None for no limit."""
         text = self[name]
         return None if text == "0" else (_duration_ms(text) or 0) / 1000
 
@@ -198,7 +198,7 @@ class Settings:
         return value
 
     def set(self, name: str, text: str | None, *, is_local: bool = False) -> None:
-        """None restores the value at the start of the connection."""
+        """Change a setting. A `text` of None restores its value at the start of the connection."""
         name = spelling(name)
         value = self._checked(name, self._initial.get(name, "") if text is None else text)
         current, lasting = self.values

@@ -32,15 +32,16 @@ _NOW_US = Statement("SELECT (extract(epoch FROM now()) * 1000000)::bigint")
 class _Savepoint(NamedTuple):
     name: str
     writes: int
-    """`_written` when it was set. A rollback to the savepoint requires the same number."""
+    """The value of `_written` at the savepoint. A rollback to the savepoint requires the same value."""
     settings: Values
     cursors: Mapping[str, Portal]
 
 
 class Transactions:
-    """Outside a block of BEGIN, the statements up to the next ReadyForQuery are an implicit transaction.
+    """Tracks a connection's transaction state, and decides when to commit.
 
-    Methods raise Refusal and SteleError.
+    Outside a BEGIN block, the statements up to the next ReadyForQuery are an implicit transaction. Methods
+    raise Refusal and SteleError.
     """
 
     def __init__(
@@ -102,7 +103,7 @@ class Transactions:
             self.set(name, value)
 
     def set(self, name: str, text: str | None, *, is_local: bool = False) -> None:
-        """Change a setting, unless it is too late for the transaction."""
+        """Change a setting. After the first query, a transaction's modes can only change to read-only."""
         before = self._settings.values
         self._settings.set(name, text, is_local=is_local)
         if self.has_begun and name.lower() in OF_TRANSACTION:
@@ -202,19 +203,19 @@ class Transactions:
                 await ended.commit()
             except TransactionEnded:
                 raise
-            except SteleError as error:  # It is not the next statement's, so no caller may try that again.
+            except SteleError as error:  # The commit failed, not the next statement: callers must not retry.
                 raise refusal_of(error) from error
             self._savepoints = savepoints
             self._note_committed(written, is_notable=False)
 
     def _note_committed(self, written: Tally, *, is_notable: bool) -> None:
-        """A long load gets one notice, and not one for each part."""
+        """Add a part to `committed`. Only the first part, or one that `is_notable`, sends a notice."""
         if written.statements and (is_notable or not self.committed.statements):
             self._notify("NOTICE", "00000", f"{COMMIT_IN_PARTS} has committed a part: {written}")
         self.committed.add(written)
 
     async def fail(self) -> None:
-        """Follow an error."""
+        """After an error, roll back an implicit transaction, or mark a BEGIN block as failed."""
         if not self.in_block:
             await self.end(commit=False)
             return

@@ -16,7 +16,7 @@ _END = Token("end", "", 0)
 
 
 class Words:
-    """Methods raise Refusal."""
+    """A cursor over the tokens of a statement. Methods raise Refusal."""
 
     def __init__(self, statement: str) -> None:
         self._tokens: list[Token] = []

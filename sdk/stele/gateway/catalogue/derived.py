@@ -19,7 +19,10 @@ def add_derived(rows: Rows) -> None:
 
 
 def _add_spellings(rows: Rows) -> None:
-    """The names under which a computed text, such as `format('%I.%I', …)`, finds a relation or type."""
+    """Record the spellings of each relation's and type's name: quoted, qualified, bare.
+
+    They resolve a name that a query computes, such as `format('%I.%I', …)`.
+    """
 
     def forms(name: str) -> list[str]:
         return [quote_ident(name), '"' + name.replace('"', '""') + '"']

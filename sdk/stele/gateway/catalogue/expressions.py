@@ -62,7 +62,7 @@ class Query(NamedTuple):
 
 
 class Visible(NamedTuple):
-    """A column in scope. USING hides one of each pair from names without a `source`."""
+    """A column in scope. If JOIN … USING has hidden it, only a qualified name finds it."""
 
     source: str
     name: str
@@ -106,7 +106,7 @@ def name_of(node: exp.Expr | str | None) -> str:
 
 
 def only(node: exp.Expr, *known: str) -> None:
-    """Refuse a node with a part that the translation would ignore."""
+    """Refuse a node with arguments other than `known`, which the translation would ignore."""
     for name, part in node.args.items():
         if part and name not in known:
             raise unsupported(f"{name.strip('_').upper()} in {node.key.upper()}")
@@ -142,7 +142,11 @@ def title(node: exp.Expr) -> str:
 
 
 class Expressions(ABC):
-    """`parameter_types` has UNKNOWN for a type to infer, and afterwards the result. No values mean nulls."""
+    """Translates the expressions of a catalogue query to DuckDB's SQL.
+
+    Each UNKNOWN in `parameter_types` is replaced once the type is inferred. If `parameters` is empty, all
+    parameters are null.
+    """
 
     def __init__(self, rows: Rows, parameter_types: Sequence[str], parameters: Sequence[str | None]) -> None:
         self.rows = rows
@@ -247,7 +251,7 @@ class Expressions(ABC):
             raise CatalogueError("42804", f"cannot subscript type {array.type}")
 
         def place(bound: exp.Expr) -> str:
-            """From 1, and never negative, which DuckDB would count from the end."""
+            """SQL for a 1-based subscript. It is never negative, which DuckDB would count from the end."""
             number = f"{self.typed(bound, names, 'int4')} + {int(array.type in VECTORS)}"
             return f"if({number} < 0, 0, {number})"
 
@@ -400,7 +404,7 @@ class Expressions(ABC):
         return f"like_escape({text}, {pattern}, {escape})"
 
     def _among(self, value: Value, node: exp.Expr, names: Names) -> str:
-        """Whether the value is in a subquery or an array."""
+        """SQL that tests whether the value is in a subquery or an array."""
         if isinstance(node, exp.Query):
             sql, kind = self._one_column(node, names)
             return f"{converted(self.rows, value, common_type([value, Value('', kind)])).sql} IN ({sql})"

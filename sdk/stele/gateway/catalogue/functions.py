@@ -147,7 +147,7 @@ AGGREGATES = ("array_agg", "bool_and", "bool_or", "count", "max", "min", "string
 SIZES = ("pg_database_size", "pg_relation_size", "pg_table_size", "pg_total_relation_size")
 RANKS = ("row_number", "rank", "dense_rank")
 SETS = ("generate_series", "generate_subscripts", "pg_partition_ancestors", "unnest")
-"""Each is written as `unnest(list)`."""
+"""The set-returning functions. Each is translated to `unnest(list)`."""
 
 
 def _signatures() -> dict[tuple[str, int], tuple[list[str], str, str]]:
@@ -162,7 +162,7 @@ _SIGNATURES = _signatures()
 
 
 def call(rows: Rows, name: str, arguments: Sequence[Value]) -> Value:
-    """A function that is not an aggregate. Raises CatalogueError."""
+    """Translate a call of a non-aggregate function. Raises CatalogueError."""
     match name, arguments:
         case "coalesce", [_, *_]:
             kind = common_type(arguments)
@@ -214,7 +214,7 @@ def call(rows: Rows, name: str, arguments: Sequence[Value]) -> Value:
 
 
 def aggregate(rows: Rows, name: str, arguments: Sequence[Value], distinct: str, order: str) -> Value:
-    """An aggregate or a ranking, to which FILTER and OVER can be appended. Raises CatalogueError."""
+    """Translate an aggregate or ranking call. FILTER and OVER can be appended. Raises CatalogueError."""
     given = [converted(rows, each, "text") if each.type == UNKNOWN else each for each in arguments]
     match name, [each.type for each in given]:
         case "row_number" | "rank" | "dense_rank" | "count", []:
@@ -245,7 +245,7 @@ def _argument(rows: Rows, value: Value, kind: str) -> str:
 
 
 def _output(rows: Rows, value: Value) -> str:
-    """The value as it is sent, which differs from a cast to text for a boolean."""
+    """SQL for the value's output text. Unlike a cast to text, it gives `t` or `f` for a boolean."""
     if value.type == "bool":
         return f"CASE {value.sql} WHEN true THEN 't' WHEN false THEN 'f' END"
     return converted(rows, value, "text", explicit=True).sql

@@ -18,7 +18,10 @@ class CatalogueError(Exception):
 
 
 class Column(Struct, frozen=True):
-    """`type` is a name in pg_type. Some, such as oid, name, char and int2vector, occur only here."""
+    """A result column. `type` is a name in pg_type.
+
+    Some types, such as oid, name, char and int2vector, occur only in catalogue queries.
+    """
 
     name: str
     type: str
@@ -27,7 +30,7 @@ class Column(Struct, frozen=True):
 
 
 class Answer(Struct, frozen=True):
-    """Rows are in PostgreSQL's text format. A description has none."""
+    """A catalogue query's result, in PostgreSQL's text format. A described query has no rows."""
 
     parameters: list[str]
     parameter_oids: list[int]
@@ -43,14 +46,14 @@ class Contents(Struct, frozen=True):
     settings: dict[str, str]
     tables: list[TableInfo]
     schemas: tuple[str, ...] = ("public",)
-    """Those of search_path that exist."""
+    """The schemas in search_path that exist."""
     writable: frozenset[str] = frozenset()
     """The names of the tables in which the principal may also write."""
     may_define: bool = False
 
 
 class Request(Struct, frozen=True):
-    """Without `parameters`, the statement is only described."""
+    """A query for the worker. If `parameters` is None, the query is only described."""
 
     contents: Contents
     statement: str

@@ -62,12 +62,12 @@ def parsed(statement: str) -> exp.Expr:
 
 
 def _is_keyword(token: Token) -> bool:
-    """NOT is left out for `AS NOT MATERIALIZED`."""
+    """Whether the token is a keyword other than NOT, which `AS NOT MATERIALIZED` needs unchanged."""
     return _Dialect.tokenizer_class.KEYWORDS.get(token.text.upper()) == token.token_type != TokenType.NOT
 
 
 def _prepared(tokens: list[Token]) -> list[Token]:
-    """Without `pg_catalog.`, with `OPERATOR(~)` as `~`, and with a keyword after AS or a dot as a name."""
+    """Drop `pg_catalog.`, turn `OPERATOR(~)` into `~`, and make a keyword after AS or a dot a name."""
     found: list[Token] = []
     for token in tokens:
         if token.token_type == TokenType.DOT and found and found[-1].text.lower() == "pg_catalog":

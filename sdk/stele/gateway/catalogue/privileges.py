@@ -16,11 +16,11 @@ PRIVILEGES = {
     "has_schema_privilege": ("usage", "create"),
     "has_database_privilege": ("connect", "create", "temporary", "temp"),
 }
-"""By function."""
+"""The privilege names that each function accepts."""
 
 
 def has_privilege(rows: Rows, function: str, arguments: Sequence[Value]) -> Value:
-    """The arguments are an optional role, an object and privileges, of which one is enough."""
+    """Translate `has_*_privilege([role,] object, privileges)`: true if any listed privilege is held."""
     *role, subject, listed = arguments
     if (text := constant_text(rows, function, listed)) is None:
         return Value("NULL::BOOLEAN", "bool")
@@ -50,7 +50,10 @@ def _of_schemas(rows: Rows, wanted: set[str]) -> dict[int, bool]:
 
 
 def _of_relations(rows: Rows, wanted: set[str]) -> dict[int, bool]:
-    """The catalogue lists only what the principal may read. No role has TRUNCATE or TRIGGER."""
+    """Whether the principal has any `wanted` privilege, by relation OID.
+
+    The catalogue lists only what the principal may read. No role has TRUNCATE or TRIGGER.
+    """
     contents, found = rows.contents, {}
     for each in rows.of["pg_class"]:
         held = {"select"} if each["relkind"] in ("r", "v") else set()
@@ -62,7 +65,7 @@ def _of_relations(rows: Rows, wanted: set[str]) -> dict[int, bool]:
 
 
 def _if_own(rows: Rows, given: Value, relation: str, name_column: str, result: str) -> str:
-    """The result, if the name or OID is that of the connection's role or database."""
+    """SQL that gives `result` if `given` is the connection's role or database, and fails for another."""
     [own] = rows.of[relation]
     name_type = "name" if relation == "pg_roles" else "text"
     kind, expected = ("oid", own["oid"]) if given.type in INTEGERS else (name_type, quoted(own[name_column]))

@@ -32,7 +32,7 @@ Outputs = list[tuple[str, Value]]
 
 
 class Queries(Expressions):
-    """Translates one statement. Afterwards `relations` has those that it reads."""
+    """Translates one statement, and collects the relations that it reads in `relations`."""
 
     def __init__(self, rows: Rows, parameter_types: Sequence[str], parameters: Sequence[str | None]) -> None:
         super().__init__(rows, parameter_types, parameters)
@@ -40,7 +40,10 @@ class Queries(Expressions):
         self._aliases = (f"t{number}" for number in count())
 
     def query(self, node: exp.Expr, outer: Names, kinds: Sequence[str] | None = ()) -> Query:
-        """`kinds` are the types for untyped constants, from the other side of a UNION. None sets none."""
+        """Translate a SELECT, VALUES or set operation.
+
+        `kinds` are the types for untyped constants, from the other side of a UNION. None leaves them untyped.
+        """
         names = outer.nested()
         start = self._with(node.args.get("with_"), names)
         match node:
@@ -158,13 +161,13 @@ class Queries(Expressions):
         return f" ORDER BY {', '.join(keys)}"
 
     def _group_key(self, node: exp.Expr, outputs: Outputs, names: Names) -> str:
-        """Unlike ORDER BY, this prefers the input's column to an output of the same name."""
+        """Translate a GROUP BY key. Unlike in ORDER BY, an input column hides an output of the same name."""
         if isinstance(node, exp.Column) and any(each.name == name_of(node.this) for each in names.columns):
             return self.value(node, names).sql
         return self._key(node, outputs, names)
 
     def _key(self, node: exp.Expr, outputs: Outputs, names: Names) -> str:
-        """The position of an output, or an expression."""
+        """Translate a sort or group key to an output column's position, or else to an expression."""
         if isinstance(node, exp.Literal):
             if not node.is_int or node.name not in map(str, range(1, len(outputs) + 1)):
                 raise CatalogueError("42P10", f"position {node.name} is not in the select list")
@@ -180,7 +183,7 @@ class Queries(Expressions):
         return self.value(node, names).sql
 
     def _joins(self, node: exp.Expr, names: Names, start: int) -> str:
-        """The joins that follow a source, whose columns begin at `start`."""
+        """Translate the joins after a FROM item whose columns begin at `names.columns[start]`."""
         sql = ""
         for join in node.args.get("joins") or ():
             only(join, "this", "on", "using", "side", "kind")
@@ -210,7 +213,7 @@ class Queries(Expressions):
         return test
 
     def _source(self, node: exp.Expr, names: Names) -> str:
-        """One item of FROM, whose columns are added to the names."""
+        """Translate one FROM item, and add its columns to `names`."""
         start = len(names.columns)
         if isinstance(node, exp.Subquery) and not node.alias:
             only(node, "this", "joins")
@@ -271,7 +274,7 @@ def _projection(values: Sequence[Value]) -> str:
 
 
 def _renamed(node: exp.Expr, name: str, columns: list[tuple[str, str]]) -> tuple[str, list[tuple[str, str]]]:
-    """The name and columns of a source, after its alias."""
+    """The name and columns of a FROM item, with its alias applied."""
     if (alias := node.args.get("alias")) is None:
         return name, columns
     given = [name_of(each) for each in alias.columns]

@@ -87,7 +87,7 @@ class _Level:
 def is_catalogue_query(statement: str, known_elsewhere: Container[str] = ()) -> bool:
     """Whether one statement is a query of the catalogue. Raises CatalogueError if it also reads a table.
 
-    A call of a function in `known_elsewhere` does not make it one.
+    Calls of the functions in `known_elsewhere` do not count as use of the catalogue.
     """
     if _writes(statement) or not _may_concern(statement):
         return False

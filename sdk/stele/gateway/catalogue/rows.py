@@ -22,7 +22,7 @@ from stele.wire.ledgers import TableInfo
 
 SCHEMAS = {"pg_catalog": 11, "public": 2200, "information_schema": 13212}
 NO_MODIFIER = -2
-"""In `Rows.texts`, for a null argument of format_type."""
+"""Stands for a null type modifier of format_type in the keys of `Rows.texts`."""
 
 _PUBLIC, _OWNER, _HEAP, _BTREE = SCHEMAS["public"], 10, 2, 403
 _OIDS = range(16_384, 1 << 31)
@@ -46,7 +46,7 @@ class _Column(NamedTuple):
 
     @property
     def generation(self) -> str | None:
-        """None also for a serial column, which has a default instead."""
+        """How an identity column is generated. None for other columns, including serial ones."""
         return self.identity and _GENERATIONS.get(self.identity.kind)
 
 
@@ -68,7 +68,10 @@ class _Table(NamedTuple):
 
 
 class Rows:
-    """`of` has the rows by relation. `texts` has the results of functions, by function, OID and number."""
+    """The contents of the catalogue for one connection.
+
+    `of` has the rows by relation. `texts` has precomputed results of functions, by function, OID and number.
+    """
 
     def __init__(self, contents: Contents) -> None:
         self.contents = contents
@@ -91,7 +94,10 @@ class Rows:
         self.of[relation].append(row)
 
     def _oid(self, *identity: str) -> int:
-        """The same at every gateway and after other tables change, unless two hashes collide."""
+        """Allocate an object's OID from the hash of its identity.
+
+        The OID is the same at every gateway and after other tables change, unless two hashes collide.
+        """
         place = int.from_bytes(hashlib.sha256(repr(identity).encode()).digest()[:8])
         while (oid := _OIDS[place % len(_OIDS)]) in self._taken:
             place += 1

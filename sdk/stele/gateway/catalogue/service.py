@@ -23,14 +23,14 @@ if TYPE_CHECKING:
 START_TIMEOUT_S = 60.0
 QUERY_TIMEOUT_S = 10.0
 WAIT_TIMEOUT_S = 60.0
-"""For the queries of other connections."""
+"""How long a query waits while the worker runs the queries of other connections."""
 STATEMENT_LENGTH_MAX = 65_536
 _READABLE = "SELECT VALUE t.tableId FROM information_schema.user_tables AS t WHERE t.status = 'ACTIVE'"
 
 
 @dataclass(frozen=True)
 class Scope:
-    """A connection. `ledger` has its principal's token, and `settings` are what SHOW answers."""
+    """The connection that a query runs for. `ledger` has its token; `settings` are what SHOW returns."""
 
     ledger: Ledger
     database: str
@@ -64,12 +64,12 @@ class Catalogue:
         parameter_types: Sequence[str | int | None] = (),
         parameters: Sequence[str | None] = (),
     ) -> Answer:
-        """The description and all rows."""
+        """Run a query, and return its description and all its rows."""
         contents = await _contents(scope)
         return await self.answer(Request(contents, statement, list(parameter_types), list(parameters)))
 
     async def answer(self, request: Request) -> Answer:
-        """Answer from the given contents."""
+        """Run a request in the worker, against the catalogue in `request.contents`."""
         if len(request.statement) > STATEMENT_LENGTH_MAX:
             raise CatalogueError("54000", f"a catalogue query has at most {STATEMENT_LENGTH_MAX} characters")
         try:
@@ -128,7 +128,7 @@ async def _contents(scope: Scope) -> Contents:
 
 
 async def _readable(ledger: Ledger) -> list[TableInfo]:
-    """The list of tables also has those in which the principal only writes; the node's view does not."""
+    """The tables that the principal may read. `ledger.tables()` also lists write-only tables."""
     try:
         ids = set(await ledger.query(_READABLE))
     except Forbidden:

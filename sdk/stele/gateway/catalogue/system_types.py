@@ -41,13 +41,13 @@ TYPES |= {f"_{name}": SystemType(each.array_oid, 0, "A") for name, each in TYPES
 REFERENCES = ("regclass", "regtype", "regnamespace", "regrole")
 """OIDs that are written as names."""
 INTEGERS = ("int2", "int4", "int8", "xid", "oid", *REFERENCES)
-"""Two of these have the later one as their common type."""
+"""The integer types. The common type of any two is the later one in this tuple."""
 NUMBERS = (*INTEGERS, "float4", "float8")
 STRINGS = ("char", "regproc", "pg_node_tree", "aclitem", "bpchar", "name", "varchar", "text")
 VECTORS = {"int2vector": "int2", "oidvector": "oid"}
 """Arrays whose subscripts start at 0."""
 RECORD = "record of "
-"""With a type after it: the pairs of `_pg_expandarray`."""
+"""Prefix of the type of `_pg_expandarray`'s pairs, as in "record of int2"."""
 NO_FUNCTION = "-"
 """The regproc with the OID 0."""
 

@@ -43,7 +43,10 @@ TYPE_SPELLINGS |= {f'"{name}"[]': f"_{name}" for name in TYPES if f"_{name}" in 
 
 
 class Value(NamedTuple):
-    """An expression. A constant string keeps its `text`. `settle` tells a parameter its type."""
+    """An expression in DuckDB's SQL, with its PostgreSQL type.
+
+    `text` is the value of a string constant. `settle` is a callback that records a parameter's inferred type.
+    """
 
     sql: str
     type: str
@@ -70,7 +73,7 @@ def untyped(text: str | None) -> Value:
 
 
 def lookup(function: str, oid: str, number: str = "0") -> str:
-    """An entry of `Rows.texts`, or null."""
+    """SQL that looks up an entry of `Rows.texts`, and gives null if there is none."""
     return f"(SELECT text FROM texts WHERE function = '{function}' AND oid = {oid} AND number = {number})"
 
 
@@ -98,7 +101,7 @@ def oid_named(rows: Rows, kind: str, text: str) -> int | None:
 
 
 def is_function_and_oid(values: Sequence[Value]) -> bool:
-    """Whether a regproc meets a number. The catalogue knows the names of functions, but not their OIDs."""
+    """Whether the values mix regproc with integers. The catalogue has no OIDs for functions."""
     return {"oid" if each.type in INTEGERS else each.type for each in values} == {"oid", "regproc"}
 
 
@@ -187,7 +190,7 @@ def converted(rows: Rows, value: Value, kind: str, *, explicit: bool = False) ->
 
 
 def constant_text(rows: Rows, function: str, value: Value) -> str | None:
-    """An argument that must be a constant or a parameter. Raises CatalogueError."""
+    """The text of an argument that must be a constant or a parameter. Raises CatalogueError."""
     if not value.is_constant and not value.sql.startswith("CAST(NULL "):
         raise unsupported(f"{function} of anything but a constant")
     return converted(rows, value, "text").text

@@ -25,7 +25,7 @@ from stele.gateway.catalogue.system_types import NO_FUNCTION, NUMBERS, TYPES, st
 from stele.gateway.catalogue.values import UNKNOWN, quoted, text_form, unsupported
 
 MEMORY_BYTES = 1 << 30
-"""Of the process. DuckDB's own limit does not cover all that it allocates."""
+"""The memory limit of the process. DuckDB's own limit does not cover all that it allocates."""
 RESULT_LENGTH_MAX = 32 << 20
 """Characters in all rows, with one more for each value."""
 _ORPHAN_TIMEOUT_S = 60
@@ -56,7 +56,7 @@ class Database:
         self._load("texts", columns, [[*key, text] for key, text in rows.texts.items()])
 
     def answer(self, request: Request) -> Answer:
-        """Raises CatalogueError and DuckDB's errors."""
+        """Translate the query, and describe or run it. Raises CatalogueError and DuckDB's errors."""
         given = [_parameter_type(each) for each in request.parameter_types]
         translation = Queries(self.rows, given, request.parameters or ())
         query = translation.query(parsed(request.statement), Names())

@@ -119,7 +119,10 @@ def _unescaped(found: re.Match[bytes]) -> bytes:
 
 
 class BinaryDecoder:
-    """As TextDecoder. A `line` is a row, and 0 is the header. `column` is the one being read."""
+    """Decodes COPY's binary format, with the interface of TextDecoder.
+
+    `line` is the row's number, or 0 in the header. `column` names the column being read.
+    """
 
     def __init__(self, names: Sequence[str], types: Sequence[str]) -> None:
         self._columns = [*zip(names, types, strict=True)]
@@ -135,7 +138,7 @@ class BinaryDecoder:
             yield row
 
     def _take(self, size_bytes: int, *, may_end: bool = False) -> Generator[None, None, bytes]:
-        """Yields None while it waits for input."""
+        """Consume and return `size_bytes` of input. Yields None while it waits for more."""
         while len(self._input) < size_bytes:
             if self._is_last and may_end:
                 return b""

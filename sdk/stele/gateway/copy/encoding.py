@@ -23,7 +23,7 @@ def copy_response(kind: bytes, options: Options, width: int) -> bytes:
 
 
 class Encoder:
-    """Makes the messages of COPY TO. Clients rely on one for each row. Methods raise Refusal."""
+    """Makes the messages of COPY TO. Clients rely on one message per row. Methods raise Refusal."""
 
     def __init__(self, options: Options, columns: Columns) -> None:
         self._options, self._names = options, [each.name for each in columns]

@@ -20,9 +20,10 @@ def check_row_size(size_bytes: int) -> None:
 
 
 class Lines:
-    """`number` is that of the line being read, or of the last line of the row that was yielded.
+    """Splits chunks of input into rows, and counts the lines.
 
-    As in PostgreSQL, it skips some line breaks within values. `count` has all lines of the yielded rows.
+    `number` is the line being read, or the last line of the row just yielded. As in PostgreSQL, `number`
+    skips some line breaks within values. `count` includes all lines of the yielded rows.
     """
 
     def __init__(self, options: Options) -> None:

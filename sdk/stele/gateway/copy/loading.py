@@ -25,14 +25,14 @@ from stele.wire.postgres import OUTCOME_UNKNOWN
 
 _OF_VALUES = ("22", "0A")
 _OF_ROWS = (*_OF_VALUES, "23", "54")
-"""Classes of SQLSTATEs. A statement that fails with one has written nothing."""
+"""The SQLSTATE classes that a bad row can cause. The failed statement has written nothing."""
 
 _VALUE_OVERHEAD = 8
 _SHOWN_LENGTH_MAX = 100
 
 
 class _Line(NamedTuple):
-    """`number` is for an error's context, and `end` is the row's last line in the input."""
+    """An input row. `number` is the line that errors report; `end` is the row's last line in the input."""
 
     number: int
     end: int
@@ -48,7 +48,10 @@ class _Progress(NamedTuple):
 
 
 class Loader:
-    """Methods raise the errors in EXPECTED. `length` estimates the rows that wait, in characters."""
+    """Buffers the rows of one COPY FROM, and inserts them in batches.
+
+    `length` estimates the buffered rows in characters. Methods raise the errors in EXPECTED.
+    """
 
     def __init__(self, session: Session, executor: Executor, copy: Copy, declaration: Declaration) -> None:
         self._session, self._executor, self._copy = session, executor, copy
@@ -77,7 +80,10 @@ class Loader:
         return f"{self._head(len(expressions))} VALUES ({', '.join(expressions)})"
 
     def _insert(self, lines: Sequence[_Line]) -> Statement:
-        """Each column is an array of texts, because arrays cannot be the elements of another."""
+        """Build the INSERT for `lines`, with one array parameter per column.
+
+        The elements are texts that the statement casts, because an array cannot contain arrays.
+        """
         places = range(1, len(self.names) + 1)
         casts = ", ".join([f"c{place}::{name}" for place, name in zip(places, self.types, strict=True)])
         parameters, names = (", ".join([f"{sign}{place}" for place in places]) for sign in "$c")
@@ -142,9 +148,9 @@ class Loader:
                 raise refusal from error
 
     async def _write(self, orphans: list[_Line], lines: list[_Line]) -> list[_Line]:
-        """Write both. After a fault, write the halves of `lines` in turn, down to its first bad row.
+        """Insert `orphans + lines`. After a row error, bisect `lines` to find the first bad row.
 
-        Returns unwritten rows that may reference later ones of the same table.
+        Returns the new orphans: unwritten rows that may reference later rows of the same table.
         """
         try:
             await self._send(orphans + lines)
@@ -176,7 +182,7 @@ class Loader:
             self._committed = self._written
 
     async def located(self, refusal: Refusal, line: int, values: Row, column: str = "") -> Refusal:
-        """The error of a row, with its context. As in PostgreSQL, a bad value precedes other faults."""
+        """Add the line and column to a row's error. As in PostgreSQL, a bad value is reported first."""
         place = len(values)
         while place and (found := await self._bad_value(values[:place])):  # A node follows the table's order.
             refusal, place = found
@@ -188,7 +194,10 @@ class Loader:
         return refusal
 
     async def _bad_value(self, values: Row) -> tuple[Refusal, int] | None:
-        """A node converts constants when it describes a statement, and tells the position of a bad one."""
+        """Find a value that its column's type rejects. Return the error and the value's index.
+
+        A node converts constants when it describes a statement, and reports the position of a bad constant.
+        """
         constants = ["NULL" if each is None else "'" + each.replace("'", "''") + "'" for each in values]
         text = self._with_values(constants)
         try:
@@ -202,7 +211,7 @@ class Loader:
         return None
 
     def outcome(self, refusal: Refusal) -> str:
-        """Which lines are committed after an error."""
+        """Describe which lines are committed after an error."""
         rows, line = self._committed
         text = f"Lines 1 to {line} are committed, with {counted(rows, 'row')}. " if rows else ""
         if refusal.sqlstate == OUTCOME_UNKNOWN and self._last_line_sent > line:

@@ -10,9 +10,10 @@ from stele.gateway.session import Session
 
 
 class NextPart:
-    """Its transaction does not see the part before it, but conflicts with it if that matters.
+    """Runs one part's INSERT in the background, in a transaction of its own.
 
-    A failure is not raised: the caller writes the rows again, and gets any error that remains.
+    The transaction does not see the previous part, but conflicts with that part if it matters. A failure is
+    not raised: the caller writes the rows again, and gets any error that remains.
     """
 
     def __init__(self, session: Session, statement: Statement) -> None:
@@ -30,7 +31,7 @@ class NextPart:
         return await self._tag is not None
 
     async def commit(self) -> bool:
-        """Returns whether a valid part is committed. Raises OutcomeUnknown."""
+        """Commit a valid part, and return whether that succeeded. Raises OutcomeUnknown."""
         await asyncio.sleep(0)  # An interruption that has waited for the last commit gets its turn.
         with self._session.cancellation.committing_part():
             try:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from stele.gateway.errors import INVALID_VALUE, NOT_SUPPORTED, SYNTAX_ERROR, Refusal, unsupported
 
 Argument = str | int | tuple[str, ...] | None
-"""A tuple has names of columns. The empty one is `*`."""
+"""The value of a COPY option. A tuple lists column names, and `()` means `*`."""
 
 BINARY_SIGNATURE = b"PGCOPY\n\xff\r\n\0"
 
@@ -18,7 +18,7 @@ _ESCAPE_CHARACTERS = "\\.abcdefghijklmnopqrstuvwxyz0123456789"
 
 
 class Options(NamedTuple):
-    """`header` is on, off or match. `forced` has the columns of FORCE_QUOTE and its kin, by option."""
+    """The options of a COPY. `header` is on, off or match. `forced` has each FORCE_* option's columns."""
 
     format: str
     delimiter: str
@@ -29,7 +29,7 @@ class Options(NamedTuple):
     forced: Mapping[str, tuple[str, ...]]
 
     def places(self, option: str, names: Sequence[str]) -> list[int]:
-        """The places of the columns for which an option is set. Raises Refusal."""
+        """The indexes in `names` of the columns that a FORCE_* option applies to. Raises Refusal."""
         if self.forced.get(option) == ():
             return [*range(len(names))]
         for name in self.forced.get(option, ()):
@@ -39,7 +39,7 @@ class Options(NamedTuple):
 
 
 def options_of(pairs: Sequence[tuple[str, Argument]], *, is_from: bool) -> Options:
-    """Raises Refusal."""
+    """Validate the options of a COPY, and fill in the defaults. Raises Refusal."""
     given: dict[str, str] = {}
     forced: dict[str, tuple[str, ...]] = {}
     for name, argument in pairs:

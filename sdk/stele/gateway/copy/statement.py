@@ -14,7 +14,7 @@ from stele.query.syntax.tokens import first_word
 
 
 class Copy(NamedTuple):
-    """Without a `table`, it has a `query`, which begins at `query_offset` of the statement."""
+    """A parsed COPY of a `table`, or of a `query` that begins at `query_offset` of the statement."""
 
     is_from: bool
     options: Options
@@ -35,7 +35,7 @@ def is_copy(text: str) -> bool:
 
 
 def parse(text: str, offset: int) -> Copy:
-    """`offset` is the statement's place in the client's text. Raises Refusal."""
+    """Parse a COPY statement that begins at `offset` of the client's text. Raises Refusal."""
     try:
         return _Parser(text).copy()
     except QueryInvalid as error:

@@ -36,7 +36,7 @@ _MEMORY_BYTES_PER_CHARACTER = 16
 
 @dataclass
 class Transfer:
-    """Methods raise the errors in EXPECTED, and Disconnected."""
+    """Runs a connection's COPY statements. Methods raise the errors in EXPECTED, and Disconnected."""
 
     channel: Channel
     session: Session
@@ -45,7 +45,7 @@ class Transfer:
     interruptible: Callable[[], AbstractAsyncContextManager[None]]
 
     async def check_syntax(self, text: str, offset: int) -> None:
-        """As Executor.check_syntax."""
+        """Raise WrongSyntax if the COPY or its query cannot be parsed. Ignore other errors."""
         try:
             copy = parse(text, offset)
         except Refusal as refusal:
@@ -63,7 +63,7 @@ class Transfer:
             count = await (self._receive(copy) if copy.is_from else self._send(copy, portal, is_last=is_last))
         except EXPECTED as error:
             refusal = refusal_of(error, portal.statement.offset + copy.query_offset)
-            if not copy.query:  # It is a position in a statement that the client has not written.
+            if not copy.query:  # The error's position refers to a generated statement.
                 refusal.fields.pop("P", None)
             raise _detached(refusal) from None
         portal.tag = f"COPY {count}"
@@ -174,5 +174,5 @@ class Transfer:
 
 
 def _detached(refusal: Refusal) -> Refusal:
-    """A copy to raise. The original would be in a cycle with its traceback, which holds the rows."""
+    """Copy an error for raising. The original would form a cycle with its traceback, which holds rows."""
     return type(refusal)(refusal.sqlstate, str(refusal), **refusal.fields)
