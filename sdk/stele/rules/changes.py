@@ -25,7 +25,7 @@ UNREQUIRE = "have the rules removed first, with `stele approval unrequire`"
 
 
 def table_of(name: str, entry: TableEntry, seq: int, prev_seq: int | None) -> Table:
-    """The table of an entry in block `seq`, with the checks that need no earlier entry."""
+    """Build the Table for a catalogue entry in block `seq`. Runs the checks that need no earlier entry."""
     if entry.name != name:
         raise RuleBroken("malformed", f"its entry has the name {entry.name!r}")
     number = entry.number(seq, prev_seq)
@@ -111,7 +111,7 @@ def differences(old: TableEntry, new: TableEntry) -> list[str]:
 
 
 def released_holds(old: TableEntry, new: TableEntry) -> list[Hold]:
-    """The holds that have ended, and that no concealed copy continues."""
+    """The holds that `new` has released. A hold that a concealed copy replaces is not released."""
     return [each for each in old.holds if each not in new.holds and not is_replaced(each, new.holds)]
 
 
@@ -132,7 +132,7 @@ def check_concealed(entry: TableEntry, seq: int, information: bytes) -> Hold | N
 def rules_to_agree(
     old: Sequence[ApprovalRule], new: Sequence[ApprovalRule], waived: Waiver
 ) -> tuple[ApprovalRule, ...]:
-    """The rules whose approvers must sign a change: those that it alters, or all if it adds one."""
+    """The rules whose approvers must sign a change of rules: the altered rules, or all if one is added."""
     added = {rule.operation for rule in new} - {rule.operation for rule in old}
     if added and Waiver.UNAPPROVED_NEW_RULE not in waived:
         return tuple(old)

@@ -18,10 +18,10 @@ from stele.rules.errors import DeclarationInvalid
 from stele.rules.values import is_stored
 
 Evaluate = Callable[[dict[str, Any]], Any]
-"""Takes a document in its stored form. None is null."""
+"""A compiled expression. It takes a document in its stored form, and returns None for null."""
 
 _EXACT = Context(prec=1_000 * CONDITION_FACTORS_MAX, Emin=MIN_EMIN, Emax=MAX_EMAX)
-"""Holds the largest product of sums of the largest and the smallest float."""
+"""Enough precision never to round, even in a product of sums of the largest and smallest float."""
 
 _is_number = re.compile(r"-?[0-9]{1,100}(?:\.[0-9]{1,100})?").fullmatch
 _COMPARISONS = {
@@ -40,12 +40,12 @@ _NUMBERS: dict[str, Callable[[Any], Any]] = {
 }
 _LITERALS = ("number", "text", "true", "false")
 _OPERANDS = {"field": 0, "sum": 0, "not": 1, "is-null": 1, "length": 1} | dict.fromkeys(_LITERALS, 0)
-"""Other operators have two operands; "and", "or" and "in" may have more."""
+"""The number of operands by operator. Unlisted operators have two; "and", "or" and "in" may have more."""
 
 
 class _Term(NamedTuple):
     type: str
-    """That of a field, but NUMBER for all numbers."""
+    """A field type, except that all numeric types are NUMBER."""
     evaluate: Evaluate
 
 
@@ -126,7 +126,7 @@ def _literal(condition: Condition) -> tuple[str, Any]:
 
 
 def _comparable(condition: Condition, fields: Sequence[Field]) -> list[Evaluate]:
-    """The operands of a comparison. Stored dates and times sort as their texts do."""
+    """Compile a comparison's operands, and check their types. Stored dates and times compare as text."""
     terms = [_term(each, fields) for each in condition.operands]
     kinds = {each.type for each in terms}
     for time in (Field("DATE"), Field("TIMESTAMP")):
@@ -162,7 +162,7 @@ def _connective(deciding: bool, operands: Sequence[Evaluate]) -> Evaluate:
 
 
 def _declared(path: Sequence[str], fields: Sequence[Field]) -> tuple[Field, int]:
-    """The field at a path, or the first array on it, and the number of names that lead there."""
+    """Follow a path to its end or its first array. Return that field and the number of names used."""
     for count, name in enumerate(path, 1):
         field = next((each for each in fields if each.name == name), None)
         if field is None:
@@ -192,7 +192,7 @@ def _field(path: Sequence[str], fields: Sequence[Field]) -> _Term:
 
 
 def _sum(path: Sequence[str], fields: Sequence[Field]) -> Evaluate:
-    """The sum without nulls: 0 for an empty array, and null for none."""
+    """Compile SUM over an array. It skips nulls, is 0 for an empty array, and null without an array."""
     array, count = _declared(path, fields)
     items, rest = array.items, path[count:]
     summed = _field(rest, items.fields) if items is not None and rest else None

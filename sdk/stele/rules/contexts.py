@@ -14,7 +14,7 @@ SOURCE_POSITION: Final = "position"
 
 
 def is_content(table_id: str, key: str, op: str, *, counts_position: bool = False) -> bool:
-    """Whether an unerased revision of a user's table keeps its context.
+    """Whether an unerased revision of a user's table keeps its transaction's context from erasure.
 
     A hold or retention keeps the context of any revision (`system.check_context_free`).
     """

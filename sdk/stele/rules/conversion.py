@@ -39,7 +39,7 @@ _decode_with_texts = msgspec.json.Decoder(float_hook=_read_fraction).decode
 _encode = msgspec.json.Encoder(enc_hook=lambda number: msgspec.Raw(number.text.encode())).encode
 
 _Convert = Callable[[Any], Any]
-"""Returns its argument itself if that needs no change."""
+"""Converts a value to its stored form. Returns the same object if nothing changes."""
 
 
 def stored_payload(declaration: Declaration, payload: bytes) -> bytes:
@@ -52,7 +52,7 @@ def stored_payload(declaration: Declaration, payload: bytes) -> bytes:
 
 
 def payload_key(declaration: Declaration | None, payload: bytes) -> str | None:
-    """As `document_key`, for a document in canonical JSON."""
+    """Derive the key of a document in canonical JSON from its primary key (see `document_key`)."""
     return document_key(declaration, _decode(payload)) if declaration and declaration.primary_key else None
 
 
@@ -79,7 +79,7 @@ def _converter(declaration: Declaration) -> _Convert | None:
 
 
 def _of_field(field: Field) -> _Convert | None:
-    """None if every value of the field has only one form in canonical JSON."""
+    """The converter for a field, or None if its values have only one form in canonical JSON."""
     if field.type in ("DECIMAL", "TIMESTAMP"):
         return _of_scalar(field)
     if field.items is not None and (element := _of_field(field.items)) is not None:

@@ -16,7 +16,7 @@ from stele.rules.field_notes import NoteName, join_notes, split_notes
 
 PRECISION_MAX = 38
 FIELDS_MAX = 500
-"""Of a table, including nested ones."""
+"""The most fields of a table, including nested fields."""
 FIELD_DEPTH_MAX = 8
 NAME_LENGTH_MAX = 128
 CHECKS_MAX = 32
@@ -26,7 +26,7 @@ CONDITION_TERMS_MAX = 1_000
 CONDITION_SUMS_MAX = 8
 """Sums in all checks of a table: each takes a pass through an array."""
 CONDITION_FACTORS_MAX = 8
-"""Of one product, whose digits grow with each factor."""
+"""The most factors in one product, whose digits grow with each factor."""
 KEY_FIELDS_MAX = 8
 REFERENCES_MAX = 32
 DEFAULT_LENGTH_MAX = 1_000
@@ -80,7 +80,7 @@ class Field(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
         return [value for each, value in split_notes(self.default)[0] if each == name]
 
     def note(self, name: NoteName) -> str:
-        """The value of a note that a field has at most once; else empty."""
+        """The value of a note that occurs at most once, or "" if the field lacks it."""
         return next(iter(self.notes(name)), "") if self.default else ""
 
     def with_note(self, name: NoteName, *values: str) -> Field:
@@ -158,7 +158,7 @@ class Declaration(
 
     @property
     def released_form(self) -> Declaration:
-        """Without keys, references, products, subtypes and defaults, which protocol 12 does not know."""
+        """A copy for protocol 12, which knows no keys, references, products, subtypes or defaults."""
         checks = tuple([each for each in self.checks if not _has_product(each.condition)])
         return Declaration(tuple([each.released_form for each in self.fields]), checks, self.closed)
 
@@ -212,7 +212,7 @@ def folded(name: str) -> str:
 
 
 def quoted(name: str) -> str:
-    """A name for messages."""
+    """Format a name for an error message."""
     return name if _is_plain(name) else '"' + name.replace('"', '""') + '"'
 
 

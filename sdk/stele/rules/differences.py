@@ -12,7 +12,7 @@ from stele.rules.declaration import Condition, Declaration, Field, folded, path_
 _LISTED_MAX = 20
 
 Rules = dict[str, str]
-"""The wording of rules, by a text that lacks the names of constraints."""
+"""Maps a rule's text without its constraint name, for comparing, to the text to show."""
 
 
 def removal_warnings(table: str, before: Declaration | None, after: Declaration | None) -> list[str]:
@@ -29,7 +29,10 @@ def ignored_warnings(what: str, wanted: Rules, found: Rules) -> list[str]:
 
 
 def column_warnings(name: str, wanted: Declaration, found: Declaration) -> list[str]:
-    """As `ignored_warnings`. `wanted` has all fields, but only the constraints of the added one."""
+    """Warn if an existing field differs from its definition in ADD COLUMN IF NOT EXISTS.
+
+    `wanted` has all fields, but only the constraints of the added field.
+    """
     constraints = rules_in(found).items() - rules_in(Declaration(found.fields)).items()
     return ignored_warnings(f"field {name}", rules_in(wanted) | dict(constraints), rules_in(found))
 

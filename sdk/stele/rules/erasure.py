@@ -30,7 +30,10 @@ class Protection(NamedTuple):
 
     @classmethod
     def of(cls, table_id: str, newest: Table, retention: Retention | None) -> Protection:
-        """`newest` has the table's name now. A former table keeps its last `retention`, and its holds."""
+        """The protection of table `table_id`, where `newest` is the table that has its name now.
+
+        A former table of that name keeps its last `retention`, and its holds.
+        """
         entry = newest.entry
         if newest.id == table_id:
             return cls(table_id, entry.retention, entry.holds_on(), entry.rule("erase"))

@@ -65,7 +65,7 @@ class ConstraintViolated(RuleBroken):
         self.rule = rule
 
     def within(self, table: str, key: str | None) -> ConstraintViolated:
-        """The same violation, with the document's place."""
+        """A copy of the violation whose message names the table and the document's key."""
         what = "a new document" if key is None else f"document {key!r}"
         return ConstraintViolated(self.field, self.rule, f"{what} in table {table!r}: {self.fact}")
 

@@ -1,4 +1,4 @@
-"""What a declaration records about a field besides its members.
+"""Notes: properties of a declared field for which `Field` has no member.
 
 Released nodes and verifiers refuse new members. So each note is a comment before the field's default, which
 they ignore: `/* key account_pk */ /* type json */ NULL`.

@@ -57,14 +57,14 @@ def is_replaced(hold: Hold, staying: Iterable[Hold]) -> bool:
 
 
 def conceal(hold: Hold, salt: str, replaces: int | None = None) -> Hold:
-    """The stand-in of a hold. `salt` is in hex."""
+    """Make the stand-in that hides a hold's terms behind a salted commitment. `salt` is in hex."""
     commitment = sha256(opening_of(hold, salt)).hexdigest()
     reason = f"concealed {commitment}" + ("" if replaces is None else f", replaces {replaces}")
     return replace(hold, by="", reason=reason, key=_NO_KEY, prefix=None)
 
 
 def opening_of(hold: Hold, salt: str) -> bytes:
-    """The members that the information of a concealed hold's block has besides `by`."""
+    """Encode a concealed hold's terms and salt as JSON for its block's information, without `by`."""
     terms = canonicalize(msgspec.to_builtins(_Terms(hold.by, hold.reason, hold.key, hold.prefix)))
     return canonicalize({"statements": [{"digest": salt, "text": _VERB + terms.decode()}]})
 

@@ -40,7 +40,7 @@ class IndexInvalid(ValueError):
 
 
 class Layout:
-    """Converts the values of documents to those of keys."""
+    """Converts the indexed fields of documents to the values in an index's keys."""
 
     __slots__ = ("_decode_members", "_getters", "declared", "paths", "types")
 
@@ -48,18 +48,18 @@ class Layout:
         self.paths = paths
         found = [] if declaration is None else [field_at(declaration, path) for path in paths]
         self.declared = {place: each for place, each in enumerate(found) if each and _types(each)}
-        """The fields whose keys depend on the declaration, by their places."""
+        """The fields whose key encoding depends on the declaration, by position in the index."""
         self.types = {place: _types(each) for place, each in self.declared.items()}
-        """Equal for two declarations if documents have the same keys under both."""
+        """The types that affect the keys. Two declarations with equal `types` give the same keys."""
         names = list(dict.fromkeys([ION, *(path[0] for path in paths)]))
         self._decode_members = _decoder_of(names)
         self._getters = [attrgetter(_member(names.index(path[0]))) for path in paths]
 
     def columns(self, payloads: Sequence[bytes]) -> tuple[list[list[Any]], list[int]]:
-        """For each field, its values in the keys of documents, whose other members are not decoded.
+        """Extract the key values of many documents, one list per indexed field.
 
-        Also returns the places of the documents whose values are None and need a `Document` instead: they
-        have types of Ion, or may have a field in another case.
+        Other members are not decoded. Also returns the positions of the documents that need a `Document`
+        instead, because they have Ion types or may spell a field in another case. Their values are None.
         """
         if self._decode_members is None:
             return [[None] * len(payloads) for _ in self.paths], list(range(len(payloads)))
@@ -121,7 +121,7 @@ class Document:
         # index would take a pass through the whole document.
         self._folded: dict[int, dict[str, Any]] = {}
         self.has_other_case = False
-        """Whether `value_at` has looked for a name in other cases."""
+        """Whether `value_at` has fallen back to a case-insensitive lookup."""
 
     def value_at(self, path: tuple[str, ...]) -> Any:
         """The value of a field; None if it is null or missing."""
@@ -133,7 +133,7 @@ class Document:
         return found
 
     def is_spelled(self, path: tuple[str, ...]) -> bool:
-        """Whether a field that has a value has exactly these names."""
+        """Whether the document spells `path` in exactly this case. The field must have a value."""
         found: Any = self._members
         for step in path:
             if step not in found:
@@ -175,7 +175,7 @@ def key_in(layout: Layout, payload: bytes) -> bytes:
 
 
 def keys_in(layout: Layout, payloads: Sequence[bytes]) -> list[bytes]:
-    """As `key_in` for each, without decoding other fields."""
+    """The index keys of many documents. Unlike `key_in`, it avoids decoding unindexed fields."""
     columns, left = layout.columns(payloads)
     found = encode_all(columns, sys.maxsize)
     for at in left:
@@ -217,7 +217,7 @@ def parse_field(text: str) -> tuple[str, ...]:
 
 
 def _types(field: Field) -> object:
-    """Where a field has values of `_BY_VALUE`, without precision and scale; false if nowhere."""
+    """The `_BY_VALUE` types in a field, such as `{"legs": ["DECIMAL"]}`. Falsy if there are none."""
     if field.type in _BY_VALUE:
         return field.type
     if field.items is not None:

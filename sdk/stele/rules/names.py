@@ -29,7 +29,10 @@ def name_protection(table: Table, changed_us: int, has_revisions: bool) -> Prote
 
 
 def check_name_free(name: str, namesakes: Mapping[str, ProtectedTable], at_us: int) -> None:
-    """Raise RuleBroken if a table would hide one of these, which have its name in any case, from reads."""
+    """Raise RuleBroken if a new table called `name` would hide a protected table from reads.
+
+    `namesakes` are the protected tables with this name, ignoring case.
+    """
     own = namesakes.get(name)
     if own is not None and own.until_us is not None and own.until_us > at_us:
         fact = f"the dropped table {name!r} keeps its contents and its name until {format_time(own.until_us)}"

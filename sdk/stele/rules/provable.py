@@ -97,7 +97,7 @@ class Provable:
         self.types = [
             (each.path, each.field.type, each.field.scale) for each in (*self._columns, self._sum) if each
         ]
-        """Equal for two declarations if documents have the same entries under both."""
+        """The types that affect the entries. Two declarations with equal `types` give the same entries."""
 
     def entry(self, key: str, document: Document) -> tuple[bytes, int]:
         """A document's key in the tree, and its amount in units. Raises RuleBroken."""
@@ -105,7 +105,7 @@ class Provable:
         return self.checked_key(values, key), self.units(document)
 
     def checked_key(self, values: bytes, key: str) -> bytes:
-        """As `tree_key`. Raises RuleBroken if it is too large."""
+        """Build the key as `tree_key` does. Raises RuleBroken if the key is too large."""
         if len(found := tree_key(values, key)) > TREE_KEY_SIZE_BYTES_MAX:
             fact = (
                 f"its key and the values of {', '.join(self.definition.fields)} take more than the "
@@ -123,12 +123,12 @@ class Provable:
         return int(value if self.scale is None else value.replace(".", ""))
 
     def amount(self, units: int) -> int | Decimal:
-        """The number that units stand for."""
+        """Convert a scaled integer to its amount: 12050 at scale 2 is 120.50."""
         return units if self.scale is None else Decimal(f"{units}e-{self.scale}")
 
 
 def tree_key(values: bytes, key: str) -> bytes:
-    """The key in the tree of a document with these encoded values."""
+    """A document's key in the index's tree, from its encoded field values and its document key."""
     return values + key.encode() + b"\0"
 
 

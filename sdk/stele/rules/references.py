@@ -24,18 +24,18 @@ from stele.rules.table import TableEntry
 RULE = "references"
 
 Target = tuple[str, str, Reference]
-"""The table and the key that a reference needs."""
+"""The table and key of a document that must exist, and the foreign key that requires it."""
 
 
 class Referring(NamedTuple):
-    """A put that needs other documents at the end of its transaction."""
+    """A put with foreign keys, whose targets must exist at the end of its transaction."""
 
     entry: TableEntry
     key: str
     targets: Sequence[Target]
 
     def check(self, exists: Callable[[str, str], bool]) -> None:
-        """Raise ConstraintViolated unless all targets exist. An erased document does."""
+        """Raise ConstraintViolated unless all targets exist. An erased document counts as existing."""
         for table, key, reference in self.targets:
             if not exists(table, key):
                 field = _field_text(self.entry, reference)
@@ -43,7 +43,7 @@ class Referring(NamedTuple):
                 raise ConstraintViolated(field, RULE, fact)
 
     def check_written(self, exists: Callable[[str, str], bool]) -> None:
-        """As `check`, with the document's place in the error."""
+        """As `check`, but the error names the referring document's table and key."""
         try:
             self.check(exists)
         except ConstraintViolated as error:
@@ -51,7 +51,7 @@ class Referring(NamedTuple):
 
 
 def erased_key_taken(table: str, key: str) -> str:
-    """Why a write that asks for a new key is refused. Replicas store this text, so its wording is fixed."""
+    """The message that refuses the reuse of an erased key. Replicas store it, so its wording is fixed."""
     return (
         f"document {key!r} of table {table!r} was erased or has expired, and its key stays taken because "
         "other documents may reference it: choose another key, or restore the same document with a plain put"
@@ -68,23 +68,23 @@ def new_targets(before: Declaration | None, after: Declaration | None) -> set[st
 
 
 class References:
-    """The references among the active tables of a ledger. A change of the catalogue needs a new one."""
+    """The foreign keys among a ledger's active tables. Build it again after the catalogue changes."""
 
     def __init__(self, entries: Iterable[TableEntry], *, is_whole: bool = True) -> None:
-        """Unless `is_whole`, there may be other tables. References to those are not checked."""
+        """Unless `is_whole`, `entries` may omit tables. References to omitted tables are not checked."""
         entries = [*entries]
         self._entries = {each.name: each for each in entries if each.state == "active"}
         self.keeping_keys = {each.table for entry in entries for each in references_of(entry.declaration)}
         """The tables whose erased keys stay taken. A dropped table counts, because UNDROP restores it."""
         self._is_whole = is_whole
         self.referrers: dict[str, list[tuple[TableEntry, Reference]]] = {}
-        """By the name of the referenced table."""
+        """The referring tables and their foreign keys, by the name of the referenced table."""
         for _, entry in sorted(self._entries.items()):
             for each in references_of(entry.declaration):
                 self.referrers.setdefault(each.table, []).append((entry, each))
 
     def referring(self, entry: TableEntry, key: str, document: Mapping[str, Any] | None) -> Referring | None:
-        """What a valid document in its stored form needs; None if nothing."""
+        """The foreign key targets of a valid document in its stored form, or None if it has none."""
         if document is None or entry.declaration is None:
             return None
         targets: list[Target] = []
@@ -155,7 +155,7 @@ def _check_target(declaration: Declaration, reference: Reference, target: TableE
 
 
 def _types(fields: Sequence[Field]) -> list[tuple[str, int]]:
-    """Types whose values give the same keys are equal."""
+    """The fields' types for matching a foreign key. int8 counts as INT, as both give the same keys."""
     return [("INT" if each.subtype == "int8" else each.type, each.scale) for each in fields]
 
 

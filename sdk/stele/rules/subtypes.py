@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from stele.rules.declaration import PRECISION_MAX, Field, Subtype
 
 LENGTH_MAX = 10_485_760
-"""Of a varchar or bpchar, as in PostgreSQL."""
+"""The greatest length of a varchar or bpchar, as in PostgreSQL."""
 
 SUBTYPES: dict[Subtype, Field] = {
     each.subtype: each
@@ -60,7 +60,7 @@ def is_well_formed(field: Field) -> bool:
 
 
 def restriction(field: Field) -> tuple[Callable[[Any], object], str] | None:
-    """The test of a stored value of the field's type, and how "the value …" continues if it fails."""
+    """The subtype's extra test of a stored value, and its error text after "the value …"; or None."""
     length = field.length or LENGTH_MAX
     match field.subtype:
         case "int2" | "int4" | "int8":

@@ -72,7 +72,7 @@ def check_not_reserved(name: str) -> None:
 
 
 class Owner(NamedTuple):
-    """A revision of a user's table, in the block of a context or a manifest."""
+    """A revision of a user's table that owns the context or file manifest in its block."""
 
     table_id: str
     key: str
@@ -83,7 +83,7 @@ class Owner(NamedTuple):
 
 
 class Facts(Protocol):
-    """A journal just before an erasure."""
+    """Lookups in a journal's state just before an erasure."""
 
     def owners(self, table_id: str, key: str) -> Iterable[Owner] | None:
         """The owners of a context or manifest; None if it was never written."""
@@ -98,11 +98,11 @@ class Facts(Protocol):
         """Finds the protection of a table by its id, with opened holds."""
 
     def newest(self, table_id: str) -> Table | None:
-        """The table that has the name of this one."""
+        """The newest table with the same name as table `table_id`."""
 
 
 def check_file_ended(table_id: str, key: str, facts: Facts) -> None:
-    """Raise RuleBroken for a part of a file whose revision has content, or whose upload goes on."""
+    """Refuse to erase part of a file while its upload runs or its revision is unerased (RuleBroken)."""
     file = FileKeys.of(key) if kind_of_id(table_id, facts.newest(table_id)) == "attachments" else None
     if file is None:
         return

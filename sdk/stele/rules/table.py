@@ -105,7 +105,7 @@ class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True):
         return None if self.approvals is None else self.approvals.rule(operation)
 
     def holds_on(self, former: str | None = None) -> tuple[Hold, ...]:
-        """The holds on this table, or on the one with the id `former` that had its name."""
+        """The holds on this table, or with `former`, on the earlier table of this name with that id."""
         return tuple([each for each in self.holds if each.table_id == former])
 
     def number(self, seq: int, prev_seq: int | None) -> int | None:

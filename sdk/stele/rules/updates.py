@@ -45,7 +45,7 @@ decode_change = msgspec.json.Decoder(Change).decode
 
 
 def fault_of(change: Change) -> str | None:
-    """Why no document can be updated in this way, if that is so."""
+    """The reason why a change is invalid for every document, or None."""
     paths = [*map(_path_of, change.add + change.set), *change.remove]
     if not 0 < len(paths) <= FIELDS_MAX:
         return f"an update names 1 to {FIELDS_MAX} fields"
@@ -64,7 +64,7 @@ def fault_of(change: Change) -> str | None:
 
 
 def updated(declaration: Declaration | None, payload: bytes, change: Change) -> bytes:
-    """The document after a change that has no fault, in its stored form. Raises ConstraintViolated.
+    """Apply a change that passes `fault_of`. Returns the stored form. Raises ConstraintViolated.
 
     The caller checks the result against the declaration.
     """
@@ -91,7 +91,7 @@ def updated(declaration: Declaration | None, payload: bytes, change: Change) -> 
 
 
 def _holder(document: Document, path: Path, rule: str) -> Document | None:
-    """The object for the last name of a path. Only "set" creates missing ones."""
+    """The object that contains the last field of `path`, or None. Only "set" creates missing objects."""
     holder = document
     for depth, name in enumerate(path[:-1], start=1):
         if holder.get(name) is None:

@@ -17,7 +17,7 @@ from stele.rules.documents import DECLARATIONS_CACHED
 from stele.rules.values import typed_value
 
 Types = Any
-"""None if no value has a type."""
+"""A type name or a tree of type names, as described above. None if no value has a type."""
 
 EVERY = "*"
 _TIMES = {"date": Field("DATE"), "timestamp": Field("TIMESTAMP")}

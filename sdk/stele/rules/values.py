@@ -32,7 +32,7 @@ _is_finer = re.compile(r"\.[0-9]{6}0*[1-9]").search
 
 
 class Unfit(ValueError):
-    """A value has no form in a type. The message continues "the value …", and does not quote it."""
+    """A value does not fit a type. The message continues "the value …", and does not quote the value."""
 
 
 def is_stored(field: Field) -> Callable[[Any], object]:
