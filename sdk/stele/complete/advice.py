@@ -15,7 +15,7 @@ from stele.wire.errors import NotProvable
 CANNOT = "the answer cannot be proved complete"
 
 ADVISED_FIELDS_MAX = 8
-"""Nodes refuse an index with more."""
+"""The most fields in a suggested index. Nodes refuse an index with more."""
 
 
 def lacking_index(entry: TableEntry, readings: Sequence[Reading]) -> NotProvable:

@@ -58,7 +58,7 @@ def checked_rows(report: ReceiptReport, timeout_s: float, *, typed: bool) -> tup
 
 
 def _claimed_rows(claims: Sequence[msgspec.Raw], outcome: Outcome, *, typed: bool) -> list[Any]:
-    """Raises Mismatch unless the claims are the rows of the outcome."""
+    """Return the rows after checking the claims against the outcome. Raises Mismatch."""
     if len(claims) != len(outcome.rows):
         raise Mismatch("number of rows", expected=len(outcome.rows), found=len(claims))
     rows = []
@@ -74,7 +74,7 @@ def _claimed_rows(claims: Sequence[msgspec.Raw], outcome: Outcome, *, typed: boo
 
 
 def claim_of(row: bytes) -> Any:
-    """A row as a receipt has it. Raises Malformed."""
+    """Convert a row to its form in a receipt. Raises Malformed."""
     try:
         return _portable(decode_exactly(row, object))
     except (ServerFailed, RecursionError):

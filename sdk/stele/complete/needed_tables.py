@@ -32,7 +32,7 @@ def provable_names(statement: str) -> set[Name]:
 
 
 def needed_tables(statement: str, tables: Collection[str]) -> list[str]:
-    """Those of `tables` without which the statement is invalid.
+    """The tables that the statement needs to resolve its names.
 
     Any administrator can create a table with the name of a variable or field, and would then supply its
     values. So planning begins without tables, and adds one only for a name that it cannot resolve. Raises
@@ -49,7 +49,7 @@ def needed_tables(statement: str, tables: Collection[str]) -> list[str]:
 
 
 def resolving_tables(statement: str, tables: Collection[str]) -> list[str]:
-    """As `needed_tables`, without a check that a node would read no others."""
+    """As `needed_tables`, but without checking that a node would read no further tables."""
     names = {each.at: each for each in names_in(parse(statement).tree)}
     needed: list[str] = []
     while True:

@@ -43,24 +43,24 @@ class Part(msgspec.Struct, dict=True):
         return [Range(bytes.fromhex(each.low), bytes.fromhex(each.high)) for each in self.request.ranges]
 
     def total(self, ranges: Sequence[Range]) -> tuple[int, int] | None:
-        """Count and sum of disjoint ranges; None unless it has proved each."""
+        """The count and sum over disjoint ranges, or None unless this part proves every range."""
         if not all(each in self._totals for each in ranges):
             return None
         found = [self._totals[each] for each in ranges]
         return sum(each.entries for each in found), sum(each.units for each in found)
 
     def subtotals(self, ranges: Sequence[Range], fields: int) -> list[tuple[bytes, int, int]] | None:
-        """Count and sum of the groups in disjoint ranges; None unless it has proved each."""
+        """Each group's count and sum in disjoint ranges, or None unless this part proves every range."""
         if self.request.group_fields != fields or not all(each in self._groups for each in ranges):
             return None
         return [(group, *total) for each in ranges for group, total in self._groups[each].items()]
 
     def begins(self, ranges: list[Range], *, descending: bool) -> bool:
-        """Whether its entries are the first ones of these ranges."""
+        """Whether this part's entries are a prefix of a scan of `ranges` in this direction."""
         return self.request.rows and self.request.descending == descending and self.ranges == ranges
 
     def within(self, ranges: Sequence[Range], *, descending: bool) -> list[Entry] | None:
-        """All entries of the ranges; None unless it covers them."""
+        """All entries in the ranges, or None unless this part covers the ranges."""
         found: list[Entry] = []
         for low, high in ranges:
             place = bisect_right(self._covered, low, key=lambda each: each.low)

@@ -32,9 +32,10 @@ _CORRECTED = "version 0.2.0 answered this statement wrongly, and has probably ma
 
 
 class Case(msgspec.Struct):
-    """`parameters` is a JSON object with `parameters` and `types`. Entries and parts are verified.
+    """A statement to recompute, with its verified table entries and index ranges.
 
-    `version` is that of the receipt. Version 1 has the rows of Stele 0.2.0, so that it can verify them.
+    `parameters` is a JSON object with `parameters` and `types`. `version` is the receipt's: version 1 has
+    rows as Stele 0.2.0 computes them, so that 0.2.0 can verify the receipt.
     """
 
     statement: str
@@ -53,7 +54,7 @@ class Outcome(msgspec.Struct):
     has_gaps: bool = False
     is_ordered: bool = False
     has_inner_field: bool = False
-    """As in Trial. Version 0.3.0 gave wrong rows then."""
+    """Whether a subquery's documents have a field of an outer query. Version 0.3.0 gave wrong rows then."""
 
 
 def check_repeatable(statement: str) -> None:

@@ -31,7 +31,7 @@ class Outline(NamedTuple):
 
 @lru_cache(STATEMENTS_CACHED_MAX)
 def outline_of(text: str) -> Outline:
-    """Raises Invalid and QueryError."""
+    """Find a query's tables from its text alone. Raises Invalid and QueryError."""
     names = {each.text for each in provable_names(text)}
     tables = resolving_tables(text, names)
     is_by_keys = all(each.access.fields for each in plan(text, tables, is_draft=True).readings)
@@ -64,10 +64,10 @@ class Statement:
         self.plan = self._planned(self.indexes)
         readings = self.plan.readings
         self.in_key_order = {each.table for each in readings if each.access.order and not each.access.index}
-        """The tables whose scans replace a sort."""
+        """The tables that must be scanned in key order, because the plan omits the sort."""
         of_node = self._planned({each.name: [*each.indexes] for each in entries}).readings
         self.scans_more_than_node = bool(_scanned(readings) - _scanned(of_node))
-        """Whether only an ordinary index avoids a scan."""
+        """Whether this plan scans a table for which a node would use a non-provable index."""
 
         top = self.plan.tree
         select = top if isinstance(top, tree.Select) else None
@@ -87,7 +87,7 @@ class Statement:
         """Whether LIMIT can end the reading."""
 
     def page_end(self, parameters: Sequence[Value]) -> int:
-        """A guess of the rows that LIMIT and OFFSET take."""
+        """An estimate of LIMIT + OFFSET."""
         values = [parameters[each.index] for each in self._bounds if isinstance(each, tree.Parameter)]
         values += [each.value for each in self._bounds if isinstance(each, tree.Literal_)]
         return sum(each for each in values if type(each) is int and each > 0)

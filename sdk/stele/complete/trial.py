@@ -28,14 +28,14 @@ EVERYTHING = Range(b"", b"")
 
 @dataclass
 class Proved:
-    """Ranges, and documents by table and key. None is a proved absence."""
+    """The data proved so far: index ranges, and documents by table and key. None is a proved absence."""
 
     parts: Sequence[Part] = ()
     documents: Mapping[tuple[str, str], bytes | None] = field(default_factory=dict)
 
 
 class Trial:
-    """One run. A read of something unproved finds nothing, and sets `has_gaps`.
+    """One run of a query on proved data. A read of unproved data finds nothing, and sets `has_gaps`.
 
     The run then goes on, so that a join shows all its lookups at once. Its rows count only without gaps.
     """
@@ -64,13 +64,13 @@ class Trial:
         self.reads: dict[IndexName, list[IndexRead]] = {}
         self.totals: dict[IndexName, dict[Range, None]] = {}
         self.subtotals: dict[tuple[IndexName, int], dict[Range, None]] = {}
-        """By index and number of grouped fields."""
+        """The ranges whose group totals the query needs, by index and number of grouped fields."""
         self.keys: dict[tuple[str, str], None] = {}
         self.scanned: set[str] = set()
         self.exhausted: dict[IndexName, int] = {}
-        """The numbers of first rows that were too few."""
+        """For each index whose proved prefix was too short, the number of entries in that prefix."""
         self.assumed_absent: set[tuple[str, str]] = set()
-        """Tables, each with the spelling of a field that only their unproved documents may have."""
+        """Pairs of table and field, where no proved document has the field but an unproved one may."""
         self.has_inner_field = False
         """Whether the documents of a subquery have a field that an outer query declares."""
         self._for_receipt = for_receipt
@@ -79,7 +79,7 @@ class Trial:
         self._has_subtotals = has_subtotals
 
     def run(self) -> list[Value]:
-        """The rows; none if it sets `failure`, which gaps may cause. Raises NotProvable."""
+        """Run the query. An error, which gaps may cause, sets `failure` and gives []. Raises NotProvable."""
         try:
             return [each for each in self.rows() if not self.has_gaps]
         except QueryError as error:
@@ -87,7 +87,7 @@ class Trial:
             return []
 
     def rows(self) -> Iterator[Value]:
-        """Raises QueryError and NotProvable."""
+        """Evaluate the query lazily. Raises QueryError and NotProvable."""
         tables = {name: self._table(name) for name in self.statement.entries}
         yield from self.statement.plan.rows(tables, self.parameters, self.context)
 
@@ -162,7 +162,7 @@ class Trial:
         return self._documents(table, self._entries(table, wanted))
 
     def _entries(self, table: str, wanted: IndexRead) -> Iterable[Entry]:
-        """A list if all entries are at hand."""
+        """Record an index read, and return its proved entries. The result is a list only if complete."""
         self.reads.setdefault((table, wanted.index), []).append(wanted)
         for part in self._parts(table, wanted.index):
             if (found := part.within(wanted.ranges, descending=wanted.descending)) is not None:
