@@ -46,14 +46,14 @@ class Amount(NamedTuple):
     """The parts of an amount."""
 
     digits: str
-    """With their decimal mark and the marks between thousands."""
+    """The digits, with their decimal mark and thousands separators."""
     sign: str
     """+, -, CR or empty. A debit is negative."""
     currency: str
 
 
 def amount_of(cell: str) -> Amount | None:
-    """None unless the cell has digits with at most one sign and one currency, or is an accounting zero."""
+    """Parse a cell with digits, at most one sign and one currency, or an accounting zero; else None."""
     found = _parts(cell.strip())
     if found is None:
         return _zero_of(cell)
@@ -101,7 +101,7 @@ def _sign_and_currency(before: str, after: str) -> tuple[str, str] | None:
 
 
 class Notation(NamedTuple):
-    """What all amounts of a column must agree with."""
+    """A column's currency, and whether it marks credits with CR. All its amounts must agree."""
 
     currency: str = ""
     has_credits: bool = False
@@ -114,7 +114,7 @@ class Notation(NamedTuple):
         return Notation(currency, has_credits)
 
     def check(self, amount: Amount) -> None:
-        """Raises ValueError, whose message continues "the cell …"."""
+        """Raise ValueError if the amount does not fit this notation. The message continues "the cell …"."""
         if amount.currency not in ("", self.currency):
             raise ValueError(
                 f"is in {amount.currency}, and earlier amounts are in {self.currency or 'no currency'}; put "

@@ -26,7 +26,7 @@ EMPTY_TEXT = "\ud800"
 
 TIMESTAMP = Field("TIMESTAMP")
 _EXPONENT_FROM = 1e21
-"""Canonical JSON has no integers beyond INTEGER_MAX, but it writes larger numbers with an exponent."""
+"""Canonical JSON writes numbers from here on with an exponent. It has no integers beyond INTEGER_MAX."""
 
 is_numeral = re.compile(
     r"[+-]?(?:[0-9]{1,400}(?:\.[0-9]{0,400})?|\.[0-9]{1,400})(?:[eE][+-]?[0-9]{1,3})?"
@@ -55,14 +55,14 @@ _DECLARED_TRUTH = _TRUTH | {"t": True, "f": False, "1": True, "0": False}
 
 
 class Nulls:
-    """The cells that count as empty. White space in those of --null does not matter."""
+    """The cells that count as empty. Values of --null match regardless of white space."""
 
     def __init__(self, given: Collection[str]) -> None:
         self._exact = {"", *given, *([EMPTY_TEXT] if "" in given else [])}
         self._unspaced = {"".join(each.split()) for each in given} - {""}
 
     def among(self, cells: set[str], *, is_text: bool = False) -> set[str]:
-        """The empty ones of a column's cells. The empty text is a value only in a column of texts."""
+        """The cells that count as empty. EMPTY_TEXT counts as a value only in a text column."""
         found = cells & (self._exact if is_text else self._exact | {EMPTY_TEXT})
         if self._unspaced:
             found |= {cell for cell in cells if "".join(cell.split()) in self._unspaced}
@@ -84,7 +84,7 @@ def is_truth(cell: str) -> bool:
 
 
 def truth_of(cell: str) -> bool:
-    """Also takes t and f, as PostgreSQL writes them, and 1 and 0."""
+    """Parse a boolean. Also accepts PostgreSQL's t and f, and 1 and 0."""
     found = _DECLARED_TRUTH.get(cell.strip().lower())
     if found is None:
         raise ValueError("is neither true nor false")
@@ -124,7 +124,7 @@ def with_point(text: str, decimal_mark: str | None) -> str:
 
 
 def json_number(exact: Decimal) -> int | float:
-    """The number of an undeclared field that has exactly this value."""
+    """The int or float with exactly this value, for an undeclared field."""
     if -INTEGER_MAX <= exact <= INTEGER_MAX and exact == exact.to_integral_value():
         return int(exact)
     value = float(exact)

@@ -1,7 +1,7 @@
 """Choose the type of each column. Pure.
 
-The first that has an answer decides: the table's declaration, an option, the documents that the table holds,
-the file's format, the column's cells.
+The first of these sources that gives a type decides: the table's declaration, an option, the documents that
+the table holds, the file's format, the column's cells.
 """
 
 from __future__ import annotations
@@ -101,7 +101,7 @@ class Chooser:
         self._noticed: dict[str, list[Profile]] = {kind: [] for kind in _NOTICES}
 
     def columns(self, profiles: Sequence[Profile], warn: Warn) -> list[Column]:
-        """Raises UsageError and InputError."""
+        """Choose each column's type, and warn of surprising choices. Raises UsageError and InputError."""
         table = self._table
         if unknown := sorted(set(self._named) - set(table.names)):
             raise UsageError(f"there is no column {unknown[0]!r}; there are {listed(table.names)}")
@@ -176,7 +176,7 @@ class Chooser:
         return self._inferred(profile) if given is None else self._given(profile, given)
 
     def _is_typed_in(self, name: str) -> bool:
-        """Whether the numbers of a column are texts, which may have any decimal mark."""
+        """Whether the file stores a column's numbers as text, which may have any decimal mark."""
         table = self._table
         return table.delimiter is not None or table.types.get(name) == "text" or name in table.mixed
 
@@ -203,7 +203,7 @@ class Chooser:
         return Column(profile.name, kind, "held", mark)
 
     def _given(self, profile: Profile, kind: ColumnType) -> Column:
-        """A column of a file that has types."""
+        """Make a column of the type `kind` that the file gives it, or of text if its cells require that."""
         name = profile.name
         if kind == "time" and profile.zoneless is not None and self._options.timezone is None:
             self._noticed["zoneless"].append(profile)

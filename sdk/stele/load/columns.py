@@ -70,7 +70,7 @@ class Column(NamedTuple):
         return ()
 
     def value_of(self, cell: str) -> Any:
-        """Raises ValueError, whose message continues "the cell …"."""
+        """Convert a cell to its field's value. Raises ValueError, whose message continues "the cell …"."""
         if self.date_format is not None:
             cell = self.date_format.iso_text(cell)
         if self.field is not None:
@@ -165,8 +165,8 @@ def documents(
 ) -> Iterator[dict[str, Any]]:
     """Convert rows to documents. `refuse` gets the number of a record, the reason and the column.
 
-    Refused rows also yield one, to preserve record numbers. Works on one column at a time, and converts each
-    distinct cell only once, because cells repeat a lot.
+    Refused rows also yield a document, to preserve record numbers. Works on one column at a time, and
+    converts each distinct cell only once, because cells repeat a lot.
     """
     filler = None if empty == "null" else _ABSENT
     names = [column.name for column in columns]

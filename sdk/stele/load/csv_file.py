@@ -146,7 +146,7 @@ def _sampled_rows(sample: Sequence[str], delimiter: str, skipped: int, options: 
 
 
 def _begins_late(widths: Sequence[int]) -> bool:
-    """Whether most records after the first have as many cells as the first that has several."""
+    """Whether a table begins below the first row: most rows are as wide as the first multi-cell row."""
     width = next((each for each in widths if each > 1), 0)
     return width > 0 and widths.count(width) * 2 > len(widths) - 1
 

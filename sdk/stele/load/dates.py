@@ -67,7 +67,7 @@ class DateFormat:
 
 
 class DateCells:
-    """Whether the cells of one column have a format."""
+    """Tracks whether the cells of one column match --date-format."""
 
     def __init__(self, form: DateFormat) -> None:
         self._form = form

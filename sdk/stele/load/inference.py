@@ -81,7 +81,7 @@ class Profile:
         self.zoneless: str | None = None
         """A time without a zone, from the column's first cells."""
         self._mark = mark
-        """That of --decimal, as long as all cells are numbers with it."""
+        """The decimal mark of --decimal. Becomes None once a cell is not a number with that mark."""
         self.are_truths = True
         self._is_text = False
         self._are_integers = True
@@ -103,7 +103,7 @@ class Profile:
 
     @property
     def signs_of_thousands(self) -> int:
-        """How many signs suggest that all points separate thousands: the name, and 3.000 beside 250."""
+        """Count the hints that points separate thousands: an amount's column name, and 3.000 beside 250."""
         if not self._has_grouped or self._has_ungrouped:
             return 0
         return (meaning_of(self.name) == "amount") + (self._has_grouped_zero and self._has_integers)

@@ -20,7 +20,7 @@ VALUE_SIZE_BYTES_MAX = 64 * 1024 * 1024
 _PIECE_SIZE_CHARACTERS = 64 * 1024
 
 _space = re.compile(r"[ \t\r\n\ufeff]*")
-"""Between values. Files that were joined have a byte order mark there."""
+"""White space between values. Concatenated files can have a byte order mark there."""
 _line_ends = re.compile(r"[\r\n][ \t\r\n]*")
 _scan = json.JSONDecoder().raw_decode
 

@@ -46,7 +46,7 @@ class KeyRule:
         )
 
     def key_of(self, document: Mapping[str, Any], number: int) -> str:
-        """Raises RecordRefused."""
+        """The key of the document in record `number`. Raises RecordRefused."""
         if self.declaration is not None:
             if (key := document_key(self.declaration, document)) is None:
                 raise RecordRefused(

@@ -43,15 +43,15 @@ class Label(IntEnum):
 
     NONE = 0
     NAME = 1
-    """Total Energies, Balance transfer"""
+    """Probably a name, such as "Total Energies" or "Balance transfer"."""
     LIKELY = 2
-    """Account Total, Balance"""
+    """Probably a total, such as "Account Total" or "Balance"."""
     PLAIN = 3
-    """Total, Closing balance, and Rent Total or Total Rent below records of Rent"""
+    """Clearly a total: "Total", "Closing balance", or "Rent Total" or "Total Rent" below records of Rent."""
 
 
 def label_of(cell: str, above: Collection[str] = ()) -> Label:
-    """`above` are the cells of the record above."""
+    """Rate how much a cell suggests a total. `above` are the cells of the record above."""
     label, name = _parsed(cell) if len(cell) <= _LABEL_LENGTH_MAX else (Label.NONE, [])
     is_group = name and any(name == _name(each.lower()) for each in above)
     return Label.PLAIN if is_group else label
@@ -59,7 +59,7 @@ def label_of(cell: str, above: Collection[str] = ()) -> Label:
 
 @lru_cache(maxsize=4_096)
 def _parsed(cell: str) -> tuple[Label, list[str]]:
-    """The label that a cell is by itself, and the name in it if it may be the total of a group."""
+    """Rate a cell without context. Also return the group that it may total: ["rent"] for "Rent Total"."""
     parts = _split(cell.lower())
     if len(parts) == 1:
         return Label.NONE, []
@@ -71,7 +71,7 @@ def _parsed(cell: str) -> tuple[Label, list[str]]:
 
 
 def names_total(cell: str, above: Collection[str], least: Label) -> bool:
-    """Whether a cell is at least such a label. A text about a balance, as in Payment of balance, is not."""
+    """Whether a cell rates `least` or higher as a total's label. "Payment of balance" never does."""
     label, group = _parsed(cell)
     is_text = label < Label.PLAIN and not group and cell.lower().strip(":") not in _BALANCES.split("|")
     return label_of(cell, above) >= least and not is_text
@@ -87,7 +87,7 @@ def maybe_labelled(rows: Sequence[Sequence[str]]) -> set[int]:
 def remarks_among(
     rows: Sequence[Sequence[str]], width: int, totals: Collection[int], summed: Collection[int]
 ) -> list[int]:
-    """The indexes of the last rows that cannot be records, and of the notes after them or after `totals`."""
+    """The indexes of the closing remarks: final non-record rows, and notes below them or `totals`."""
     notes: list[int] = []
     count, has_record = 0, False
     for index in reversed(range(1, len(rows))):
@@ -120,7 +120,7 @@ def remarks_among(
 
 
 def is_like_records(row: Sequence[str], records: Sequence[Sequence[str]]) -> bool:
-    """Whether a supposed remark may be a name or key like those that begin the records."""
+    """Whether a supposed remark's first cell resembles the names in the records' first column."""
     names = [each[0] for each in records if each and " " in each[0] and not is_value(each[0])]
     text = row[0].strip()
     return 0 < len(text) <= 2 * max(map(len, names), default=0) and not (_marks_note(text) or label_of(text))

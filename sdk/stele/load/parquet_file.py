@@ -34,7 +34,7 @@ _Convert = Callable[[Any], Any]
 
 
 def read_parquet(file: BinaryIO, name: str, options: LoadOptions) -> Table:
-    """Raises InputError and UsageError."""
+    """Open a Parquet file as a table. Raises InputError and UsageError."""
     try:
         # Spark's INT96 times overflow as nanoseconds, such as the last day of 9999.
         parquet = pq.ParquetFile(
@@ -193,12 +193,12 @@ def _cell(value: Any) -> str:
 
 
 def _time(count: int, decimals: int, zone: str) -> str:
-    """RFC 3339 with six decimals, or nine if it needs them."""
+    """Format a Unix time, given in 10**-decimals seconds, as RFC 3339 with six or nine decimals."""
     seconds, fraction = divmod(count * 10 ** (9 - decimals), 10**9)
     whole = (_EPOCH + timedelta(seconds=seconds)).isoformat(timespec="seconds")
     return f"{whole}.{f'{fraction:09}'.removesuffix('000')}{zone}"
 
 
 def _duration(count: int, decimals: int) -> str:
-    """ISO 8601."""
+    """Format a duration, given in 10**-decimals seconds, as ISO 8601."""
     return f"{'-' if count < 0 else ''}PT{Decimal(abs(count)).scaleb(-decimals).normalize():f}S"

@@ -95,7 +95,7 @@ class _Shape:
         self.are_floats = self.are_floats and Decimal(repr(float(number))) == number
 
     def field(self, name: str, path: str) -> Field | None:
-        """None if no type holds all values."""
+        """Propose a field whose type holds all values seen, or None if there is no such type."""
         kinds = self.kinds
         if kinds == {"OBJECT"}:
             return Field("OBJECT", fields=self.fields(f"{path}."))
@@ -158,7 +158,10 @@ class Proposal:
         given: Mapping[str, Field],
         warn: Warn,
     ) -> Declaration:
-        """`names` are the file's columns, and `given` the fields that its schema implies."""
+        """Propose a declaration that fits all the documents.
+
+        `names` are the file's columns, and `given` the fields that its schema implies.
+        """
         root = _Shape(self, 0)
         for document in documents:
             root.add(document)

@@ -43,7 +43,7 @@ KEYS_WATCHED_MAX = 1_000_000
 ENCODING_CURE = "name the file's encoding with --encoding, such as cp1252 or utf-16"
 _NO_TARGET = BulkTarget("")
 _TYPED_RECORDS = 200
-"""The JSON records whose types are compared with those that the table holds."""
+"""How many JSON records have their types compared with the types in the table."""
 
 
 def _fault(text: bytes) -> str:
@@ -232,7 +232,7 @@ class Records:
         self._compare_types(first)
 
     def _compare_types(self, texts: list[bytes]) -> None:
-        """JSON has its own types, which stay. Warn if the table holds other ones."""
+        """Warn if the records' JSON types differ from the types in the table. Nothing is converted."""
         documents = []
         for text in texts:
             with suppress(ValueError):  # The load reports it.

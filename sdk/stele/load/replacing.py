@@ -18,9 +18,10 @@ RECORDS_COMPARED = 2_000
 
 
 def without_replacements(lines: Iterator[Line], target: BulkTarget, name: str) -> Iterator[Line]:
-    """The lines. Raises InputError before the first if one would change a document that `target` lists.
+    """Yield the lines, after checking that they do not replace a document that `target` lists.
 
-    Equal documents pass, so that a load can be repeated.
+    Compares the first RECORDS_COMPARED lines, and raises InputError before it yields any. Equal documents
+    pass, so that a load can be repeated.
     """
     held = dict(zip(target.keys, target.documents or (), strict=True))
     first = list(islice(lines, RECORDS_COMPARED))

@@ -26,7 +26,7 @@ DOCUMENT_SIZE_BYTES_MAX = 64 * 1024 * 1024
 """Maximum input read into memory at once. The server's limits are lower."""
 
 SPOOLED_SIZE_BYTES_MAX = 16 * 1024**3
-"""Of a workbook or Parquet file from a pipe or gzip, which is copied to a temporary file."""
+"""The largest workbook or Parquet file from a pipe or gzip. It is copied to a temporary file."""
 
 Container = Literal["xlsx", "parquet"]
 
@@ -42,7 +42,7 @@ _UNREADABLE = {
     b"\xfd7zXZ": "compressed with xz; decompress it, or use gzip",
     b"BZh9": "compressed with bzip2; decompress it, or use gzip",
 }
-"""What files that are often given by mistake begin with."""
+"""The magic bytes of unsupported formats that users often try to load."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -33,13 +33,13 @@ class Sums:
         self._starts.append((self._count, self._sums))
 
     def groups(self) -> Iterator[tuple[int, list[float]]]:
-        """The count and the sums of the records since each recent start, and then of all records."""
+        """Yield the count and column sums since the start of each recent group, and then of all records."""
         for count, sums in reversed(self._starts):
             yield self._count - count, list(map(sub, self._sums, sums))
         yield self._count, self._sums
 
     def stops(self, values: Sequence[float], marked: set[int]) -> Iterator[int]:
-        """The `marked` indexes, and those where the first column is near the sum of its group or of all."""
+        """Yield the rows that may be totals: `marked`, or with a value near the group's or whole sum."""
         whole, start, limit = self._sums[0], self._starts[-1][1][0], _ROUNDING_MAX
         for index, value in enumerate(values):
             rest, whole = whole - value, whole + value

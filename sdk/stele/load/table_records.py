@@ -39,7 +39,7 @@ Record = dict[str, Any] | str
 
 
 def _reader_of(source: Source, options: LoadOptions, known: Collection[str], totals: Totals) -> Reader:
-    """Raises InputError if the library for the file's format is missing."""
+    """Choose the reader for the file's format. Raises InputError if its library is missing."""
     try:
         if source.container == "xlsx":
             from stele.load.xlsx_file import Sheet
@@ -90,7 +90,7 @@ class TableRecords:
         self._rules = None if declaration is None else rules_of(declaration)
         self._skipped: dict[int, str] = {}
         self._sample: list[list[str]] | None = None
-        """The first rows of a pipe that has more."""
+        """The first rows of a pipe that is longer than the sample; otherwise None."""
         self.table = self._read(_ignore if source.rewindable else self._skipped.setdefault)
         for notice in self.table.notices:
             warn(notice)
@@ -108,7 +108,7 @@ class TableRecords:
         }
 
     def check(self) -> None:
-        """Raises InputError if a row does not fit the table. Of a pipe, it sees only the sample."""
+        """Raise InputError if a row does not fit the table. For a pipe, only the sample is checked."""
         if self._rules is None and not self._checked:
             return
         skipped = dict(self._skipped)
@@ -208,7 +208,7 @@ def _ignore(number: int, reason: str) -> None:
 
 
 def _may_not_fit(column: Column, profile: Profile) -> bool:
-    """Whether only a conversion shows if a column has the type of the file or table, or one notation."""
+    """Whether a column needs a trial conversion to show that its cells fit its type or notation."""
     if column.is_text:
         return False
     if column.origin not in ("file", "held"):

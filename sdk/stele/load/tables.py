@@ -20,7 +20,7 @@ from stele.rules.declaration import Field
 
 EMPTY_ROW = "is empty"
 PLACES_KEPT = 16_384
-"""More than the rows that are read ahead of the one that an error names."""
+"""How many recent rows keep their line numbers for errors. It must exceed the read-ahead."""
 
 _HEADER_SAMPLE_ROWS = 1_000
 
@@ -44,7 +44,7 @@ class Table:
     names: list[str]
     rows: Iterator[list[str]]
     delimiter: str | None = None
-    """Only CSV has one."""
+    """The delimiter of a CSV file; None for other formats."""
     types: Mapping[str, ColumnType] = field(default_factory=dict)
     """The types that the file gives its columns."""
     mixed: Collection[str] = ()

@@ -96,13 +96,13 @@ def _fits_records(cells: Sequence[Sequence[str]], place: int) -> bool:
 
 
 def _names_values(cells: Sequence[Sequence[str]], place: int) -> list[str]:
-    """The words of a row that stand above a value in the next row."""
+    """The cells of row `place` that have a number, amount or date directly below them."""
     below = cells[place + 1] if place + 1 < len(cells) else ()
     return [name for name, cell in zip(cells[place], below, strict=False) if name and is_value(cell)]
 
 
 def _follows_titles(rows: Sequence[Row], cells: Sequence[Sequence[str]], place: int) -> bool:
-    """Whether a row of words is the header, and no record that lacks its numbers."""
+    """Whether row `place` is a header below title lines, rather than a record without its numbers."""
     header, above = cells[place], cells[:place]
     names = _names_values(cells, place)
     if not names or sum(map(bool, header)) < 2:

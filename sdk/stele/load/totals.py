@@ -18,7 +18,7 @@ _PORTION_ROWS = 500
 _FOOTER_ROWS_MAX = 50
 _ROWS_NAMED_MAX = 20
 _SMALL_MAX = 99
-"""Records often meet a small sum by chance, as in 1 + 1 = 2."""
+"""The largest sum that counts as small. Records often match such a sum by chance, as in 1 + 1 = 2."""
 
 _ID_DIGITS_MIN = 4
 _ROUND_DIGITS_MAX = 2
@@ -80,11 +80,11 @@ class _Judge:
             self._above[place] = cells[0]
 
     def _gaps(self, row: list[str], count: int) -> list[int]:
-        """The places of the texts, dates and ids that a row lacks and the last `count` records have."""
+        """The text, date and id columns that are empty in `row` but filled in the last `count` records."""
         return [place for place in self._others if not row[place] and self._filled[place] >= count]
 
     def _is_id(self, place: int) -> bool:
-        """Whether the last record has a date or an id there, and not a text."""
+        """Whether the last record has a date or an id in column `place`, rather than a text."""
         return self._above[place][:1].isdigit()
 
     def _is_total(self, row: list[str], numbers: list[float], size: int, sums: list[float]) -> bool:
@@ -104,12 +104,12 @@ class _Judge:
         gaps = self._gaps(row, size)
         is_round = sum(len(f"{abs(each):.2f}".strip("0.")) for each in exact.values()) <= _ROUND_DIGITS_MAX
         if texts := [place for place in new if place not in figures]:
-            # A number that is no sum may be a mean, but also an id or a date.
+            # A number that is not a sum may be a mean, an id or a date.
             if min(new) < texts[0] or any(
                 len(row[place]) >= _ID_DIGITS_MIN for place in {*whole} - self._amounts
             ):
                 return False
-            # Records often lack a note, so only a lacking date or id makes a label of a name.
+            # Records often lack a note, so a name counts as a label only if a date or id is missing.
             lacks_id = gaps and (gaps[0] < texts[0] or any(map(self._is_id, gaps + texts)))
             least = Label.NAME if lacks_id else Label.PLAIN if is_round else Label.LIKELY
             return all(names_total(row[place], self._above, least) for place in texts)
@@ -184,7 +184,7 @@ class Totals:
         return ((row[0], []) if row[0] >= first and self.is_left_out(row[0]) else row for row in rows)
 
     def notices(self, name: str) -> Iterator[str]:
-        """What the first reading has found."""
+        """Yield warnings about the rows that were left out as totals, and about rows that may be totals."""
         if self._left_out.count:
             yield (
                 f"{name}: left out as totals or closing remarks: {self._left_out.text(self._unit)}; "

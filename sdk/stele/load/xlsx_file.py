@@ -28,7 +28,7 @@ from stele.load.xlsx_numbers import DIGITS_SHOWN, amount_near, is_computed
 from stele.load.xlsx_survey import Package, Place, Survey, cell_name
 
 CELLS_MAX = 20_000_000
-"""In the rectangle from A1 to the last row and column."""
+"""The most cells in the rectangle from A1 to a sheet's last row and column."""
 
 _UNREADABLE = (BadZipFile, CalamineError, ExpatError, KeyError, RuntimeError, ValueError, zlib.error)
 
@@ -144,7 +144,7 @@ class Sheet:
                     self._typed_in.add(place)
 
     def _mixed_currencies(self) -> dict[Place, str]:
-        """The currencies of the formats in columns that have several, unless another column names them."""
+        """Each cell's currency in the columns that mix currencies. Empty if a column names the currencies."""
         rows, found = self._values[self._above :], defaultdict(set)
         for (row, column), currency in self._survey.currencies.items():
             if self._above <= row < len(self._values):

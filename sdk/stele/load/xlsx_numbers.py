@@ -8,14 +8,14 @@ DIGITS_SHOWN = 15
 """The precision of spreadsheets. Further digits of a formula's result are noise, as in 0.1 + 0.2."""
 
 _ERROR_SHARE_MAX = 1e-12
-"""Of the largest operand. It allows for a running balance over many rows."""
+"""The tolerated rounding error, relative to the largest operand. It allows for a long running balance."""
 
 _DECIMALS = (2, 3, 4)
 _ZEROS_MIN = 4
-"""After the decimals of an amount, before the digits that are noise."""
+"""The zeros required between an amount's decimals and the digits that count as noise."""
 
 _REMAINDER_BITS_MAX = 40
-"""What remains of two nearly equal floats has few of their 53 bits, unlike a number that is just small."""
+"""The most significant bits in the difference of two nearly equal floats. A truly small number has more."""
 
 
 def is_computed(value: float) -> bool:
@@ -24,7 +24,10 @@ def is_computed(value: float) -> bool:
 
 
 def amount_near(value: float, largest: float) -> Decimal | None:
-    """The amount that a calculation with numbers up to `largest` has missed, as in 1000.10 - 1000."""
+    """Remove the rounding error from a computed value: 1000.10 - 1000 gives 0.1.
+
+    `largest` is the largest possible operand. Returns None if no short amount is close enough.
+    """
     for decimals in _DECIMALS:
         rounded = round(value, decimals)
         if abs(value - rounded) <= min(largest * _ERROR_SHARE_MAX, 10 ** -(decimals + _ZEROS_MIN)):

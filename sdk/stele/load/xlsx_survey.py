@@ -25,7 +25,7 @@ _format_parts = re.compile(
     r'\[\$([^]-]*)[^]]*\]|"([^"]*)"|\\(.)|\[[^]]*\]|[_*].|([^\d#?.,()+ -])|(.)'
 ).findall
 _CURRENCY_FORMATS = dict.fromkeys(("5", "6", "7", "8", "42", "44"), "$0")
-"""Built in, and so missing from most workbooks."""
+"""The ids of the built-in currency formats, which most workbooks do not define."""
 _reference = re.compile(r"([A-Z]{1,3})([0-9]{1,7})").fullmatch
 
 
@@ -46,7 +46,7 @@ class Survey:
     negative: set[Place] = field(default_factory=set)
     """Negative numbers that have a format. As times of day, calamine makes them positive."""
     currencies: dict[Place, str] = field(default_factory=dict)
-    """Of the numbers whose format shows one."""
+    """The currency of each cell whose number format shows one."""
     merged: str | None = None
 
 
