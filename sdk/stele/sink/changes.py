@@ -19,7 +19,7 @@ _OVERHEAD_SIZE_BYTES = 400
 
 
 class RawRevision(msgspec.Struct, frozen=True, gc=False):
-    """As ChangedRevision. `data` is empty if there is none."""
+    """A ChangedRevision whose `data` stays JSON text. `data` is empty if there is no content."""
 
     table_id: str
     key: str
@@ -34,7 +34,7 @@ class RawRevision(msgspec.Struct, frozen=True, gc=False):
 
 
 class RawChange(Change, frozen=True):
-    """As Change. `context` is empty if there is none.
+    """A Change whose documents stay JSON text. `context` is empty if there is none.
 
     `erases_context`: the key of `erasure` is the id of a transaction, whose context it erases.
     """
@@ -55,7 +55,7 @@ def seq_of(position: str | None) -> int:
 
 
 def is_of_context(erasure: ErasedVersions) -> bool:
-    """Whether its table has the name of the contexts. Only the catalogue says whether it is a user's."""
+    """Whether the erased table is named like the contexts table. It may still be a user's table."""
     return erasure.table == CONTEXTS_TABLE
 
 
@@ -71,8 +71,8 @@ def contexts_id(change: RawChange) -> str | None:
 def selected(change: RawChange, tables: Collection[str]) -> RawChange:
     """The part of a change that concerns the tables with these names, or all if there are none.
 
-    The server's filter would omit declarations, and end at a dropped table. That of version 0.2.0 also
-    omits erasures of contexts.
+    The server's filter would omit declarations, and end at a dropped table. In version 0.2.0, it also omits
+    erasures of contexts.
     """
     revisions, erasure = change.revisions, change.erasure
     if revisions and revisions[0].table_id == CATALOGUE:  # It is the only revision of its block.

@@ -14,7 +14,7 @@ from stele.sink.errors import DestinationRefused
 
 
 class Progress(msgspec.Struct, frozen=True):
-    """What a destination has of the `tables` of a ledger; no tables means all.
+    """How far a destination has received the `tables` of a ledger. Empty `tables` means all.
 
     It has every change up to `position`, and may have parts of those up to `begun`.
     """
@@ -35,7 +35,10 @@ class Progress(msgspec.Struct, frozen=True):
 
 
 class Destination(Protocol):
-    """Its methods raise DestinationDown and DestinationRefused. After a failure, it is opened again."""
+    """Where a sink writes its changes.
+
+    Its methods raise DestinationDown and DestinationRefused. After a failure, it is opened again.
+    """
 
     batch_size_bytes: int
 

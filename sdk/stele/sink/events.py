@@ -14,7 +14,7 @@ from stele.verify.history import CATALOGUE
 
 
 class Event(NamedTuple):
-    """`id` is the same whenever it is sent. Events with the same `key` must stay in order."""
+    """One message. `id` stays the same on redelivery. Events with the same `key` must stay in order."""
 
     id: str
     type: str

@@ -32,7 +32,7 @@ _REQUIRED = {
     "message.timeout.ms": "0",
     "delivery.timeout.ms": "0",
 }
-"""With these, no message is stored after one that has failed. A message that timed out would leave a gap."""
+"""Producer settings that store no message after a failed one. A timed-out message would leave a gap."""
 
 BATCH_TIMEOUT_S = 30.0
 

@@ -16,7 +16,7 @@ _logger = logging.getLogger("stele.sink")
 
 
 class Metrics(RunMetrics):
-    """Lag is measured apart from the stream, which stands still while the destination is down."""
+    """A sink's position and lag. Lag is polled, since the stream stalls while the destination is down."""
 
     def __init__(self, ledger: str) -> None:
         super().__init__("sink", ledger, ("cluster", "destination"))

@@ -35,7 +35,7 @@ SCHEMA = pa.schema(dict.fromkeys(Entry.__struct_fields__, pa.string()))
 
 
 def read_progress(table: Table) -> Progress | None:
-    """None if no sink has committed yet. Raises DestinationRefused."""
+    """Read the sink's progress, or None if no sink has committed yet. Raises DestinationRefused."""
     text = table.metadata(PROGRESS)
     if table.schema.names != SCHEMA.names or (text is None and table.files()):
         raise DestinationRefused(f"another program has written the table {FOLDER}: use a new folder")

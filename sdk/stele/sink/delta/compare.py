@@ -168,7 +168,7 @@ class _Sides:
                 self._database.execute("REPLACE INTO ledger VALUES (?,?,?,?,?,?,?)", row)
 
     def _parts(self, table_id: str, seq: int) -> Iterator[tuple[str, pa.Schema, int]]:
-        """The Delta tables of a table that should have the block, each with its last block."""
+        """The Delta tables of a ledger table that should contain block `seq`, each with its last block."""
         if entry := self._entries.get(table_id):
             for name, own in PARTS.items():
                 part = f"{entry.folder}/{name}"
@@ -191,7 +191,7 @@ class _Sides:
 
 
 def _revision(served: shape.Revision) -> RawRevision:
-    """An export withholds the contents that a block after its end has erased."""
+    """Convert an exported revision. A withheld content counts as erased after the export's end."""
     leaf, data = served.leaf, served.data if isinstance(served.data, msgspec.Raw) else ABSENT
     erased = served.erased if isinstance(served.erased, int) else None
     if erased is None and served.salt is msgspec.UNSET:

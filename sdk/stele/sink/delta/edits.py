@@ -126,7 +126,7 @@ class Edit:
             table.commit(stamp, added, self._removed, schema=schema, purge=purge)
 
     def _pieces(self) -> Iterator[pa.Table]:
-        """The rows that stay of each file that must be replaced, and then the new ones."""
+        """Yield the rows to write: the surviving rows of each replaced file, and then the new rows."""
         files = self._table.files()
         merges = sum(each.is_small for each in files) >= SMALL_FILES_MAX
         for file in files:
@@ -142,7 +142,7 @@ class Edit:
         yield from with_typed_columns(self._rows, self._schema)
 
     def _read(self, file: DataFile, *, in_any_case: bool) -> pa.Table | None:
-        """The rows of a file, if it has one that changes."""
+        """Read a file's rows if the batch changes any of them, or if `in_any_case`. Otherwise None."""
         columns = [name for name, values in self._sought.items() if file.may_have(name, values)]
         if not columns and not in_any_case:
             return None

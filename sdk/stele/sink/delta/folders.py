@@ -21,7 +21,10 @@ from stele.sink.errors import DestinationDown, DestinationRefused
 
 
 class Directory:
-    """Does not use obstore, which does not sync, and hides the partial files of a killed process."""
+    """A folder on a local disk.
+
+    It avoids obstore, which does not fsync, and hides the partial files of a killed process.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -59,7 +62,7 @@ class Directory:
 
 
 class S3Folder:
-    """As Directory."""
+    """A folder in S3, with the interface of Directory."""
 
     def __init__(self, store: ObjectStore, url: str, prefix: str = "") -> None:
         self._store = store
@@ -77,7 +80,7 @@ class S3Folder:
         obstore.put(self._store, self._prefix + name, content, use_multipart=False)
 
     def sync(self, name: str) -> None:
-        """An object is durable once it is written."""
+        """Do nothing: an S3 object is durable once it is written."""
 
     def data_files(self) -> dict[str, float]:
         return {

@@ -79,7 +79,10 @@ class SeriesSink:
         return self._copied[name][1] if name in self._copied else 0
 
     async def _copy(self, name: str, timeout_s: float, *, once: bool) -> None:
-        """Copy a period until it is caught up, or else until another period is behind. Ends with a survey."""
+        """Copy a period: with `once` until caught up, otherwise until another period is behind.
+
+        Then refresh the state of all periods.
+        """
         ledger = self._ledgers[name]
         other_blocks = sum(blocks for other, blocks in self._behind().items() if other != name)
         self.metrics.begin_ledger(self._copied_size(name) - 1, ledger.size - 1, other_blocks)

@@ -96,7 +96,7 @@ class Table:
         return pa.schema(self._delta.schema().to_arrow())
 
     def metadata(self, name: str) -> str | None:
-        """A member of the newest commit that has it."""
+        """The value of `name` in the `commitInfo` of the newest recent commit that has it."""
         # DeltaTable.history finds nothing under some paths with special characters.
         for version in range(self.version, 0, -1)[:_COMMITS_SEARCHED]:
             for line in self._folder.read(_log_file(version)).splitlines():
@@ -151,7 +151,7 @@ class Table:
         `purge`: then delete every file that is not in the new version.
         """
         now_s, version = time.time(), self.version + 1
-        # List before the commit: it makes that of any other process fail that has written one of these files.
+        # List before committing: if another process has written one of these files, its commit then fails.
         candidates = set(self._folder.data_files()) if purge else self._expired(now_s)
         removals = [
             RemoveAction(path=each.name, data_change=True, deletion_timestamp=int(now_s * 1000))
@@ -176,7 +176,7 @@ class Table:
         return bool(self._folder.data_files().keys() - {each.name for each in self.files()})
 
     def _expired(self, now_s: float) -> set[str]:
-        """Now and then, the files that no recent version has."""
+        """The data files that no recent version uses. Searches at most once per KEEP_REPLACED_S."""
         limit_s = now_s - KEEP_REPLACED_S
         if self._swept_at_s > limit_s:
             return set()
