@@ -10,6 +10,6 @@ _LARGE_SIZE_BYTES = 1 << 20
 
 
 def release_large_buffers() -> None:
-    """Fix the threshold of mallopt(3). It would rise, and freed bodies would stay as holes in the heap."""
+    """Pin glibc's mmap threshold. Otherwise it rises, and freed bodies stay as holes in the heap."""
     if platform.libc_ver()[0] == "glibc":
         ctypes.CDLL(None).mallopt(_M_MMAP_THRESHOLD, _LARGE_SIZE_BYTES)

@@ -41,13 +41,16 @@ class Gunzip:
 
 
 class Bodies:
-    """A body counts as it arrives, so a slow sender holds only what it has sent."""
+    """Reads request bodies, and tracks the memory that they hold.
+
+    A body counts as it arrives, so a slow sender holds only what it has sent.
+    """
 
     def __init__(self) -> None:
         self.waiting_bytes = 0
 
     async def read(self, request: web.BaseRequest, stack: ExitStack) -> bytes:
-        """The decompressed body, which counts until `stack` closes. Raises Refusal."""
+        """Read and decompress a body. It counts against the budget until `stack` closes. Raises Refusal."""
         encoding = request.headers.get("Content-Encoding", "").lower()
         if encoding not in ("", "identity", "gzip"):
             raise Refusal(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, "Content-Encoding must be gzip or absent")

@@ -52,7 +52,10 @@ class _Protocol(web.RequestHandler):
 
 
 class Connections:
-    """At the limit, new connections wait in the backlog until another ends or has been idle for a while."""
+    """Accepts and serves a bounded number of connections.
+
+    At the limit, new connections wait in the backlog until another ends or has been idle for a while.
+    """
 
     def __init__(
         self,

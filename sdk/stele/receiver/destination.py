@@ -29,7 +29,7 @@ class Destination:
         self._with_token, self._anonymous = client_of(_token.get), client_of(None)
         self._name, self.table, self._is_series = name, table, is_series
         self._ledgers: dict[str | None, tuple[Ledger, float]] = {}
-        """By token, with the time at which each is checked again."""
+        """The cached ledger of each token, and the time at which to check the token again."""
 
     async def close(self) -> None:
         await self._with_token.close()
@@ -90,7 +90,10 @@ class Destination:
             raise Refusal(HTTPStatus.FORBIDDEN, message)
 
     async def _table_in(self, ledger: Ledger) -> TableInfo | None:
-        """None for a period without the table. A new period is open for a moment before it is prepared."""
+        """Find the table, or create it. In a series, return None instead of creating it.
+
+        A new period is open for a moment before it has its tables.
+        """
         try:
             return await ledger.table(self.table)
         except NotFound as error:

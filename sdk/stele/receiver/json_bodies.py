@@ -40,7 +40,7 @@ def split(body: bytes, content_type: str, records_fields: Sequence[str]) -> Text
 
 
 def _values(body: bytes) -> Iterator[bytes]:
-    """The records of a body that does not consist of lines. Raises Malformed for any other."""
+    """Split a body of JSON arrays, one value, or indented objects. Raises Malformed for other bodies."""
     scanner, is_one_value = Scanner(body), _is_json(body)
     if scanner.peek() == b"[" and (is_one_value or _begins_array_of_objects(body)):
         while scanner.peek() == b"[":
@@ -84,7 +84,10 @@ def _objects(line: bytes) -> Iterator[bytes]:
 
 
 def _unwrapped(text: bytes, paths: Sequence[str]) -> Iterator[bytes]:
-    """The records in a wrapper, and the emptied wrapper if it has other content. Or else the text."""
+    """Yield the records in the arrays at `paths`, as in `{"Records": […]}`, or else the whole text.
+
+    If the wrapper has other content, it follows the records, with its arrays emptied.
+    """
     scanner, records, wrapper = Scanner(text), Texts(), bytearray()
     copied_to, has_content = 0, False
 

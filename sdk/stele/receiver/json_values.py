@@ -34,7 +34,7 @@ def fraction_of(text: str) -> float | str:
 
 
 def object_of(members: list[tuple[str, Any]]) -> dict[str, Any]:
-    """Raises ValueError for a repeated name, of whose values a dict would keep only the last."""
+    """Build a dict from an object's members. Raises ValueError for a repeated name."""
     fields = dict(members)
     if len(fields) < len(members):
         raise ValueError("a member is repeated")
@@ -60,7 +60,10 @@ def is_small(text: bytes, value_marks: bytes = b",[{") -> bool:
 
 
 def without_surrogates(text: bytes) -> bytes:
-    """A text in which msgspec can find a time or an id. It refuses lone surrogates even where it skips."""
+    """Replace surrogate escapes, so that msgspec can read a record's time or id.
+
+    msgspec refuses lone surrogates even in members that it skips.
+    """
     return text.replace(b"\\ud", b"\\u0").replace(b"\\uD", b"\\u0")
 
 

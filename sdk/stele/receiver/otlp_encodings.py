@@ -44,7 +44,10 @@ _MESSAGE_TAGS = bytes(number << 3 | _DELIMITED | more for number in range(1, 7) 
 
 
 class Group(NamedTuple):
-    """A message, of which `head` has the encoded fields beside its children. Empty groups are left out."""
+    """An OTLP resource or scope. `head` has its encoded fields other than its `children`.
+
+    Groups without children are left out.
+    """
 
     head: bytes
     children: Iterator[Any]
@@ -82,7 +85,7 @@ class Encoding:
             yield Group(head, islice(children, count))
 
     def _end_group(self, level: int, head: bytes, children: int, records_before: int) -> bool:
-        """Keep a group if it has children, and return whether it has."""
+        """Record a finished group if it has children. Returns whether it has children."""
         if level == 0:
             self._has_unknown_fields |= bool(head)
         elif children:
@@ -98,7 +101,7 @@ class Encoding:
             raise TooLarge(limit, "fields outside its records")
 
     def readable(self, kind: type[M], encoded: bytes) -> M:
-        """A message without the fields and attributes that are invalid or too large."""
+        """Decode what is readable of a message: skip fields and attributes that are invalid or too large."""
         message: M = kind()
         room_bytes = limits.READABLE_SIZE_BYTES_MAX
         with suppress(Malformed):  # The fields before the damage are readable.
@@ -109,14 +112,14 @@ class Encoding:
         return message
 
     def _parts(self, encoded: bytes) -> Iterator[bytes]:
-        """A message for each field and each attribute."""
+        """Split a message into smaller messages, one for each field and each attribute."""
         raise NotImplementedError
 
     def _request(self, body: bytes) -> None:
         raise NotImplementedError
 
     def decode(self, kind: type[M], encoded: bytes) -> M | None:
-        """None if the message is invalid or too large."""
+        """Decode a message, or return None if it is invalid or too large."""
         raise NotImplementedError
 
     def time_ns(self, record: bytes) -> int:
@@ -288,7 +291,7 @@ class Json(Encoding):
 
 
 def _checked_object(members: list[tuple[str, Any]]) -> dict[str, Any]:
-    """Raises ValueError for values that protobuf's parser would drop or change without an error."""
+    """Build a dict. Raises ValueError for values that protobuf's parser would silently drop or change."""
     fields = object_of(members)
     if isinstance(text := fields.get("bytesValue"), str):
         base64.b64decode(text.rstrip("=") + "=" * (-len(text.rstrip("=")) % 4), b"-_", validate=True)

@@ -41,14 +41,17 @@ _DIGEST_SIZE_BYTES = 16
 
 
 class Record(msgspec.Struct, gc=False):
-    """`document` is JSON that a node accepts. `source` is the content of the raw form or the attachment."""
+    """A log record that is ready to be stored.
+
+    `document` is JSON that a node accepts. `source` is the content of the raw form or the attachment.
+    """
 
     key: str
     form: Literal["document", "partial", "raw", "attachment"]
     document: bytes
     source: bytes
     former_key: str | None = None
-    """The key under which 0.4.0 may have stored the record, if that is another."""
+    """The key under which version 0.4.0 may have stored the record, if it differs from `key`."""
     warning: str | None = None
     batch_field: str | None = None
 

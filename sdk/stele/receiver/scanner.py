@@ -28,7 +28,7 @@ class Scanner:
         return self._text[self.position : self.position + 1]
 
     def value(self) -> bytes:
-        """Pass the next value, and return its text."""
+        """Consume the next value, and return its text."""
         is_nested, start = self.peek() in (b"[", b"{"), self.position
         if not is_nested:
             self._advance(_scalar)
@@ -40,7 +40,7 @@ class Scanner:
         return self._text[start : self.position]
 
     def elements(self, opening: bytes = b"[", closing: bytes = b"]") -> Iterator[None]:
-        """Stop before each element of an array. The caller passes the element."""
+        """Yield before each element of an array. The caller must consume the element."""
         self._expect(opening)
         if self.peek() != closing:
             yield
@@ -50,7 +50,7 @@ class Scanner:
         self._expect(closing)
 
     def members(self) -> Iterator[bytes]:
-        """The quoted name of each member of an object. The caller passes the member's value."""
+        """Yield the quoted name of each member of an object. The caller must consume the value."""
         for _ in self.elements(b"{", b"}"):
             name = self.value()
             self._expect(b":")

@@ -31,14 +31,14 @@ from stele.runner.listening import Address, Listener, listening_sockets
 
 _OTLP_PATH = "/v1/logs"
 _HEALTH_CHECKS = (("GET", "/health"), ("HEAD", "/health"), ("HEAD", "/"))
-"""Not `GET /`: after a redirect, a sender would take its 200 for an acknowledgement."""
+"""The health check routes. Not `GET /`: a redirected sender would take its 200 for an acknowledgement."""
 _HEADERS = {
     HTTPStatus.UNAUTHORIZED: {"WWW-Authenticate": 'Bearer, Basic realm="stele"'},
     HTTPStatus.METHOD_NOT_ALLOWED: {"Allow": "POST"},
     HTTPStatus.SERVICE_UNAVAILABLE: {"Retry-After": str(limits.RETRY_AFTER_S)},
 }
 _DENIALS = {"unauthenticated": HTTPStatus.UNAUTHORIZED, "forbidden": HTTPStatus.FORBIDDEN}
-"""By a node's problem. A proxy's denial is not passed on, because senders would drop their records."""
+"""The status for each denial by a node. A proxy's denial is not passed on: senders would drop records."""
 
 _logger = logging.getLogger("stele.receiver")
 

@@ -153,7 +153,10 @@ class Writing:
             )
 
     def _transaction(self, records: list[Record]) -> Write:
-        """A key that is unchanged since the table's creation was never written, and so never erased."""
+        """Build a write of the records that fails if any record's `former_key` was ever used.
+
+        A key that is unchanged since the table's creation was never written, and so never erased.
+        """
         puts = [Put(self._table, record.key, msgspec.Raw(record.document)) for record in records]
         unused = [Unchanged(self._table, record.former_key) for record in records if record.former_key]
         return Write(puts, unused, self._created_seq if unused else None)
