@@ -104,7 +104,10 @@ def _active_tables(ledger: BlockingLedger) -> list[TableInfo]:
 
 
 def _like(source: BlockingLedger, declaration: Declaration) -> str | None:
-    """Older nodes refuse `like`, so it is sent only for fields that their definitions do not state whole."""
+    """The `like` argument for copying a table: the source's name, or None if the definition suffices.
+
+    Older nodes refuse `like`, so it is sent only for fields that a definition cannot fully express.
+    """
     is_stated = all(each.with_note("mirrors") == each.released_form for each in declaration.fields)
     return None if is_stated else source.name
 

@@ -28,7 +28,7 @@ from stele.verify.export import ExportReport
 
 _DRAFTS = re.compile(r"\.(?P<stem>[^.]+\.\w+)\..*")
 _NO_EXPORT = "nowhere"
-"""The export of a missing period. In a series with exports, 0.4.0 refuses a deletion without a name."""
+"""The export name recorded for a missing period. In a series with exports, version 0.4.0 requires a name."""
 
 
 @dataclass(frozen=True)
@@ -110,7 +110,7 @@ def deletable_at(series: Series, period: Period, ledger: BlockingLedger) -> date
 
 
 def obstacle_of(info: LedgerInfo, ledger: BlockingLedger) -> str | None:
-    """What keeps a ledger regardless of its age, if anything."""
+    """The reason why a ledger cannot be deleted at any age, such as a hold; or None."""
     if info.deletion_protection:
         return "it has deletion protection"
     if info.importing or info.move is not None:
@@ -178,7 +178,7 @@ def why_kept(
     ledger: BlockingLedger,
     archive: Archive | None,
 ) -> str | None:
-    """What keeps a period whose time in the series is over, if anything."""
+    """The reason why a period that is due for deletion must stay, or None."""
     settings, info = listed.settings, ledger.info()
     if (obstacle := obstacle_of(info, ledger)) is not None:
         advice = f": to release it, run stele ledger create {period.name} --no-deletion-protection"

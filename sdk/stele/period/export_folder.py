@@ -20,7 +20,7 @@ from stele.common.observer import Observer
 from stele.period.records import Series
 
 EXPORT_NAME = re.compile(r"(?P<stem>[^.]+\.\w+)\.(?P<size>\d+)(\.(?P<root>\w{32}))?\.ndjson\.gz(\.age)?")
-"""The period and its id, the number of blocks, and half of their root, which 0.4.0 omits."""
+"""An export's file name: period, ledger id, number of blocks, and half of the root, which 0.4.0 omits."""
 
 
 class ExportFolder:

@@ -29,7 +29,10 @@ class SeriesHold:
         return (copy_mark(self.hold.id) + self.reason)[:HOLD_REASON_LENGTH_MAX]
 
     def has_copy(self, found: Hold) -> bool:
-        """Keys are not compared, because a table with a primary key encodes them."""
+        """Whether `found` is a period's copy of this hold.
+
+        Keys are not compared, because a table with a primary key encodes them.
+        """
         return (
             found.reason == self.copy_reason
             and (found.key is None, found.prefix is None) == (self.hold.key is None, self.hold.prefix is None)
@@ -38,7 +41,7 @@ class SeriesHold:
         )
 
     def place(self, period: BlockingLedger, table: str, warn: Callable[[str], None] = lambda _: None) -> Hold:
-        """Place a copy. It is usual that a key has no document in most periods."""
+        """Place a copy of this hold on a period's table. Most periods have no document with the held key."""
         return period.place_hold(
             table,
             reason=self.copy_reason,
@@ -56,7 +59,7 @@ def list_reason(table: str, reason: str) -> str:
 
 
 def copy_mark(hold_id: int) -> str:
-    """The beginning of the reason of each copy."""
+    """The prefix of the reason in each period's copy of hold `hold_id`."""
     return f"series hold {hold_id}: "
 
 

@@ -27,7 +27,7 @@ _decoder = msgspec.json.Decoder(shape.Block)
 
 
 def block_of(line: bytes) -> shape.Block:
-    """Raises Malformed."""
+    """Decode a block from a line of an export. Raises Malformed."""
     return shape.decode(_decoder, line, "block")
 
 

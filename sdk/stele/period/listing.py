@@ -47,13 +47,13 @@ class SeriesList:
 
     @property
     def settings(self) -> Settings:
-        """Raises NotFound until the first run has recorded them."""
+        """The settings of the series. Raises NotFound until the first run has recorded them."""
         if self.series.settings is None:
             raise NotFound(f"series {self.series.name!r} has no settings yet: run stele period rotate")
         return self.series.settings
 
     def read(self) -> Series:
-        """Raises NotFound if there is no list, and VerificationFailed if records were erased."""
+        """Reload `series`. Raises NotFound without a list, and VerificationFailed for erased records."""
         documents = self._ledger.scan(RECORDS_TABLE, on_erased=partial(refuse_erased, self._ledger.name))
         self.series = series_of(self.series.name, documents)
         return self.series
@@ -71,7 +71,7 @@ class SeriesList:
             self._ledger.create_table(table, write_once=True)
 
     def exists(self) -> bool:
-        """Read the list if it has its tables."""
+        """Read the list, and return False if its ledger or table is missing."""
         try:
             self.read()
         except NotFound:
@@ -85,7 +85,7 @@ class SeriesList:
             raise Overtaken
 
     def append(self, record: Record) -> None:
-        """Raises Conflict or Overtaken if another run has appended a record since the list was read."""
+        """Append a record. Raises Conflict or Overtaken if another run has appended since the last read."""
         key, data = self.series.next_key, msgspec.to_builtins(record)
         puts = [Put(RECORDS_TABLE, key, data), Put(SUMMARIES_TABLE, summary_key(key, data), {})]
         # The default key expires by this machine's clock, which may be wrong.

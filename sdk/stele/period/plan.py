@@ -1,4 +1,4 @@
-"""What each period should have by its series, and the changes that it still needs."""
+"""Compare each period with its series' settings and holds, and list the changes that it needs."""
 
 from __future__ import annotations
 

@@ -55,7 +55,7 @@ class Settings(_Record, frozen=True):
 
 
 class Beginning(_Record, frozen=True):
-    """A ledger has all its definitions, and is to be opened with this quota."""
+    """Records that a period's ledger has all its definitions, and is to be opened with this quota."""
 
     period: str
     ledger_id: str
@@ -63,7 +63,7 @@ class Beginning(_Record, frozen=True):
 
 
 class End(_Record, frozen=True):
-    """A closed period has `size` blocks with this `root` in hex. `checkpoint` is their signed note."""
+    """Records a closed period's `size` in blocks, its `root` in hex, and its signed `checkpoint`."""
 
     period: str
     ledger_id: str

@@ -298,7 +298,7 @@ class _Rotation:
         self._on_step(Step(period.name, "ended", f"with {checkpoint.size} blocks"))
 
     def apply_plan(self) -> None:
-        """Make every period match the series. One change that fails does not keep the others."""
+        """Make every period match the series. A failed change does not stop the others."""
         plan, failures = Plan(self._client, self._list.series), []
         for period, info in self._remaining():
             for change in plan.changes(period, info):
@@ -319,7 +319,7 @@ class _Rotation:
             self._on_step(Step(name, "recorded", "as missing"))
 
     def delete_expired(self) -> None:
-        """Delete what is due. One period that fails does not keep the others."""
+        """Delete the periods that are due. A failed deletion does not stop the others."""
         failures = []
         for name in self._due():
             period = self._list.series.periods[name]

@@ -33,7 +33,10 @@ class Options:
             raise UsageError("--delete-after-days must be at least --keep-days")
 
     def settings_for(self, series: Series) -> Settings:
-        """Raises UsageError without a unit, and Conflict if a promise would become weaker."""
+        """Merge these options into the series' settings.
+
+        Raises UsageError without a unit, and Conflict if a promise would become weaker.
+        """
         former = series.settings or (None if self.unit is None else Settings(self.unit))
         if former is None:
             raise UsageError(f"there is no series {series.name!r}: give --by to begin it")
