@@ -68,7 +68,7 @@ class Changes:
         self._ids: list[str] = []
         self._opened: dict[int, Hold] = {}
         self._copies: dict[int, int] = {}
-        """For each plain hold that was concealed, the id of its copy."""
+        """Maps the id of each plain hold that was later concealed to the id of its concealed copy."""
         self.erased = Map(spilled_store().scratch, None, tuple[str, str], bool)
         """Table id and key of the documents that the report counts as erased."""
         self.system_tables: dict[str, str] = {}
@@ -97,7 +97,7 @@ class Changes:
         return table is not None and (table.id, table.entry.state) != (table_id, "active")
 
     def named(self, table_id: str) -> str:
-        """A table by its id, because several tables may have had its name."""
+        """Name a table in the report by its id, because several tables may have had its name."""
         if table_id in self.system_tables:
             return f"system table {table_id}"
         return f"{'dropped ' if self._is_dropped(table_id) else ''}table {table_id}"
@@ -253,7 +253,7 @@ def named_blocks(blocks: Sequence[int]) -> str:
 
 
 def listed(keys: Iterable[str]) -> str:
-    """Verifier keys in full: anybody can make a key with the same name, and with the same id of 32 bits."""
+    """List verifier keys in full, because anybody can make a key with the same name and 32-bit id."""
     return ", ".join(keys)
 
 
@@ -267,7 +267,7 @@ def describe_erasure(erased: shape.Erasure, named_table: str, system_table: str 
 
 
 def describe_rules(before: Sequence[ApprovalRule], now: Sequence[ApprovalRule]) -> str:
-    """Describe the approval rules that differ; those that demand the same of several operations as one."""
+    """Describe the changed approval rules. Equal rules for several operations are described together."""
     operations: dict[str, list[str]] = {}
     for each in now:
         if each not in before:

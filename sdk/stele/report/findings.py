@@ -116,7 +116,7 @@ class JournalReport(msgspec.Struct, kw_only=True):
     withheld: int = 0
     """Revisions with neither content nor a proved erasure."""
     unreadable: int = 0
-    """Those of the withheld revisions that are in tables which the principal may not read."""
+    """How many of the withheld revisions are in tables that the principal may not read."""
     index_roots_recomputed: int = 0
     index_roots_not_recomputed: int = 0
     """Roots of provable indexes, also outside the period: see `stele.verify.index_roots.RootCounts`."""
@@ -133,7 +133,7 @@ class JournalReport(msgspec.Struct, kw_only=True):
     """The first and the last block of the period."""
     transactions: int = 0
     imported: int = 0
-    """Those of the transactions that were imported from Amazon QLDB."""
+    """How many of the transactions were imported from Amazon QLDB."""
     writers: list[Writer] = []
     signers: list[Signer] = []
     tables: list[TableChanges] = []
@@ -147,16 +147,16 @@ class JournalReport(msgspec.Struct, kw_only=True):
     write_once_tables: dict[str, int] = {}
     """By id, the block since which a table is write-once, also outside the period."""
     timestamps: Timestamps | None = None
-    """Only of the ledger that the report is about."""
+    """What outside timestamps prove. Set only for the ledger that the report is about."""
     erasures: Listing = msgspec.field(default_factory=Listing)
     erased_parts: ErasedParts = msgspec.field(default_factory=ErasedParts)
-    """In the period. `erasures` has those of the revisions that owned the attachments."""
+    """Erasures of attachments' parts in the period. `erasures` lists those of the owning revisions."""
     later_erasures: Listing = msgspec.field(default_factory=Listing)
     """Erasures after the period, of contents that were written in it."""
     erased_documents: dict[str, int] = {}
     """By the id of a user's table, the documents that `erasures` and `later_erasures` concern."""
     time_corrections: Listing = msgspec.field(default_factory=Listing)
-    """Also those outside the period: the leader chooses their time."""
+    """All corrections of the time, also outside the period, because the leader chooses their dates."""
     changes: Listing = msgspec.field(default_factory=Listing)
     """Changes of tables: their indexes, retention, holds and approval rules.
 
@@ -435,7 +435,7 @@ def _note_erasure(
 ) -> None:
     """List an erasure. `shown` revisions of the journal name the block as the one that erased them.
 
-    It is None for an erasure during the export, which may have read some contents before.
+    `shown` is None for an erasure during the export, which may have read some contents before.
     """
     header, info = block.header, block.info
     if isinstance(info.erasure, shape.Erasure):

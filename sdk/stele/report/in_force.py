@@ -59,7 +59,7 @@ class InForce:
         self._open: dict[str, dict[_Stated, tuple[Place, Side]]] = {}
         """By the name of the table, its rules with the blocks that set them."""
         self._former: list[Rule] = []
-        """Retentions of tables whose names others have taken. They never end."""
+        """The retentions of tables whose names were reused. These retentions never end."""
         self.unlisted = 0
 
     def append(self, table: Table, place: Place, side: Side) -> None:

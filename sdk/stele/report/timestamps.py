@@ -17,10 +17,10 @@ from stele.verify.limits import CLOCKS_DIFFER_MAX
 from stele.verify.timestamp import check_stamped, stamped_data, stated_by, verify_timestamp
 
 GAP = timedelta(days=1)
-"""The wait for a block's first timestamp from which on it is a gap."""
+"""A block that waits longer than this for its first timestamp is reported as a gap."""
 
 LISTED_MAX = 10_000
-"""Timestamps that a report lists, and gaps. It states how many more there are."""
+"""The most timestamps, and the most gaps, that a report lists. It states how many more there are."""
 
 
 class Stamped(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -60,9 +60,9 @@ class Gap(msgspec.Struct, frozen=True, omit_defaults=True):
 class Timestamps(msgspec.Struct, kw_only=True):
     """The timestamps that cover blocks of the period.
 
-    `checked` says whether the auditor named authorities, whose signatures were then verified; timestamps
-    with an invalid one cover nothing. `covered` of the `blocks` of the period have a timestamp, which block
-    `slowest_seq` got last, `longest_wait_s` after its own time. Block `earliest_seq` is dated
+    `checked` says whether the auditor named authorities, whose signatures were then verified; timestamps with
+    an invalid one cover nothing. `covered` of the `blocks` of the period have a timestamp. Block
+    `slowest_seq` waited longest for its timestamp: `longest_wait_s`. Block `earliest_seq` is dated
     `longest_lead_s` after its timestamp, if that is more than clocks differ.
     """
 
