@@ -67,7 +67,7 @@ class JournalCopy:
             self._begin_bytes = self._check_head(head)
             self._cut_torn_line()
             self.stamp: str | None = self._stamp()
-            """Differs after any write to the journal's file. None if another program wrote it meanwhile."""
+            """A fingerprint that changes with any write to the journal file. None after a foreign write."""
         except OSError as error:
             raise CopyDamaged(f"cannot use {directory}: {error.strerror or error}") from error
 
@@ -252,7 +252,7 @@ class Incoming:
 
 @contextmanager
 def _writing(path: Path) -> Iterator[None]:
-    """Name the path, which the error of a write to an open file lacks."""
+    """Turn an OSError into CopyDamaged with the path, which errors of open files lack."""
     try:
         yield
     except OSError as error:

@@ -23,9 +23,9 @@ class Summary(msgspec.Struct, frozen=True):
     head: Head
     store: SavedStore
     digest: bytes
-    """Of all blocks, including the seal."""
+    """The chained digest of all blocks, including the seal."""
     stamp: str | None
-    """See `JournalCopy.stamp`."""
+    """The journal file's fingerprint (`JournalCopy.stamp`)."""
     copy_bytes: int
     incoming_bytes: int
     """The size of the verified blocks that still wait for their checkpoint."""
