@@ -50,7 +50,7 @@ class EarlyEnd:
         self._last = decode_block(next(islice(self._read(), self._count - 1, None))).header
         self._appended: list[bytes] = []
         self._new_seqs: dict[int, int] = {}
-        """For each appended erasure, by its block in the file."""
+        """Maps each appended erasure's block number in the file to its new block number."""
         self._changed: dict[str, Change] = {}
         self.warnings = [
             f"warning: hold {seq} on table {name} was placed after block {end_seq}, so the ledger lacks it: "
@@ -122,7 +122,10 @@ class EarlyEnd:
         self._change(release.block.header, release.block.info, entry)
 
     def _place_again(self, name: str, hold: Hold) -> None:
-        """The hold was in force at the end, and may cover other contents than the erased ones."""
+        """Append a block that restores a hold which was released for an erasure.
+
+        The hold was in force at the end, and may cover other contents than the erased ones.
+        """
         entry, seq = self._newest(name).table.entry, self._last.seq + 1
         terms, salt = self._outline.terms(name, hold)
         again = replace(terms if salt is None else conceal(terms, salt), id=seq)
@@ -174,7 +177,10 @@ class EarlyEnd:
         return block
 
     def _verify(self, observer: Observer) -> None:
-        """A cluster that refused an appended block would be left with an import that cannot finish."""
+        """Verify the shortened journal before any of it is imported. Raises Conflict.
+
+        A cluster that refused an appended block would be left with an import that cannot finish.
+        """
         report = self._export.report
         chain = Chain(report.ledger, report.name, store=spilled_store(), new_rows=SpilledRows)
         with observer.progress("verifying the end", "blocks", total=self._last.seq) as bar:

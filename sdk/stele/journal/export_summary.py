@@ -63,9 +63,9 @@ class ExportSummary:
 
     def __init__(self, lines: Iterable[bytes], after_seq: int) -> None:
         self.changes: dict[str, list[Change]] = {}
-        """By the table's name."""
+        """The revisions of the catalogue, by table name."""
         self.erased: dict[int, Erased] = {}
-        """By the block of the erasure."""
+        """The erased revisions, by the number of the erasure's block."""
         self.records: dict[int, shape.Block] = {}
         """Erasures and corrections of the time."""
         self._after_seq = after_seq
@@ -131,7 +131,7 @@ class ExportSummary:
         ]
 
     def information(self, seq: int, end_seq: int) -> shape.Information:
-        """The erasure in block `seq`, for a journal that ends with `end_seq`. Raises RuleBroken."""
+        """The information of erasure block `seq`, limited to versions up to `end_seq`. Raises RuleBroken."""
         block, (table_id, key) = self.records[seq], self.erased[seq].document
         table, signed = self.change_at(table_id, end_seq).table, block.info.signed
         erasure = cast("shape.Erasure", block.info.erasure)

@@ -116,7 +116,10 @@ def _warn_of_lost_blocks(file: str, head: ExportHead, observer: Observer) -> Non
 def _repeat_encrypted(
     journal: BlockingLedger, file: str, recipients: Recipients, observer: Observer
 ) -> tuple[int, int]:
-    """Export again and extend that, because this process cannot read `file`. Returns as `_extend`."""
+    """Redo an encrypted export under a temporary key, extend it, and encrypt it to `file`.
+
+    This process cannot decrypt `file` to extend it. Returns as `_extend`.
+    """
     own, identities = temporary_keys()
     with TemporaryDirectory(dir=Path(file).parent) as folder:
         draft = os.path.join(folder, "draft.gz" if file.endswith((".gz", ".gz.age")) else "draft")
@@ -218,7 +221,7 @@ def lacks_contents(line: bytes) -> bool:
 
 
 def from_first_block(head: bytes) -> bytes:
-    """The first line of an export of the last blocks, changed for one of all blocks."""
+    """Rewrite an export's first line to say that the export begins at block 0."""
     return msgspec.json.encode(msgspec.json.decode(head) | {"from": 0})
 
 
@@ -238,7 +241,7 @@ class LateErasures:
         return sum(last - first + 1 for erasure in erasures for first, last in erasure.versions)
 
     def note(self, line: bytes) -> None:
-        """Read one of these blocks."""
+        """Process one block from after the export's end."""
         if b'"erasure"' in line:
             block = _decoded(line, shape.Block)
             erasure = block.info.erasure

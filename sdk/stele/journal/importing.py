@@ -35,7 +35,7 @@ _POLL_S = 0.1
 _STALLED_S = 300.0
 
 CHUNK_SIZE_BYTES = 1 << 20
-"""Of lines per request."""
+"""The size of the export lines that one request sends."""
 
 
 class _Header(msgspec.Struct):
@@ -134,7 +134,10 @@ def import_export(
 
 
 def _early_end(export: VerifiedExport, until: Until, observer: Observer) -> EarlyEnd | None:
-    """None for the whole file. Raises InputError and Conflict unless it can be imported that far."""
+    """Resolve `until` to an EarlyEnd, or to None for the whole file.
+
+    Raises InputError and Conflict unless the file can be imported that far.
+    """
     file, report = export.path, export.report
     end_seq = report.first_seq + report.blocks - 1
     if until.seq is not None and until.seq > end_seq:
@@ -162,7 +165,10 @@ def _early_end(export: VerifiedExport, until: Until, observer: Observer) -> Earl
 
 
 def _resumable(ledger: BlockingLedger, lines: Iterator[bytes], size: int) -> Iterator[bytes]:
-    """The lines. Raises Conflict if the cluster's `size` blocks await their erasures in other blocks."""
+    """Yield the lines, and raise Conflict if an interrupted import had another end.
+
+    Another end shows in the cluster's `size` blocks: their revisions name other erasure blocks.
+    """
     for line in lines:
         block = _decode(line)
         if block.header.seq >= size:
@@ -274,7 +280,10 @@ def _indexes_of(ledger: BlockingLedger) -> dict[str, list[IndexInfo]]:
 
 
 def wait_for_indexes(ledger: BlockingLedger, observer: Observer, *, only_unique: bool = True) -> None:
-    """Tables take writes once their unique indexes are rebuilt. Raises Unavailable if that stalls."""
+    """Wait for the rebuild of indexes. Raises Unavailable if it stalls.
+
+    A table accepts writes once its unique indexes are rebuilt.
+    """
     indexes = _indexes_of(ledger)
     with observer.progress(f"Indexing {ledger.name}", "documents") as bar:
         done, progress_s = 0, time.monotonic()
@@ -320,9 +329,10 @@ def _seq_at(lines: Iterator[bytes], until_us: int) -> int:
 
 
 def chunks(lines: Iterator[bytes], size: int, last_seq: int | None) -> Iterator[tuple[bytes, int]]:
-    """The blocks that the cluster lacks, or the last block if it lacks none.
+    """Batch the blocks that the cluster lacks. Yields each request body and its last block's number.
 
-    Its own last one comes first, which shows whether they fit.
+    The cluster's own last block comes first, which shows whether the others fit. If the cluster lacks no
+    block, only the last block is sent.
     """
     pending: list[bytes] = []
     known = b""

@@ -23,7 +23,7 @@ from stele.verify.index_replay import IndexReplay, ReplayedTree, TreeChanges
 WORKERS_MAX = 8
 
 BACKLOG_ENTRIES_MAX = 20_000
-"""Less work is done in the verifier's own process, because starting another one takes as long."""
+"""Up to this many entries are handled in the verifier's process: starting a worker takes as long."""
 
 _PIPE_SIZE_BYTES = 1 << 20
 """Bounds the tasks that wait for a worker, where the system lets a program choose it."""
@@ -69,7 +69,7 @@ def usable_cores() -> int:
 
 
 class IndexWorkers:
-    """A context for a verifier that gets `new_replay`. Its result counts only after the context is left.
+    """Context manager that supplies a verifier's `new_replay`. Trust the result only after the exit.
 
     Roots are compared later than the verifier reaches them. So leaving the context raises the Mismatch of the
     first wrong root, also in place of an error that came after it. It raises OSError if a worker has died.
@@ -107,7 +107,7 @@ class IndexWorkers:
         return replay
 
     def submit(self, tree: int, changes: TreeChanges, root: str | None, what: str) -> None:
-        """Pass a task to the worker of its tree. Waits while that has too many."""
+        """Pass a task to the worker of its tree. Blocks while the worker's queue is full."""
         tasks = [_Task(next(self._tasks), self._unused.pop(), None) for _ in range(len(self._unused))]
         for task in (*tasks, _Task(next(self._tasks), tree, changes, root, what)):
             self._workers[task.tree % len(self._workers)].submit(task)
@@ -123,7 +123,7 @@ class _DeferredReplay(IndexReplay):
 
 
 class _Worker:
-    """Does tasks in order: in a process once they are many, and otherwise in this one."""
+    """Runs tasks in order: in a child process once there are many, otherwise in this process."""
 
     def __init__(self) -> None:
         self._backlog: list[_Task] = []
@@ -134,7 +134,7 @@ class _Worker:
         self._failure: _Failure | None = None
 
     def submit(self, task: _Task) -> None:
-        """Raises _Stopped."""
+        """Queue a task. Raises _Stopped if a task has failed."""
         self._backlog.append(task)
         self._entries += 1 + (len(task.changes.added) + len(task.changes.removed) if task.changes else 0)
         if self._entries <= BACKLOG_ENTRIES_MAX:

@@ -190,7 +190,7 @@ class _Mover:
             time.sleep(_ERASING_POLL_S)
 
     def prepare(self, round_s_max: float) -> None:
-        """Do all that takes long while the source takes writes."""
+        """Copy blocks and build indexes while the source takes writes, until a round fits `round_s_max`."""
         self._warn_of_grants()
         self._round()
         self.copy.import_blocks(b"", index=True)
@@ -267,7 +267,7 @@ class _Mover:
         return line
 
     def _warn_of_grants(self) -> None:
-        """Grants are not copied, because a name may be another principal's in the target."""
+        """Warn that grants are not copied: a name may belong to another principal in the target."""
         if not self._source.whoami().access_control:
             return
         if not self._target.whoami().access_control:

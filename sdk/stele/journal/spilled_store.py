@@ -17,7 +17,7 @@ from stele.verify.store import Extent, StateDamaged, Store
 BUDGET_VARIABLE = "STELE_VERIFY_MEMORY_MB"
 _BUDGET_MB = 200
 _OVERHEAD_BYTES = 200
-"""What Python needs to keep one more page."""
+"""Python's memory overhead for each page."""
 
 SCHEMA = "CREATE TABLE IF NOT EXISTS pages (number INTEGER PRIMARY KEY, page)"
 
