@@ -87,7 +87,7 @@ class Copying:
         self._database = ""
         self._known: dict[Key, BackupFile] = {}
         self._hashes: dict[str, str] = {}
-        """Of the plaintexts of earlier backups, by the path of a plain file."""
+        """The plaintext hashes of earlier backups' files, by the path that an unencrypted file has."""
         self._copied_files = 0
         self.copied_size_bytes = 0
 

@@ -82,7 +82,7 @@ def _was_rolled_back(earlier: Backup, later: Backup) -> bool:
 
 
 def to_keep(histories: list[History], count: int, is_complete: Callable[[Backup], bool]) -> list[History]:
-    """The end of each history: `count` complete backups in all, and at least one of each.
+    """Choose the newest backups to keep: `count` complete ones in all, and at least one per history.
 
     An incomplete backup does not count. It stays while it is recent, because its files may come back.
     """
@@ -98,7 +98,7 @@ def to_keep(histories: list[History], count: int, is_complete: Callable[[Backup]
 
 
 def record_divergence(repository: Repository, kept: list[History], lineages: Mapping[str, Lineage]) -> None:
-    """Keep histories apart after the backups that showed their divergence are deleted."""
+    """Record the divergence in the kept backups' lineage, so that it outlasts the deleted backups."""
     for history in kept:
         others = sorted(each.id for other in kept if other is not history for each in other)
         for backup in history:

@@ -32,7 +32,7 @@ _logger = logging.getLogger("stele.backup")
 FORMAT = "stele-backup-1"
 ENCRYPTED_FORMAT = "stele-backup-age-1"
 _NOTICE = b'{"this backup is encrypted, and needs Stele 0.3.0 or later": true}\n'
-"""Takes the name of a plain manifest, so that version 0.2.0 does not restore an older backup unasked."""
+"""Stored under a plain manifest's name, so that version 0.2.0 does not silently restore an older backup."""
 _BACKUPS = "backups"
 _FILES = "files"
 _LINEAGE = "lineage"
@@ -185,7 +185,7 @@ def _by_content(backup: Backup) -> tuple[str, str, tuple[int, int], int, str]:
 
 
 def with_less(backups: Iterable[Backup]) -> Iterator[tuple[Backup, Backup]]:
-    """Each backup that has less than an older one of the same cluster, and that older one."""
+    """Yield (backup, older) for each backup with a shorter log than an older backup of its cluster."""
     fullest: dict[tuple[str, tuple[str, ...]], Backup] = {}
     for backup in sorted(backups, key=lambda each: each.id):
         if backup.cluster_id:
@@ -240,7 +240,7 @@ def _decode(content: bytes, path: str) -> Backup:
 
 
 def id_at(moment: datetime) -> str:
-    """The id of a backup that was made then."""
+    """The id of a backup made at `moment`."""
     return f"{moment:%Y%m%dT%H%M%S.%f}"[:-3] + "Z"
 
 
@@ -249,7 +249,7 @@ def _time_of(backup_id: str) -> datetime:
 
 
 def file_path(database: str, name: str, modified_us: int, tag: str = "") -> str:
-    """Only an encrypted file has a `tag`."""
+    """The path of a database file in the repository. Only an encrypted file has a `tag`."""
     return f"{_FILES}/{database}/{name}-{modified_us}" + (f".{tag}.age" if tag else "")
 
 
@@ -258,7 +258,7 @@ def _manifest_path(backup_id: str, *, is_encrypted: bool) -> str:
 
 
 class Repository:
-    """All methods block for I/O, and raise RepositoryFailed."""
+    """A directory or bucket of backups. All methods block for I/O, and raise RepositoryFailed."""
 
     def __init__(self, place: str, *, create: bool = False) -> None:
         """`place`: a directory, or a URL such as s3://bucket/folder. `create` makes a missing directory."""
@@ -329,13 +329,13 @@ class Repository:
         return replace_file(self._root, path) if self._root else open_writer(self.store, path)
 
     def failure(self, error: Exception, path: str = "") -> RepositoryFailed:
-        """The error to raise for one of the store."""
+        """Convert an error of the store to RepositoryFailed or RepositoryUnreachable."""
         text, is_unreachable = explain(error)
         kind = RepositoryUnreachable if is_unreachable else RepositoryFailed
         return kind(": ".join(filter(None, (self.place, path, text))))
 
     def backups(self) -> list[Backup]:
-        """All backups except the `unreadable` ones, by cluster, those that contain most last."""
+        """All readable backups, sorted by cluster, and then with the most complete backup last."""
         found, unreadable, unreadable_paths = [], {}, []
         try:
             paths = [each["path"] for page in obstore.list(self.store, _BACKUPS) for each in page]
