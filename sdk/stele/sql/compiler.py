@@ -48,11 +48,11 @@ class StatementCompiler(compiler.SQLCompiler):
         )
 
     def for_update_clause(self, select: Any, **options: Any) -> str:
-        """Transactions are serializable without locks."""
+        """Omit FOR UPDATE: transactions are serializable without locks."""
         return ""
 
     def get_from_hint_text(self, table: Any, text: str | None) -> str | None:
-        """`with_hint(table, "BY id")` names the keys."""
+        """Put a hint after its table: `with_hint(table, "BY id")` selects the keys as `id`."""
         return text
 
     def visit_empty_set_expr(self, element_types: Any, **options: Any) -> str:
@@ -66,12 +66,12 @@ class StatementCompiler(compiler.SQLCompiler):
         return self._json_element(found, binary.type)
 
     def visit_json_path_getitem_op_binary(self, binary: Any, operator: Any, **options: Any) -> str:
-        """The steps are written when the statement runs, because its compiled form serves all paths."""
+        """Compile a JSON path lookup. The steps are filled in at execution, so all paths share one form."""
         steps = self.process(binary.right, **options | {"literal_execute": True})
         return self._json_element(self.process(binary.left, **options) + steps, binary.type)
 
     def _json_element(self, path: str, type_: types.TypeEngine[Any]) -> str:
-        """Convert an element for `as_integer()` and its like, which give NULL for an absent one."""
+        """Cast a JSON element for `as_integer()` and similar methods. A missing element gives NULL."""
         if isinstance(type_, types.TypeDecorator | types.JSON | types.NullType):
             return path
         # Stele cannot cast an object or array to its text, so it stays as it is.

@@ -190,7 +190,7 @@ class Connection:
 class Cursor:
     """Runs statements, and returns their rows as tuples.
 
-    `lastrowid` is the last key that one has written. `erased` is as in `stele.client.Rows`.
+    `lastrowid` is the last key that a statement has written. `erased` is as in `stele.client.Rows`.
     """
 
     def __init__(self, connection: Connection) -> None:

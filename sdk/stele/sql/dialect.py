@@ -65,7 +65,7 @@ class SteleDialect(DefaultDialect):
         return stele.sql
 
     def type_descriptor(self, typeobj: types.TypeEngine[Any]) -> types.TypeEngine[Any]:
-        """The present time has a zone, as in PostgreSQL. SQLAlchemy types it as a plain DateTime."""
+        """Adapt a type. `now()` gets a time zone, as in PostgreSQL; SQLAlchemy gives it none."""
         if typeobj is functions.now.type or typeobj is functions.current_timestamp.type:
             return DateTime(timezone=True)
         return types.adapt_type(typeobj, self.colspecs)
@@ -98,7 +98,7 @@ class SteleDialect(DefaultDialect):
         dbapi_connection.autocommit = level == "AUTOCOMMIT"
 
     def do_ping(self, dbapi_connection: Any) -> bool:
-        """The client reconnects by itself."""
+        """Report an open connection as alive without a request: the client reconnects by itself."""
         return not dbapi_connection.closed
 
     # Reflection.

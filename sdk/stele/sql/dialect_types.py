@@ -34,7 +34,7 @@ class Path(types.JSON.JSONPathType):
 
 
 class Date(types.Date):
-    """Nodes send computed dates as plain texts."""
+    """Parses computed dates, which nodes send as plain texts."""
 
     def result_processor(self, dialect: Any, coltype: Any) -> Processor:
         return lambda value: with_types(value, "date") if isinstance(value, str) else value
@@ -61,7 +61,7 @@ class DateTime(types.DateTime):
 
 
 class Integer(types.Integer):
-    """A cursor gives a computed column, such as FLOOR(n / 2), the type FLOAT or DECIMAL."""
+    """Converts whole numbers to int: a computed column, such as FLOOR(n / 2), is FLOAT or DECIMAL."""
 
     def result_processor(self, dialect: Any, coltype: Any) -> Processor | None:
         if coltype == "INT":

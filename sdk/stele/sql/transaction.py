@@ -1,7 +1,8 @@
 """The implicit transaction of a DB-API connection.
 
-SQL tools open one for every query, and keep it open. A node's transaction returns 10,000 rows at most, and
-ends when it is idle. So one that has only read continues without the node's, as a read-only snapshot.
+SQL tools open a transaction for every query, and keep it open. A node's transaction returns 10,000 rows at
+most, and ends when it is idle. So a transaction that has only read continues without the node's transaction,
+as a read-only snapshot.
 """
 
 from __future__ import annotations
