@@ -55,7 +55,7 @@ def _read(field: Field, value: IonValue) -> IonValue:
 
 
 def _write(field: Field, value: IonValue) -> IonValue:
-    """Raises Unfit."""
+    """Convert an Ion scalar to the stored form of its declared field. Raises Unfit."""
     if type_of(value) in _AS_THEY_ARE.get(field.type, ()):
         stored_value(field, _python(field, value))
         return value
@@ -82,7 +82,10 @@ def _python(field: Field, value: IonValue) -> Any:
 
 
 def _moment(field: Field, value: Timestamp) -> date:
-    """As in Ion, a time without an offset is in UTC. Midnight may stand for its date."""
+    """Convert an Ion timestamp to a datetime, or midnight to a date for a DATE field.
+
+    As in Ion, a time without an offset is in UTC. Raises Unfit.
+    """
     fraction = getattr(value, "fractional_seconds", None)
     if fraction is not None and fraction != Decimal(value.microsecond).scaleb(-6):
         raise Unfit("is finer than a microsecond: round it first")
@@ -133,7 +136,10 @@ def _struct(fields: Sequence[Field], value: IonValue, convert: _Convert, path: s
 
 
 def _irregular(value: IonValue, convert: _Convert, path: str) -> IonValue:
-    """`$ion` has such a container as a whole, so the values in it cannot have another stored form."""
+    """Handle a container that is not a plain struct or list: read it unchanged, or refuse the write.
+
+    `$ion` has such a container as a whole, so the values in it cannot have another stored form.
+    """
     if convert is _read:
         return value
     what = f"field {path}" if path else "the document"

@@ -45,7 +45,8 @@ class HeldBlocks:
     ) -> None:
         """The export begins with block `first`, and the ledger lacks the blocks from `following` on.
 
-        `finished`: its import is. Raises Conflict if the ledger has only blocks from before the export.
+        `finished`: the ledger's import is complete. Raises Conflict if the ledger has only blocks from before
+        the export.
         """
         self._ledger = ledger
         self._next = first
@@ -101,7 +102,7 @@ class HeldBlocks:
         return self._layout.deviation(wanted)
 
     def _only_imported(self) -> Iterator[Block]:
-        """Raises Conflict at a block between them that no import makes."""
+        """Yield the blocks from QLDB. Raises Conflict for a block between them that no import makes."""
         foreign: int | None = None
         for block in self._blocks:
             header, outline = block["header"], block["info"].get("qldb")
@@ -119,12 +120,15 @@ class HeldBlocks:
                     foreign = header["seq"]
 
     def _is_on_time(self, line: Line, held: Block) -> bool:
-        """A block that would not be later than the one before it is dated one microsecond after that."""
+        """Whether the ledger's block has a time that an import could have given it.
+
+        A block that would not be later than its predecessor is dated one microsecond after it.
+        """
         self._latest_us = max(self._latest_us, line.at)
         return bool(line.at <= parse_time(held["header"]["at"]) <= self._latest_us + held["header"]["seq"])
 
     def _has_tables_of(self, line: Line, held: Block) -> bool:
-        """Whether a new table takes a name exactly where one did in QLDB."""
+        """Whether each table name passes to a new table in the ledger exactly where it did in QLDB."""
         for wanted, each in zip(line.revisions, held["revisions"], strict=True):
             ids = wanted.table_id, each["leaf"]["table"]
             before = self._filled.get(wanted.table, ("", ""))
@@ -180,7 +184,7 @@ class HeldBlocks:
                 self._unredacted[leaf["table"], leaf["key"]].append(str(leaf["version"]))
 
     def _to_redact(self) -> str:
-        """What to do about contents that only the ledger has."""
+        """The message that says how to remove contents that the ledger has and the export lacks."""
         name = self._ledger.name
         count = sum(map(len, self._unredacted.values()))
         what = (

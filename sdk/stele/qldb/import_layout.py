@@ -81,14 +81,14 @@ class ImportLayout:
         self._strand = strand
         self._deviation: str | None = None
         self._genesis_us: int | None = None
-        """Until the first block of QLDB."""
+        """The time of the genesis block. Reset to None at the first block from QLDB."""
 
         self._last_us = 0
         self._last_kind = ""
         self._is_in_step = True
         self._tables: dict[str, _Table] = {}
         self._changes: deque[_Change] = deque(maxlen=_CHANGES_KEPT_MAX)
-        """Since the last block of QLDB."""
+        """The tables created and dropped since the last block from QLDB."""
 
         self._wanted: dict[str, str] = {}
         """By name: QLDB's id of the table that was last written to."""

@@ -27,7 +27,7 @@ from stele.qldb.original import ERASED_AT_ORIGIN, REDACTED
 from stele.wire.ledgers import QldbImported
 
 CHUNK_SIZE_BYTES = 1 << 20
-"""Of lines per request."""
+"""The size of the import lines that one request sends."""
 
 
 class QldbResult(msgspec.Struct, frozen=True):
@@ -237,7 +237,7 @@ def _check_end(ledger: str, following: int, last: int) -> None:
 def _lacking(
     journal: Journal, found: Iterable[list[bytes]], held: HeldBlocks | None
 ) -> Iterator[tuple[int, bytes]]:
-    """The lines that the ledger lacks, by request, with the number of its first block.
+    """Batch the lines that the ledger lacks. Yields each request's first block number and body.
 
     Compares the others with the ledger's blocks. Raises Conflict at a difference.
     """

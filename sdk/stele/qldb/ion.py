@@ -44,7 +44,7 @@ _DECIMAL_DIGITS_MAX = 34
 _EXPONENT_MAX = 999
 _PLACEHOLDER_EXPONENT = -6000
 _RARE_SHAPES = b"0" * (_DECIMAL_DIGITS_MAX + 1), b"d0000", b"d-0000"
-"""Decimals of this kind contain one of these once `_SHAPES` has translated the text."""
+"""After translation by `_SHAPES`, a decimal that the C code would change contains one of these."""
 _SHAPES = bytes(
     ord("0" if each in b"0123456789_." else "d" if each in b"dD" else "-" if each in b"+-" else "x")
     for each in range(256)

@@ -125,7 +125,7 @@ _PARTS = {
 
 
 def type_of(value: IonValue) -> IonType:
-    """Raises InvalidIon if `value` is not Ion."""
+    """The Ion type of a value. Raises InvalidIon if `value` is not Ion."""
     found: IonType | None = getattr(value, "ion_type", _BARE_TYPES.get(type(value)))
     if found is None:
         raise InvalidIon(f"{type(value).__name__} is not an Ion value")
@@ -169,7 +169,7 @@ def check_decimal(value: Decimal) -> None:
 
 
 def decimal_content(value: Decimal) -> bytes:
-    """Raises InvalidIon as `check_decimal`."""
+    """Encode a decimal's exponent and coefficient. Raises InvalidIon as `check_decimal`."""
     check_decimal(value)
     sign, digits, exponent = value.as_tuple()
     return scaled_content(sign, int("".join(map(str, digits))), cast("int", exponent))

@@ -30,7 +30,7 @@ class LedgerTables:
         self._active = {each.name: each.created_seq for each in ledger.tables() if each.state == "active"}
         self._lacking = [name for name in wanted.tables if name not in self._active]
         self._replaced = [name for name, tx in wanted.filled.items() if self._creator(name) not in (None, tx)]
-        """Tables without the documents of the export: others have taken the names of those."""
+        """The export's tables with documents whose names now belong to other tables in the ledger."""
 
         self._outdated = [name for name, tx in wanted.emptied.items() if self._creator(name) == tx]
         """Tables that QLDB had dropped, and then created again without documents."""

@@ -60,7 +60,7 @@ class NativeRevision(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=T
     data_hash: str = ""
 
     def set_content(self, payload: bytes) -> None:
-        """`payload` is empty for a deletion and for erased content."""
+        """Set the revision's JSON. `payload` is empty for a deletion and for erased content."""
         self.json = payload.decode()
         if not payload:
             leaf = decode_leaf(self.leaf)
@@ -73,7 +73,7 @@ class NativeBlock(msgspec.Struct, forbid_unknown_fields=True):
 
     @classmethod
     def of(cls, value: IonValue) -> NativeBlock:
-        """Raises Malformed."""
+        """Decode a block's member `stele`. Raises Malformed."""
         try:
             return msgspec.convert(_plain(value), cls)
         except msgspec.ValidationError as error:

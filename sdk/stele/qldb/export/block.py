@@ -95,7 +95,7 @@ class Block(msgspec.Struct, array_like=True, frozen=True):
     """The tables that a native block changes (stele.qldb.native); None for other blocks."""
 
     system_tables: list[str] = []
-    """As in NativeBlock."""
+    """The ids of the tables that a native block presents as system tables."""
 
 
 REDACTED = "content that was redacted in QLDB"
@@ -117,7 +117,7 @@ LOST = "a revision that transactionInfo names is missing"
 CUT = "the content of a revision is missing, and no DELETE statement removed it"
 UNREDACTED = "the redactionInfo of a transaction that redacted a revision is missing"
 MISSING = frozenset((LOST, CUT, UNREDACTED))
-"""What is wrong with blocks that are imported only on request."""
+"""The kinds of doubt that mean missing data. Such blocks are imported only on request."""
 
 _literal = re.compile(r"['`]|\b[0-9]").search
 
@@ -359,7 +359,7 @@ def _check_times(found: _Transaction) -> None:
 
 
 _HASHES_OF_NOTHING = b"", hashlib.sha256().digest(), ion_hash(None)
-"""How QLDB hashes a deletion is not documented. Each of these rules out that there was content."""
+"""Candidates for a deletion's data hash, which QLDB does not document. Each rules out any content."""
 
 
 def _is_deleted(found: _Transaction, document: str) -> bool:

@@ -28,7 +28,7 @@ from stele.verify.errors import VerificationError
 
 _SIZE = struct.Struct(">Q")
 _ALONE_SIZE_BYTES = 256 << 10
-"""What this process checks itself: starting others would take longer."""
+"""This much input is checked in this process, because starting workers would take longer."""
 
 _AHEAD = 2
 """Pieces per process that are being checked, or whose results are waiting."""

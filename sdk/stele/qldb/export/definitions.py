@@ -21,7 +21,7 @@ _SHOWN_LENGTH_MAX = 200
 
 
 class Definitions:
-    """`tables` are the existing ones, each with its indexes."""
+    """Replays statements that define tables. `tables` has the existing tables with their indexes."""
 
     def __init__(self) -> None:
         self.tables: dict[str, list[CreateIndex]] = {}
@@ -34,7 +34,7 @@ class Definitions:
         """By table id: how often it became the newest with documents, after another table with its name."""
 
         self._dropped_ids: dict[str, str | None] = {}
-        """By name: that id when the last table with the name was dropped."""
+        """By name: the table id in `_newest` when the last table with that name was dropped."""
 
         self._dropped_before: dict[str, str | None] = {}
         """By name: the entry of `_dropped_ids` that the last drop has replaced."""
@@ -62,9 +62,9 @@ class Definitions:
 
     @property
     def emptied(self) -> dict[str, bytes]:
-        """Tables without documents that have the name of a dropped one with documents.
+        """The empty tables that reuse the name of a dropped table with documents.
 
-        With each, the transaction that creates the dropped one in the ledger.
+        Maps each name to the transaction that creates the dropped table in the ledger.
         """
         return {
             name: self._creator(name)

@@ -67,7 +67,7 @@ class Journal:
         """Table and key of the documents whose newest revision is redacted."""
 
         self._table_ids: dict[str, str] = {}
-        """By name, of the tables that Stele's blocks have written to."""
+        """The ids of the tables that Stele's blocks have written to, by name."""
 
         self._versions: dict[str, int] = {}
         """The newest version of each document, or _DELETED."""

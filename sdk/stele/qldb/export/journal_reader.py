@@ -60,7 +60,10 @@ def read_journal(
 
 
 def _find_redactions(place: ExportPlace, listing: Listing, searched: _Searched) -> dict[Address, bool]:
-    """Raises ExportUnreadable for a damaged copy, because redactions may follow the damage."""
+    """Search all files, including redundant copies, for redacted revisions.
+
+    Raises ExportUnreadable for a damaged copy, because redactions may follow the damage.
+    """
     found: dict[Address, bool] = {}
     for file in listing.files:
         with suppress(InvalidIon):  # The file is read again, which names the block.

@@ -28,7 +28,7 @@ class ExportObject(NamedTuple):
 
 
 class ExportPlace:
-    """All methods block for I/O, and raise ExportUnreadable."""
+    """A directory or bucket with an export. All methods block for I/O, and raise ExportUnreadable."""
 
     def __init__(self, place: str) -> None:
         """`place`: a directory, or a URL such as s3://bucket/prefix."""

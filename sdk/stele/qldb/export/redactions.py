@@ -18,7 +18,7 @@ from stele.qldb.ion_guard import VERSION_MARKER
 from stele.qldb.native import ERASED, NATIVE
 
 Address = tuple[int, str, int]
-"""Of a revision: the sequenceNo of its block, the document's id, the version.
+"""Identifies a revision: the sequenceNo of its block, the document's id, the version.
 
 In a native block, where keys may repeat: the sequenceNo, "", and its index among the documents.
 """
