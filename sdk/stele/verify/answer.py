@@ -25,7 +25,7 @@ from stele.verify.shape import Count
 _TABLES = "stele.tables/v1"
 
 _CALLS_CHANGES = re.compile(r'\bchanges"?\s*(\(|/\*|--)', re.IGNORECASE)
-"""A comment may follow the name. A match inside a text only adds a needless caveat."""
+"""Finds calls of `changes`, also with a comment after the name. A false match only adds a caveat."""
 
 _Lines = dict[tuple[str, bytes], bytes]
 """Signatures by name and key id."""

@@ -73,7 +73,7 @@ class AnswerText:
         return {name: _decoded(each, object) for name, each in self._types.items()}
 
     def _batches(self, name: str) -> Iterator[tuple[dict[str, Any], bytes]]:
-        """Parts of a member, each in an object of its own, so that it is nested as in the receipt."""
+        """Parse `rows` or `row_types` in batches, each as `{name: batch}` to keep the receipt's nesting."""
         if name == "rows":
             for rows in _batched(self._rows, len):
                 yield _parsed({name: rows})

@@ -154,9 +154,9 @@ class ApprovalHistory:
         self._known_references: References | None = None
         self._referring: list[Referring] = []
         self.tables: dict[str, Table] = {}
-        """By name. Tables whose entry was not seen are absent."""
+        """The newest table of each name. Tables whose entry was not seen are absent."""
         self.keep_days: dict[str, int] = {}
-        """By id, for every table that was seen, also if another one has its name now."""
+        """The retention of every table seen, by id, even if another table has its name now."""
         self.opened_holds: dict[int, Hold] = {}
         """The concealed holds whose blocks were seen, with their terms."""
         self.ended_retentions = EndedRetentions()

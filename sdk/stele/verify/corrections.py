@@ -23,7 +23,7 @@ Corrections: TypeAlias = tuple[tuple[int, str], ...]
 class EndedRetentions:
     """The block of each erasure in a table with a retention, and the time at which that retention ended.
 
-    None can be forgotten, because a correction may go back to any time. Each takes 16 bytes.
+    No entry can be dropped, because a correction may go back to any time. Each takes 16 bytes.
     """
 
     def __init__(self, store: Store | None = None) -> None:

@@ -98,9 +98,9 @@ class RangeVerifier:
         if request.group_fields > len(index.definition.fields):
             raise Malformed("request: group_fields", expected=f"<= {len(index.definition.fields)}")
         self.totals = [Total(0, 0)] * len(request.ranges) if index.root == _EMPTY_ROOT else []
-        """One for each range that is proved to its end."""
+        """The count and sum of each range that is proved to its end."""
         self.groups: list[Groups] = [{} for _ in request.ranges] if request.group_fields else []
-        """Those of a range are complete when it has its total."""
+        """The group totals of each range. They are complete once the range is in `totals`."""
         self.is_cut_short = False
         """Whether the request's limit has ended the proof, so that there may be more rows."""
         self._expected: list[tuple[str, bytes]] = []
@@ -240,7 +240,10 @@ class RangeVerifier:
         return Row(leaf.key, msgspec.json.decode(payload), leaf, key)
 
     def _check_signers(self, shown: Shown, leaf: shape.Leaf, hashed: bytes) -> None:
-        """A row without a place counts as written in the newest block, to which all demands apply."""
+        """Check a row's signatures against the table's rules and the reader's demands.
+
+        A row without an inclusion path counts as written in the newest block, to which all demands apply.
+        """
         index = self._index
         seq, at = index.checkpoint.size - 1, None
         if shown.place is not UNSET:
@@ -275,9 +278,10 @@ def _group_of(path: str, fields: int) -> bytes | None:
 def _inside(
     shown: dict[int, _Opened], size: int, path: str, bounds: KeyRange, *, has_rows: bool, has_keys: bool
 ) -> range:
-    """The positions of a bucket's entries within the bounds. Exactly those that prove it must be shown.
+    """The positions of a bucket's entries within the bounds.
 
-    `has_keys`: so must the keys of all those entries.
+    The proof must show exactly the needed entries: the neighbours of each bound, and with `has_rows` or
+    `has_keys`, all entries within the bounds.
     """
     keys = [each.key for each in shown.values()]
     if any(one >= other for one, other in pairwise(keys)) or not all(each.startswith(path) for each in keys):

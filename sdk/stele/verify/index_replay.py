@@ -52,7 +52,7 @@ class ReplayedTree:
         self._nodes, self._tree_keys, self._batches = new_rows(), new_rows(), new_rows()
         self._tree = IndexTree(self._nodes.get)
         self._unsorted = 0
-        """The `_batches` that are not yet in `_tree_keys`. Only removals need those, and are often rare."""
+        """How many `_batches` are not yet in `_tree_keys`. Only removals, often rare, need `_tree_keys`."""
 
     def root(self) -> bytes:
         return self._tree.root
@@ -128,7 +128,7 @@ class IndexReplay:
         return self._tree.root()
 
     def check(self, root: str, what: str) -> bool:
-        """Raise Mismatch for another root, in hex. False if a content is not shown, so that it is unknown."""
+        """Compare the root with `root`, in hex, and raise Mismatch. False if a hidden content prevents it."""
         if not self._hidden:
             self._flush(root, what)
         return not self._hidden

@@ -53,10 +53,10 @@ class _Index:
     definition: IndexDefinition
     provable: Provable
     replay: IndexReplay | None = None
-    """None until a root needs it, unless the index is older than all documents."""
+    """The recomputed tree. None until a root needs it, unless the index is older than all documents."""
     has_root: bool = False
     root: RootDocument | None = None
-    """As of the last seal; None if it is withheld."""
+    """The index's root document as of the last seal; None if it is withheld."""
     differences: int = 0
     """The entries that the index has gained or lost since the last seal."""
 
@@ -73,7 +73,7 @@ class IndexRoots:
         self._sealed_seq = 0
         self._indexes: dict[str, list[_Index]] = {}
         self._documents: dict[str, dict[str, RootDocument | None]] = {}
-        """By the id of a roots table and the key; None if withheld."""
+        """The root documents, by the id of their table and their key; None if withheld."""
         self._rewritten: set[str] = set()
         """The keys of the roots that were put since the last seal."""
         self._erased: dict[str, Map[str, bool]] = {}

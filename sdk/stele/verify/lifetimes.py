@@ -30,7 +30,7 @@ class Lifetimes:
         self._rules = rules
         self.protection = rules.protection
         self._owners = Map(store, "owners", tuple[str, str], bytes)
-        """Encoded, for each context, manifest and record of an upload that is not erased."""
+        """The encoded owning revisions of each unerased context, manifest and upload record."""
         self._erased = Map(store, "erased versions", tuple[str, str], list[tuple[int, int]])
         self.unkept_contexts = 0
         """How many contexts were erased under a hold or retention, as version 0.2.0 allowed."""

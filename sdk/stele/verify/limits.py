@@ -17,7 +17,7 @@ PATH_LENGTH_MAX: Final = 64
 """Hashes in a proof, enough for a tree of 2**63 leaves."""
 
 PATH_TEXT_LENGTH_MAX: Final = 2_732
-"""The same number of 32-byte hashes in base64."""
+"""The length of PATH_LENGTH_MAX 32-byte hashes in base64."""
 
 SEQ_MAX: Final = 2**53 - 1
 """Counts are JSON numbers, which are not exact beyond this (RFC 7493)."""
@@ -57,7 +57,7 @@ BUCKET_ROWS_MAX: Final = 12
 STATE_SIBLINGS_MAX: Final = 3 * BUCKET_DEPTH_MAX // 2
 STATE_SIBLINGS_TEXT_LENGTH_MAX: Final = 16_384
 STATE_EMPTY_TEXT_LENGTH_MAX: Final = 64
-"""The same number of 32-byte hashes, and of bits, in base64."""
+"""The lengths of STATE_SIBLINGS_MAX 32-byte hashes, and of as many bits, in base64."""
 
 STATE_ROWS_TEXT_LENGTH_MAX: Final = 1_280
 """A full bucket, 12 rows of 80 bytes, in base64."""

@@ -33,7 +33,10 @@ class KeyRange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @classmethod
     def of(cls, low: bytes, high: bytes) -> KeyRange:
-        """Bounds of any length. One byte more than the longest key decides every comparison."""
+        """Make a range from bounds of any length, cut to one byte more than the longest key.
+
+        That many bytes decide every comparison.
+        """
         return cls(low.hex()[:_BOUND_DIGITS_MAX], high.hex()[:_BOUND_DIGITS_MAX])
 
 

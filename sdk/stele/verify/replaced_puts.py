@@ -14,7 +14,7 @@ ReplacedPut: TypeAlias = tuple[str, str, int, int]
 class ReplacedPuts:
     """Keeps the times in a store.
 
-    None can be forgotten: an erasure may name any version, and a later retention covers older contents too.
+    No time can be dropped: an erasure may name any version, and a later retention covers older contents too.
     """
 
     def __init__(self, store: Store | None = None) -> None:

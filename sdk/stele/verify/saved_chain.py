@@ -225,7 +225,7 @@ def _section(following: Callable[[], bytes], decode: Callable[[bytes], list[_Row
 
 
 def take_up(chain: Chain, head: Head) -> None:
-    """Continue before the seal of `head`, with a new chain that has the keys of that time."""
+    """Restore a new chain to just before the seal of `head`. It must already have that time's keys."""
     if chain.history is not None:
         chain.history.restore(head.tables)
     at = head.mark

@@ -21,7 +21,7 @@ _Key = TypeVar("_Key")
 _Value = TypeVar("_Value")
 
 _OVERHEAD_BYTES = 100
-"""What Python needs to keep one more entry."""
+"""Python's memory overhead for each entry."""
 
 _PAGE_SIZE_BYTES = 1024
 _DIRECTORY_ROWS_PER_PAGE = 256
@@ -48,7 +48,7 @@ class Store:
     def __init__(self, budget_bytes: int = sys.maxsize, scratch: Store | None = None) -> None:
         self.budget_bytes, self._scratch = budget_bytes, scratch
         self.unpaged_bytes = budget_bytes // 8
-        """What is left for maps that are still dicts."""
+        """The remaining memory budget for maps that are still dicts, and not yet in pages."""
         self.extents: defaultdict[str, Extent] = defaultdict(Extent)
         self._pages: list[bytes] = []
 

@@ -272,7 +272,7 @@ def _cluster_of(standing: Standing) -> str:
 
 
 def successor(policy: TrustPolicy, standing: Standing, given: TrustPolicy) -> TrustPolicy | None:
-    """The policy with the keys valid then.
+    """The policy, updated to the keys in `standing`.
 
     These are the log's key, and all replicas instead of their old group. The group's threshold stays that of
     the original policy `given`, but at least a majority. Returns None if the log's keys do not lead there, or

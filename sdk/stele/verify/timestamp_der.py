@@ -73,7 +73,7 @@ class SignerInfo:
 
 @asn1.sequence
 class Attributes:
-    """A wrapper, because only classes can be encoded."""
+    """Wraps a signer's signed attributes for DER, because the library encodes only classes."""
 
     members: list[Attribute]
 
