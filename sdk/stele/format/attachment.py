@@ -47,7 +47,7 @@ _superseded_in = re.compile(f"{_MANIFEST_ENDED}(?:none|({ID_PATTERN}))").search
 
 
 class _Chunk(msgspec.Struct):
-    """msgspec converts bytes to base64, twice as fast as binascii."""
+    """A chunk's document. msgspec converts its bytes to base64 twice as fast as binascii."""
 
     data: bytes
 

@@ -72,7 +72,7 @@ def encode(values: Sequence[Any], size_bytes_max: int = sys.maxsize) -> bytes:
 
 
 def encode_all(columns: Sequence[Sequence[Any]], size_bytes_max: int) -> list[bytes]:
-    """As `encode`, for many composite values, whose fields are the columns. Too large a key is empty."""
+    """As `encode`, for many keys, given one list of values per field. An oversized key becomes b""."""
     try:
         parts = [
             [_text(each) if type(each) is str else _encoded(each, size_bytes_max) for each in column]
@@ -168,13 +168,13 @@ def scalars_size_bytes(key: bytes, count: int) -> int:
 
 
 def end_of(start: bytes) -> bytes:
-    """The first key behind all that begin with `start`; empty, which means no bound, for an empty `start`."""
+    """The first key after all keys with the prefix `start`. An empty result means no bound."""
     stem = start.rstrip(b"\xff")
     return stem[:-1] + bytes([stem[-1] + 1]) if stem else b""
 
 
 def equal(values: Sequence[Any]) -> Range:
-    """Where the first fields have these values; None stands for null and missing."""
+    """The range of keys whose first fields have these values; None stands for null and missing."""
     start = encode(values)
     return Range(start, end_of(start))
 
@@ -187,7 +187,7 @@ def between(
     with_low: bool = True,
     with_high: bool = True,
 ) -> Range:
-    """Where the first fields have these values, and the next one lies between `low` and `high`.
+    """The range of keys that begin with `values`, and whose next field is between `low` and `high`.
 
     None means no bound on that side, but one bound is needed: it says of which type the field must be.
     `x > 5` finds only numbers. Without `with_low` or `with_high`, the bound itself is left out.
@@ -202,13 +202,13 @@ def between(
 
 
 def present(values: Sequence[Any]) -> Range:
-    """Where the first fields have these values, and the next one is neither null nor missing."""
+    """The range of keys that begin with `values`, and whose next field is neither null nor missing."""
     start = encode(values)
     return Range(start, start + _ABSENT)
 
 
 def _type_range(value: Any) -> tuple[bytes, bytes]:
-    """The first key of the value's type, and the first one behind them."""
+    """The first key of the value's type, and the first key after all keys of that type."""
     if type(value) is bool:
         return _FALSE, _BEHIND_BOOLEANS
     if type(value) is Decimal:

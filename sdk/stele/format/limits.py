@@ -51,6 +51,6 @@ CONTEXT_SIZE_BYTES_MAX: Final = 2_048
 """The context of a transaction, in its canonical form. With escapes, its header is three times as long."""
 
 TREE_KEY_SIZE_BYTES_MAX = 256
-"""Of an entry in a provable index: the encoded values, the document's key, and a zero byte."""
+"""The largest key in a provable index: the encoded values, the document's key, and a zero byte."""
 
 TREE_BUCKET_ENTRIES_MAX = 32

@@ -20,7 +20,7 @@ _JOINERS = (
     "\u180b-\u180d\u180f\u200c\u200d\ufe00-\ufe0f"
     "\U00013430-\U0001343f\U000e0020-\U000e007f\U000e0100-\U000e01ef"
 )
-"""They join or select glyphs of emoji and of some scripts, and do nothing between Latin letters."""
+"""Characters that join or select glyphs of emoji and some scripts, and do nothing between Latin letters."""
 _SPACES = "\xa0\u1680\u2000-\u200a\u202f\u205f\u3000"
 _LATIN = "\n\x20-\x7e\xc0-\u024f"
 
