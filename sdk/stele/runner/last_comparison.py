@@ -22,7 +22,7 @@ class LastComparison:
         """Check the file, or create it, so that an alert also follows if no comparison ever ends."""
         self._path, self._ledger = path, ledger
         self._values: dict[str, float] = {}
-        """By the label `result`, or else by the metric's name."""
+        """The metrics' values, by the label `result`, or else by the metric's name."""
         try:
             for family in text_string_to_metric_families(path.read_text("utf-8")):
                 for sample in family.samples:
@@ -38,7 +38,7 @@ class LastComparison:
         self._write()
 
     def record(self, result: str) -> None:
-        """Replace the result, and keep the time of the last one that was equal."""
+        """Write a comparison's result. Only the result "equal" updates the time of the last match."""
         self._values |= {each: each == result for each in RESULTS}
         if result == "equal":
             self._values[_EQUAL_AT] = time.time()

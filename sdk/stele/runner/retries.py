@@ -24,7 +24,7 @@ class SideDown(Unavailable):
     """A system other than the cluster has failed. A later attempt may succeed, `after_s` from now at best."""
 
     side: str
-    """Its name in logs and metrics."""
+    """The failed system's name in logs and metrics."""
 
     def __init__(self, message: str, after_s: float = 0.0) -> None:
         super().__init__(message)
