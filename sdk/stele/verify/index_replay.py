@@ -128,7 +128,10 @@ class IndexReplay:
         return self._tree.root()
 
     def check(self, root: str, what: str) -> bool:
-        """Compare the root with `root`, in hex, and raise Mismatch. False if a hidden content prevents it."""
+        """Raise Mismatch unless the tree has this `root`, in hex.
+
+        Returns False without comparing if a document's content is erased or withheld.
+        """
         if not self._hidden:
             self._flush(root, what)
         return not self._hidden
