@@ -260,7 +260,7 @@ class Node:
         self.services.replica.prepare_to_stop()
 
     async def _drain(self) -> None:
-        """Have clients turn to other nodes, and close the HTTP port."""
+        """Drain HTTP connections so that clients move to other nodes, and close the port."""
         is_alone = len(self.services.replica.membership.members) <= 1
         if await self._http.drain(0.0 if is_alone else DRAIN_TIMEOUT_S):
             for each in self._listeners:

@@ -109,7 +109,7 @@ def new_client(authority: Issued, cluster: str, principal: str, validity: Validi
 
 
 def _host_name(host: str) -> x509.GeneralName:
-    """Raises CertificatesFailed."""
+    """The subject alternative name for an IP address or a DNS name. Raises CertificatesFailed."""
     try:
         return x509.IPAddress(ipaddress.ip_address(host))
     except ValueError:
@@ -256,7 +256,7 @@ def _read_certificate(path: Path) -> x509.Certificate:
 
 
 def read_authority(folder: Path, cluster: str) -> Issued:
-    """Raises OSError and CertificatesFailed."""
+    """Load and check the cluster's CA certificate and key. Raises OSError and CertificatesFailed."""
     files = credential_files(folder, _AUTHORITY)
     certificate = _read_certificate(files.certificate)
     try:

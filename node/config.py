@@ -611,7 +611,7 @@ def check_data_path(field: str, path: Path) -> None:
 
 
 def check_seal_interval(value_s: float) -> None:
-    """Raises ConfigInvalid."""
+    """Raise ConfigInvalid unless the interval is 0 (off), or from 0.01 to 3,600 seconds."""
     if value_s != 0:
         _check_range("seal_interval_s", value_s, 0.01, 3_600)
 

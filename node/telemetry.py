@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from storage.store import Store
 
 SHOWN_AFTER_EXPIRY_S = 7 * 86_400
-"""An alert must not end at the moment when the outage begins."""
+"""Expired credentials stay in the metrics this long, so that an alert does not end as the outage begins."""
 
 _LATENCY_BUCKETS_S = (0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0)
 _COMMANDS_BUCKETS = (1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024)

@@ -1,4 +1,4 @@
-"""The keys that approval rules and holds may name together, and those to which the operators limit them."""
+"""Checks the signer keys of approval rules and holds, also against `approvers_file`."""
 
 from __future__ import annotations
 
@@ -48,9 +48,10 @@ class Approvers:
         return []
 
     def admit(self, command: Command) -> None:
-        """Raise ApproversRefused for a rule or hold with two keys of one person, or a weak one.
+        """Check the keys of a new approval rule or hold.
 
-        With a file, also for one with other keys, or without a spare one.
+        Raises ApproversRefused for a weak key, or two keys of one person. With an approvers file, it also
+        refuses keys that the file does not list, and a quorum that leaves no spare key.
         """
         wanted = command.wanted if isinstance(command, RequestApproval) else command
         if isinstance(wanted, SetApprovals):

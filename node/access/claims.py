@@ -27,7 +27,10 @@ _STEP = re.compile(r'"([^"]+)"|([^.]+)')
 
 
 class TokenRefused(Exception):
-    """The token names nobody. The message completes "the sign-in token …", and quotes nothing of it."""
+    """A sign-in token does not identify a principal.
+
+    The message completes "the sign-in token …", and never quotes the token.
+    """
 
 
 def name_in(config: Config, *sources: Claims, may_be_program: bool = False) -> str:
@@ -52,7 +55,7 @@ def name_in(config: Config, *sources: Claims, may_be_program: bool = False) -> s
 
 
 def groups_in(config: Config, *sources: Claims) -> tuple[str, ...]:
-    """The principals of one group or a list, without those that no grant can name."""
+    """The `group:NAME` principals in the groups claim, sorted. Invalid names are skipped."""
     claim = _claim(sources, config.oidc_groups_claim)
     listed = claim if isinstance(claim, list) else [claim]
     names = {GROUP_PREFIX + each for each in listed if isinstance(each, str)}
@@ -84,7 +87,7 @@ def overage_in(config: Config, *sources: Claims) -> str | None:
 
 
 def _verdicts(name: str, sources: Sequence[Claims]) -> list[bool] | None:
-    """Each statement on whether the address `name` is verified; None if the name is not an address."""
+    """The values of claims such as `email_verified` for `name`; None if it is not an e-mail address."""
     # A source describes its own `email`, not an address in another claim or source.
     describing = [
         each

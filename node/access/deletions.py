@@ -1,4 +1,4 @@
-"""Deletes a ledger that had approval rules only after every member has applied their end.
+"""Delays a ledger's deletion until all members have applied the removal of its approval rules.
 
 A deletion removes the signatures that ended the rules. A node that still has the rules, and gets a snapshot,
 cannot tell it from an attack, and stops (storage/snapshot/received_rules.py). It compares the snapshot with

@@ -9,7 +9,7 @@ from storage.store import Store
 
 
 class ErasureNotAllowed(CommitError):
-    """The setting forbids it. Nothing was written."""
+    """`allow_erasure = false` forbids the command. Nothing was written."""
 
 
 def refuse_erasure(store: Store, command: Command) -> None:

@@ -48,7 +48,7 @@ class _Period:
 
 @dataclass(frozen=True)
 class _Contexts:
-    """`periods` has those of this node's certificate, and of all authorities in a file."""
+    """The TLS contexts, and the validity periods of this node's certificate and the CAs, by file."""
 
     server: ssl.SSLContext
     client: ssl.SSLContext

@@ -28,7 +28,7 @@ _VALID_S = 60
 
 
 class NodeRequests:
-    """Creates and verifies these headers.
+    """Creates and verifies the authentication headers of requests between nodes.
 
     `log_key` returns the log's current private key, or None while this node lacks it.
     """

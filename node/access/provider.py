@@ -91,7 +91,7 @@ class Provider:
         self._secret()
         self.endpoints: Endpoints | None = None
         self.keys: tuple[PublicKey, ...] = ()
-        """The same object until the provider changes its keys."""
+        """The provider's signing keys. The tuple is replaced only when the keys change."""
 
         self._published: list[dict[str, Any]] | None = None
         self._failure: str | None = None
@@ -168,7 +168,7 @@ class Provider:
             self._failure = None
 
     async def _fetch(self) -> None:
-        """Raises ProviderFailed."""
+        """Fetch the provider's endpoints and signing keys. Raises ProviderFailed."""
         issuer = self._config.oidc_issuer
         found = await self._ask(f"{issuer.rstrip('/')}/.well-known/openid-configuration", Endpoints)
         if found.issuer != issuer:
@@ -185,7 +185,10 @@ class Provider:
             raise ProviderFailed(f"{found.jwks_uri} has no usable public key for signatures")
 
     def _check_url(self, url: str) -> None:
-        """Raises ProviderFailed. A provider on another host must not direct this node to its own loopback."""
+        """Raise ProviderFailed unless an endpoint uses https, or http on loopback as the issuer does.
+
+        A provider on another host must not direct this node to its own loopback.
+        """
         is_downgrade = url.startswith("http:") and not self._config.oidc_issuer.startswith("http:")
         if is_downgrade or not is_provider_url(url):
             raise ProviderFailed(f"the provider names {url[:255]!r}, which is not an https URL")
@@ -306,7 +309,7 @@ class Provider:
 
 
 def _tls(config: Config) -> ssl.SSLContext | bool:
-    """Raises ConfigInvalid."""
+    """A TLS context that trusts `oidc_ca_file`, or True for the default CAs. Raises ConfigInvalid."""
     if config.oidc_ca_file is None:
         return True
     try:

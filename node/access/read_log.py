@@ -63,7 +63,10 @@ class ReadLog:
         return self._is_table(f"{ledger}/{name}") is not None
 
     def _is_of_user(self, ledger: str, table: str, name: str) -> bool:
-        """False if it is unknown, as after the ledger's deletion, so that the read is logged."""
+        """Whether a table is a user's table, not a system table.
+
+        False for an unknown table, as after the ledger's deletion, so that the read is logged.
+        """
         if self._store is None or ledger not in self._store.machine.ledgers:
             return False
         found = self._store.view(ledger).table(name)
@@ -160,6 +163,9 @@ class _File:
 
 
 def _matcher(patterns: list[str]) -> re.Pattern[str]:
-    """A star does not match the `$` of the cluster's own ledgers and of the catalogue."""
+    """Compile patterns with the wildcard `*` into one case-insensitive regular expression.
+
+    A star does not match the `$` of the cluster's own ledgers and of the catalogue.
+    """
     choices = [re.escape(each).replace(r"\*", "[^$/]*") for each in patterns]
     return re.compile("|".join(choices), re.IGNORECASE)

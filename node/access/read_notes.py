@@ -25,7 +25,7 @@ _MASKED_AT_ONCE_LENGTH_MAX = 2_048
 
 @dataclass(slots=True)
 class _Read:
-    """What was read of one table. `members` are further members of its lines."""
+    """The reads of one table. `members` are extra JSON members for its log lines."""
 
     keys: dict[str, None] = field(default_factory=dict)
     members: dict[str, object] = field(default_factory=dict)

@@ -69,7 +69,7 @@ class Membership(msgspec.Struct, frozen=True):
 
 
 def _key_part(principal: str) -> str:
-    """A principal in a key: short, without the separator ':', and different for each one."""
+    """Escape a principal's name for a document key: short, unique, and without the separator ':'."""
     escaped = quote(principal, safe="@")
     if len(escaped) <= _KEY_PART_LENGTH_MAX:
         return escaped
@@ -181,7 +181,7 @@ class Registry:
         return Principal(name, tuple(dict.fromkeys(each for one in holders for each in one.grants)), groups)
 
     def absent(self, name: str) -> Principal:
-        """A principal that is not the sender; a person with the groups of `record_groups`."""
+        """Look up a principal without its credentials. A person gets the groups from `record_groups`."""
         self._catch_up()
         recorded = self._memberships.get(_key_part(name))
         return self.person(name, () if recorded is None else recorded.groups)
@@ -319,10 +319,10 @@ class Registry:
         *,
         is_new: bool = False,
     ) -> None:
-        """Write a document, with `is_new` only if there is none.
+        """Put or delete a document of $access. With `is_new`, the key must be unused.
 
-        A command may still wait in the queue when this node leads again after another one, which has revoked
-        the token.
+        That condition keeps a delayed command from restoring a token that another leader has revoked while
+        the command waited in this node's queue.
         """
         stamps = self._stamps
         refused = await make_table(self._store, self._committer, stamps, ACCESS_LEDGER, table)

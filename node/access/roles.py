@@ -53,7 +53,10 @@ _OF_SYSTEM_LEDGER = frozenset(("verify", "audit", "read"))
 
 
 def _needed(permission: Permission, ledger: str | None, table: str | None) -> Permission:
-    """Only administrators change the list of a series, because its records decide on deletions."""
+    """The permission to check: `define` replaces `write` and `erase` on a series' list of periods.
+
+    Only administrators may change that list, because its records decide on deletions.
+    """
     if permission not in ("write", "erase") or not (table and ledger and ledger.endswith(LIST_SUFFIX)):
         return permission
     return "define" if table_name(table) in (RECORDS_TABLE, SUMMARIES_TABLE) else permission
@@ -74,7 +77,7 @@ class Grant(msgspec.Struct, frozen=True, omit_defaults=True):
         return self.ledger is None or (self.ledger == ledger and self.table in (None, table))
 
     def touches(self, ledger: str | None, table: str | None) -> bool:
-        """Whether the grant covers at least a part of it."""
+        """Whether the grant covers at least a part of the cluster, ledger or table."""
         if self.ledger is None or ledger is None:
             return True
         return self.ledger == ledger and (self.table is None or table is None or self.table == table)
@@ -190,7 +193,7 @@ def require(
 
 
 def _advice_for_documents(lacking: Permission, ledger: str | None) -> str:
-    """Name the role for a ledger's documents, if the lacking permission would not suffice."""
+    """A suffix for a 403 message that names the role needed for documents; may be empty."""
     if ledger == ACCESS_LEDGER:
         return "; its documents need the role 'admin'" if lacking in ("verify", "read") else ""
     # Statements ask for this permission first, and for those on their tables later.

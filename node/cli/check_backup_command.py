@@ -51,7 +51,10 @@ class _CannotCheck(Exception):
 
 @dataclass
 class _Report:
-    """`data` has the damage of files, too. Journals are verified only if there is none."""
+    """The result of a backup check.
+
+    `data` also lists damaged files. Journals are verified only if no damage is found.
+    """
 
     backup: Backup | None = None
     data: FsckReport = field(default_factory=FsckReport)

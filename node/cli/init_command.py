@@ -126,7 +126,7 @@ def _next_steps(new: Sequence[Peer], out: Path, config_dir: Path, is_first: bool
 
 
 def _node(text: str, http_port: int, raft_port: int) -> Peer:
-    """Raises ConfigInvalid."""
+    """Parse `id,zone,host`. Raises ConfigInvalid."""
     node_id, zone, host, *more = [*text.split(","), "", ""]
     if any(more) or not (_HOST_NAME.fullmatch(host) or _is_address(host)):
         raise ConfigInvalid(f"nodes: {text!r} is not of the form id,zone,host, such as n0,zone-a,10.0.1.11")

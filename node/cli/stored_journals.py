@@ -59,7 +59,7 @@ class _Trust(NamedTuple):
     logs: tuple[VerifierKey, ...] = ()
 
     def for_origin(self, origin: str) -> TrustPolicy:
-        """Raises as `TrustPolicy.for_origin`."""
+        """The policy for one ledger, which also accepts `logs`. Raises as `TrustPolicy.for_origin`."""
         policy, cluster = self.policy.for_origin(origin), Origin.parse(origin).cluster
         linked = [key for key in self.logs if Origin.parse(key.name).cluster == cluster]
         logs = [*policy.logs, *(VerifierKey(origin, ED25519, key.public_key) for key in linked)]
@@ -108,7 +108,10 @@ class StoredJournals:
         )
 
     def _without_signature(self, info: LedgerInfo, refusal: str) -> LedgerCheck:
-        """A forger can make any ledger look new, so a ledger that a policy names is never excused."""
+        """The result for an unsigned ledger: unchecked if it is new or being imported, otherwise failed.
+
+        A forger can make any ledger look new, so a ledger that a policy names is never excused.
+        """
         check = partial(LedgerCheck, ledger=info.name, unsigned_blocks=info.size)
         if info.importing:
             excuse = "its import is unfinished, and replicas sign it only afterwards"

@@ -78,7 +78,7 @@ class _Change(Commit):
         return user if isinstance(user, str) else None
 
     def compared(self) -> Changes | None:
-        """The differences. If the former content is erased, they would pass for those of an insert."""
+        """The differences; None if content is erased, because an update would look like an insert."""
         return None if self.erased else compare_briefly(_content(self.before), _content(self.after))
 
 

@@ -26,7 +26,9 @@ _Row = TypeVar("_Row", bound=Commit)
 
 @dataclass
 class Search(Generic[_Row]):
-    """A search that has the blocks `left` to go, and has passed `skip` entries of the first one.
+    """A resumable search of a ledger's activity.
+
+    `left` has the blocks still to search. `skip` entries of the first of them were already returned.
 
     The fields of `kind` are the columns to read. In a block, the acts precede the changes.
     """
@@ -48,7 +50,7 @@ class Search(Generic[_Row]):
 
     @property
     def has_left_out(self) -> bool:
-        """Whether a note concerns only the searched blocks, so that the next page would lack it."""
+        """Whether a warning reports omissions in the searched blocks. The next page would lack it."""
         return any(each.startswith((LEFT_OUT, FILES_UNMATCHED)) for each in self.notes)
 
     async def take(self, count: int, duration_s: float) -> list[_Row | Act]:

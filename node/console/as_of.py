@@ -72,7 +72,7 @@ def parse_bound(text: str, *, is_end: bool) -> datetime:
 
 
 def _zone(offset: str | None, name: str | None) -> tzinfo:
-    """Raises Problem, and ValueError for an offset that is out of range."""
+    """Parse a time zone. Raises Problem, and ValueError for an offset that is out of range."""
     if name is None or name.upper() == "UTC":
         return time.fromisoformat(f"00:00{offset or 'Z'}").tzinfo or UTC
     try:

@@ -31,7 +31,7 @@ class _Author(msgspec.Struct):
 
 
 class Authors(NamedTuple):
-    """Authors by key, PostgreSQL's commits by block, and what the reader must know about them."""
+    """Authors by document key, PostgreSQL's commits by block, and warnings for the reader."""
 
     by_key: Mapping[str, _Author] = {}
     commits: Mapping[int, Commit] = {}

@@ -66,7 +66,10 @@ class _SystemTables(NamedTuple):
 
 
 async def _system_tables(call: Call, api: OwnApi) -> _SystemTables:
-    """Raises Refused. A name does not tell: a user's table may have that of a system table."""
+    """Fetch the ids of the ledger's system tables. Raises Refused.
+
+    Names are not enough: a user's table may have the name of a system table.
+    """
     try:
         found: Inventory = await api.get(call, "ledgers", call.names[0], "inventory", kind=Inventory)
     except Refused as refused:

@@ -54,5 +54,5 @@ async def erased_between(
 
 
 def _behind(key: str) -> str:
-    """The place after all revisions of a document."""
+    """The inventory cursor that skips all revisions of a document."""
     return f"{SEQ_MAX}/0/{key}"

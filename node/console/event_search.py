@@ -50,11 +50,11 @@ class EventsQuery(FilterQuery, kw_only=True, frozen=True):
         return msgspec.structs.asdict(self) | {"before": ""}
 
     def times(self) -> tuple[str | None, str | None]:
-        """The beginnings of the first and of the last keys. Raises ValueError."""
+        """Convert `since` and `until` to key prefixes. Raises ValueError."""
         return _key_bound(self.since, is_end=False), _key_bound(self.until, is_end=True)
 
     def keys(self) -> tuple[str, str]:
-        """The page's keys are from the first to before the second. Raises ValueError."""
+        """The page's key range (low, high); `high` is exclusive. Raises ValueError."""
         since, until = self.times()
         if self.field and not (since or until):  # Also finds the events without a time.
             return "", self.before or "\U0010ffff"

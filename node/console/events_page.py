@@ -68,7 +68,7 @@ async def _erased(call: Call, api: OwnApi, listed: Documents, low: str, high: st
 
 
 async def _untimed(call: Call, api: OwnApi, ledger: str, table: str) -> list[str]:
-    """For keys that sort before all times, and for those after: `after` of the table's page."""
+    """Cursors (`after`) for the table's page, to show keys that sort before or after all timestamps."""
     below = await preceding(call, api, ledger, table, BELOW_TIMES, 1)
     last = await preceding(call, api, ledger, table, "", 1)
     last_key = last.documents[0].key if last.documents else last.next or ""

@@ -25,7 +25,7 @@ CONSOLE_PROTECTIONS_MAX = 200
 ROUTES = Routes("console", ROOT)
 
 _PROVABLE = {"not-found": "missing", "gone": "deleted", "erased": "erased", "table-dropped": "missing"}
-"""Why there is no document to show, and the state that its proof shows."""
+"""Maps each problem of a missing document to the state that its proof must show."""
 
 
 class DocumentQuery(Query, kw_only=True, frozen=True):

@@ -120,7 +120,7 @@ async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
 
 
 async def _surroundings(call: Call, api: OwnApi) -> dict[str, Any]:
-    """The page around the editor. It is read first, because a statement may outlast the session."""
+    """Template variables of the query page. Read them first: a statement may outlast the session."""
     (ledger,) = call.names
     reader = await api.get(call, "access", "whoami")
     tables = await api.get(call, "ledgers", ledger, "tables")

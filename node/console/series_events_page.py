@@ -1,4 +1,7 @@
-"""The events of a series. Periods go by arrival, so each period can have events of any time."""
+"""The page that searches a series of ledgers for events.
+
+Events are assigned to periods by arrival, so each period can have events of any time.
+"""
 
 from __future__ import annotations
 

@@ -62,7 +62,7 @@ class _Records(msgspec.Struct):
 
 
 class _Row(NamedTuple):
-    """A period as the list has it and as the cluster has it, and how they contradict each other."""
+    """A period's record in the series' list, its actual ledger, and any mismatch (`fault`)."""
 
     name: str
     period: Period | None

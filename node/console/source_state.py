@@ -49,7 +49,7 @@ class _Revisions(msgspec.Struct):
 
 
 class SourceState(NamedTuple):
-    """`positions` and `changes` are the newest revisions of the position and of the settings."""
+    """A source's settings, and the newest revisions of its position and of its settings (`changes`)."""
 
     settings: _Settings
     positions: _Revisions
@@ -80,7 +80,10 @@ async def has_source(call: Call, api: OwnApi) -> bool:
 
 
 async def source_state_of(call: Call, api: OwnApi) -> SourceState | None:
-    """None if no source has written to the ledger, or the reader may not read its state. Raises Refused."""
+    """Fetch the state of the PostgreSQL source that mirrors into the ledger in the path.
+
+    None if no source has written to the ledger, or the reader may not read its state. Raises Refused.
+    """
     path = ("ledgers", call.names[0], "tables", SOURCE_TABLE, "documents")
     try:
         settings = msgspec.convert((await api.get(call, *path, "settings"))["data"], _Settings)

@@ -29,7 +29,10 @@ def is_installed() -> bool:
 
 
 class DemoGateway:
-    """`on_change()` is called when `address` is withdrawn; `report(text)` with messages for the user."""
+    """Starts the PostgreSQL gateway at the first connection.
+
+    `on_change()` is called when `address` is withdrawn; `report(text)` with messages for the user.
+    """
 
     def __init__(
         self,
@@ -117,7 +120,7 @@ async def _end(process: asyncio.subprocess.Process) -> None:
 
 
 def _environment() -> dict[str, str]:
-    """With the gateway's own settings, but not those that the user's shell has for other clusters."""
+    """The gateway's environment. Of STELE_*, only STELE_GATEWAY_* stays: others may name another cluster."""
     return {
         name: value
         for name, value in module_environment().items()

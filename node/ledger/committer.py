@@ -166,9 +166,9 @@ class _Pending:
         self.command: Command | None = None
         """Kept while it waits for a lock."""
         self.link: Link | None = None
-        """Its place in a series."""
+        """The command's position in a chain of ordered writes (series.py)."""
         self.documents = 1
-        """How many it writes, if it is part of a stream."""
+        """The number of documents that the command writes, if it is part of a stream."""
         self.key = key
         self.encoded = encoded
         self.tx = tx
@@ -223,7 +223,7 @@ class Committer:
         self._locked: frozenset[tuple[str, str]] = frozenset()
         """Ledger and name of the locked tables."""
         self._blocked: deque[_Pending] = deque()
-        """Single commands that write to them."""
+        """Single commands that wait because they write to a locked table."""
         self._unlocked = asyncio.Event()
         self._progress_s = -math.inf
         self._pending_size_bytes = 0

@@ -32,12 +32,12 @@ YIELDING_DOCUMENTS_MAX = 128
 
 TURN_SHARE = 2 / 3
 PAUSE_S_MAX = 0.05
-"""Steps that take turns use this share of the time, and pause for the rest."""
+"""While yielding, steps run for TURN_SHARE of the time, with pauses of at most PAUSE_S_MAX."""
 
 LEVEL_ZERO_FILES_RAISED = 24
 LEVEL_ZERO_FILES_HIGH = 30
 LEVEL_ZERO_FILES_STALLING = 34
-"""Where each backlog begins. RocksDB's own limits are in storage/limits.py."""
+"""The counts of level-0 files at which each `Backlog` begins. RocksDB's limits are in storage/limits.py."""
 
 BACKLOG_POLL_S = 0.05
 BACKLOG_WAIT_S_MAX = 5.0
@@ -79,7 +79,10 @@ class Pacing:
 
     @property
     def refuses_writes(self) -> bool:
-        """A stall is usually a short wait for a flush, so writes stay queued during a stall."""
+        """Whether the compaction backlog is high, so that writes are refused.
+
+        A stall is usually a short wait for a flush, so writes stay queued during a stall.
+        """
         return self._backlog() is Backlog.HIGH
 
     def portion(self, full: int) -> int:

@@ -27,7 +27,7 @@ class Link:
         self.after: asyncio.Future[Outcome] | None = None
         """The outcome of the last transaction that earlier writes have queued."""
         self._update: asyncio.Future[Outcome] | None = None
-        """That of the last update among them."""
+        """The outcome of the last update that was queued in this series."""
         self.outcome: asyncio.Future[Outcome] | None = None
         self.is_broken = False
         """Whether this write or an earlier one must be repeated, so that later ones must not commit."""
@@ -41,7 +41,7 @@ class Link:
             self._update = previous._update
 
     async def wait_to_queue(self, command: Transact) -> None:
-        """Wait for the outcome of earlier updates, unless the command is one, too."""
+        """Wait for the outcome of earlier updates, unless `command` is itself an update."""
         if self._update is not None and not isinstance(command, Updating):
             await asyncio.wait([self._update])
 

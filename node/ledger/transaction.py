@@ -96,13 +96,16 @@ class Transaction:
     """
 
     def __init__(self, view: View, *, queues: bool = False, key: Key | None = None) -> None:
-        """`queues`: it takes turns, and its snapshot may advance while all that it has read is unchanged."""
+        """With `queues`, the transaction waits in line for contended documents (turns.py).
+
+        Its snapshot may then advance, as long as all that it has read is unchanged.
+        """
         self.waiter = Waiter() if queues else None
         self.key = key
         self.replayed_seq = None if key is None else key.committed_seq
-        """The block whose writes it repeats."""
+        """In a replay, the block that the idempotency key has already committed."""
         self.replayed_numbers: dict[tuple[str, str], list[int]] = {}
-        """By table and column, the numbers of that block which it has not taken yet."""
+        """By table and column: the serial numbers in the replayed block that are not reused yet."""
         self.step = -1
         """The number that the client gave its last request, if it numbers them."""
         self.postgres_now_us: int | None = None
@@ -165,7 +168,7 @@ class Transaction:
         return self._reads
 
     def restart(self, view: View, reads: ReadSet) -> None:
-        """Go on with an earlier read set, on a snapshot in which all of that is unchanged."""
+        """Replace the snapshot and the read set. Everything in `reads` must be unchanged in `view`."""
         self._view, self._reads = view, reads
 
     def get(self, table: str, key: str) -> Document | None:
@@ -178,7 +181,7 @@ class Transaction:
         return None if found is None else Document(key, found.payload, found)
 
     def erased(self, table: str) -> int:
-        """As `View.erased`, without the documents that it has written again. It is not in the read set."""
+        """As `View.erased`, without documents that the transaction rewrote. Not added to the read set."""
         count, written = self._view.erased(table), self._writes.get(table)
         if not (count and written):
             return count
@@ -241,9 +244,9 @@ class Transaction:
         return found, end
 
     def remember_found(self, table: str, key: str) -> None:
-        """Add a document that an index has shown, to take turns with those who name it by its key.
+        """Add a key found by an index to the read set, to queue with transactions that read it by key.
 
-        The index's range already covers it, so a long read set does without.
+        Skipped for a large read set, because the index range already covers the document.
         """
         if self.waiter is not None and self.reads.entries < FOUND_ENTRIES_MAX:
             self.remember_key(table, key)
@@ -302,7 +305,7 @@ class Transaction:
     def index_totals(
         self, table: str, index: str, ranges: Sequence[tuple[bytes, bytes]]
     ) -> Iterator[tuple[int, int] | None]:
-        """The addends of the count and sum of disjoint, ascending ranges, which enter the read set.
+        """Yield partial (count, sum) pairs for disjoint, ascending ranges, which enter the read set.
 
         These are View.index_total of each range, and the difference that each write makes. After a None, the
         documents must be read instead.
@@ -321,7 +324,7 @@ class Transaction:
                 yield _addend(provable, ranges, key, payload, 1)
 
     def _provable(self, table: str, index: str) -> Provable | None:
-        """None if the index was dropped, and so has no totals either."""
+        """The definition of a provable index; None if it was dropped, and so has no totals either."""
         for each in self._view.indexes(table):
             if each.name == index and each.provable:
                 definition = IndexDefinition(index, each.created_seq, each.fields, each.unique, sum=each.sum)
@@ -468,7 +471,7 @@ class Transaction:
         )
 
     def writes_same(self, after: View, documents: Collection[tuple[str, str]]) -> bool:
-        """Whether its writes equal those of the block of `after`, which wrote these tables and keys."""
+        """Whether the buffered writes equal those of block `after.seq`, which wrote `documents`."""
         if self.written != set(documents) or self._replaced is not None:
             return False
         for table, key in documents:

@@ -28,11 +28,11 @@ FOUND_ENTRIES_MAX = 64
 """Up to this size of its read set, a transaction also takes turns for documents that it finds by an index."""
 
 Subject = tuple[str, Condition]
-"""A ledger, and a read of a transaction."""
+"""What transactions queue for: a ledger's name, and a document or range that they read."""
 
 
 class Waiter:
-    """A transaction that takes turns. Transactions that read nothing share their turns."""
+    """A transaction's state in the queues. Blind writes (`shares`) can hold a turn together."""
 
     __slots__ = ("awaited", "held", "is_committing", "shares", "wait_left_s")
 

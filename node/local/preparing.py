@@ -22,7 +22,7 @@ LOG_KEY = KEYS / "log-key.pem"
 COSIGNER_KEY = KEYS / "cosigner-key.pem"
 
 _UNFINISHED = Path(".creating.json")
-"""The identity until the store is complete. No write is acknowledged while it exists."""
+"""Holds the folder's identity until the store is complete. No write is acknowledged while it exists."""
 
 _HARMLESS = (_UNFINISHED.name, ".DS_Store", ".gitignore", ".gitkeep", ".keep", "lost+found")
 """What a new folder may already contain."""

@@ -38,8 +38,10 @@ LOG_SIZE_BYTES_MAX = 1 << 20
 
 _NODE_ID = "local"
 _OPEN_FILES = (f"{directory.STORE}/LOCK", directory.SYNCED)
-"""The store keeps these files open, so no other file can get their inodes. The mark changes with each write,
-so a program that replaces only changed files, as git and rsync do, replaces it too."""
+"""Files whose inodes show whether the store was replaced. The store keeps them open, so no other file can get
+their inodes. The sync marker changes with each write, so a program that replaces only changed files, as git
+and rsync do, replaces it too.
+"""
 
 _log = structlog.get_logger("node")
 

@@ -471,7 +471,7 @@ def _with_values(tags: dict[str, str | None]) -> dict[str, str]:
 
 
 def _name_in(token: str) -> str:
-    """Raises QldbError."""
+    """Decode a NextToken to the name that it contains. Raises QldbError."""
     try:
         return base64.b64decode(token, validate=True).decode()
     except ValueError as error:
@@ -508,7 +508,7 @@ def _path(strand: Strand, number: int, tip: _IonText) -> list[bytes]:
 
 
 def _read(body: bytes, kind: type[BodyType]) -> BodyType:
-    """Raises QldbError."""
+    """Decode a JSON request body as `kind`. Raises QldbError."""
     try:
         return msgspec.json.decode(body, type=kind)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:

@@ -194,7 +194,7 @@ class DriverSessions:
         return session if session is not None and session.principal == principal else None
 
     def check_room(self, rows: list[bytes], principal: str) -> None:
-        """Raise QldbError unless as much room is left after storing these rows as the principal then uses."""
+        """Raise QldbError if buffering `rows` would give the principal more memory than stays free."""
         own_bytes = all_bytes = sum(map(len, rows))
         for session, begun in self._begun:
             all_bytes += begun.unread_size_bytes

@@ -41,7 +41,7 @@ class HeldResult:
         return self.size_bytes > limits.PAGE_SIZE_BYTES_MAX
 
     def add(self, piece: bytes) -> None:
-        """Raises Problem (overloaded), but only for a large result."""
+        """Buffer a piece. Raises Problem (overloaded) if the result is large and memory is full."""
         self.pieces.append(piece)
         self.size_bytes += len(piece)
         if self.is_large and self._results.size_bytes > limits.COSIGNED_HELD_SIZE_BYTES_MAX:
@@ -64,7 +64,7 @@ class ResultDigest:
         self.digest = sha256()
 
     async def take(self, piece: bytes) -> None:
-        """Raises Problem (overloaded, query-too-large)."""
+        """Hash the next piece, and buffer it if wanted. Raises Problem (overloaded, query-too-large)."""
         if self._awaits_columns:
             self._awaits_columns = False
             self.columns_line, _, piece = piece.partition(b"\n")

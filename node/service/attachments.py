@@ -31,7 +31,7 @@ class _Superseding:
     """Any file before this block may be superseded."""
     ids: set[str] = field(default_factory=set)
     newest_seqs: dict[str, int] = field(default_factory=dict)
-    """By name."""
+    """By file name: the newest block that committed a file of that name."""
 
     def add(self, files: StoredFiles, file: FileKeys, seq: int) -> None:
         if (name := files.name(file)) is not None:
@@ -45,7 +45,7 @@ class _Superseding:
         return file.id in self.ids or file.seq < self.newest_seqs[file.name]
 
     def marked(self, file: Attachment, created_version: int) -> Attachment:
-        """The file with its state, in a document that was last created with this version."""
+        """Set `superseded` and `uncertain`. The document was last created with `created_version`."""
         if file.version < created_version or self.covers(file):
             return replace(file, superseded=True)
         return replace(file, superseded=True, uncertain=True) if file.seq < self.before_seq else file
@@ -62,7 +62,7 @@ class Owner:
 
     @classmethod
     def of(cls, store: Store, view: View, table: str, key: str) -> Owner:
-        """`table` is a name or an id. Raises TableUnknown."""
+        """The owner for a document. `table` is a name or an id. Raises TableUnknown."""
         view.check_table(table)
         if not is_table_id(table):
             info = view.table(table)
@@ -73,7 +73,7 @@ class Owner:
 
     @property
     def files(self) -> StoredFiles | None:
-        """Raises LedgerUnknown and LedgerReplaced."""
+        """The ledger's stored attachments, if any. Raises LedgerUnknown and LedgerReplaced."""
         self.store.check_identity(self.view.ledger, self.view.ledger_id)
         return self.store.files(self.view.ledger)
 
@@ -106,7 +106,7 @@ class Owner:
         return Attachments([superseding.marked(each, created) for each in found], self.view.seq, erasure)
 
     async def _created_again(self, after_version: int) -> int:
-        """The newest of the later versions that was put while the key was deleted or erased, or else 0."""
+        """The newest version after `after_version` that recreated a deleted or erased document, or 0."""
         async for revision, before in paced(pairwise(self._history())):
             if revision.version <= after_version:
                 break
@@ -152,7 +152,7 @@ class Owner:
 
 
 def live_part(files: StoredFiles, key: str) -> RevisionRow:
-    """A document of a file. Raises Problem (erased)."""
+    """Read a stored part of a file, such as a chunk. Raises Problem (erased) if it is gone."""
     part = files.part(key)
     if part is None or part.erased_by is not None:
         raise Problem("erased", "a part of the file is erased")

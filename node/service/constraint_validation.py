@@ -30,7 +30,7 @@ UNIQUE_VALUES_MAX = 2_000_000
 """Values of unique indexes that a check keeps in memory, to find those that become equal: about 130 MB."""
 
 _KEY_UNIT_SIZE_BYTES = 48
-"""A value counts once more for each of these in its document's key."""
+"""A value counts once more towards UNIQUE_VALUES_MAX for each so many bytes of its document's key."""
 _HOLDER_BUCKETS = 1 << 15
 _TARGETS_KEPT_MAX = 50_000
 _PAGE_DOCUMENTS = 500
@@ -162,7 +162,7 @@ class Validation:
                 self._check_unique(view, index, key, payload)
 
     def _members(self, payload: bytes) -> dict[str, Any]:
-        """The members of a document that can break a rule. A field's name in another case can."""
+        """Decode the members of a document that can break a rule. Names match in any letter case."""
         members: dict[str, Any] = _decode(payload)
         if self._rules.declaration.closed:
             return members

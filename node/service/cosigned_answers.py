@@ -131,7 +131,7 @@ class _CoveredReads(StatementReads):
         return text if len(text) <= TABLES_SIZE_BYTES_MAX else b""
 
     async def _blocks_read(self, source: Past) -> list[tuple[str, int, int]]:
-        """The id, the last block and the first block of a source's tables. A snapshot's first is -1."""
+        """(id, last block, first block) for each table of a query source. First is -1 for a snapshot."""
         if isinstance(source, JournalRange):
             changes = await self._journal(source)
             return [(table, changes.extent.last_seq, changes.extent.first_seq) for table in changes.tables]

@@ -53,7 +53,10 @@ class _Range:
 
 
 class Counters:
-    """Its methods raise Problem, and what reading and committing raise, but never CommitUnknown."""
+    """Allocates the values of serial and identity columns.
+
+    Its methods raise Problem, and what reading and committing raise, but never CommitUnknown.
+    """
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
@@ -145,7 +148,7 @@ class Counters:
         held.tx, held.end = tx, end
 
     def _repeated(self, transaction: Transaction, table: str, column: str) -> list[int]:
-        """The rest of the new values that a replayed block has written to a column, the largest first."""
+        """The column's values from the replayed block that are not reused yet, largest first."""
         if (seq := transaction.replayed_seq) is None:
             return []
         if (table, column) not in transaction.replayed_numbers:

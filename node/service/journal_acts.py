@@ -1,4 +1,7 @@
-"""Finds the acts that `changes()` does not list, as far as a principal may see them."""
+"""Finds acts: journal events that `changes()` omits, such as erasures and schema changes.
+
+A principal gets only the acts that it may see.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,7 @@ from storage.rows import StoredBlock
 TURN_COST_MAX = 4_000
 ACT_COST = 20
 SKIPPED_BYTES_PER_COST = 1_024
-"""The work of one turn, of describing an act, and of searching leaves, in skipped blocks."""
+"""Costs that bound one step of a search. One unit is a skipped block, or this many bytes of leaves."""
 
 _FILES = ATTACHMENTS_TABLE.encode()
 _TABLES_OF_ACTS = "|".join(map(re.escape, (CATALOGUE, ATTACHMENTS_TABLE, SOURCE_TABLE)))
@@ -73,7 +76,10 @@ class JournalActs:
         return self.principal.may("read", self.ledger, table and table_name(table))
 
     def omissions(self, has_source: bool) -> list[str]:
-        """Without `audit`, they depend only on the grants, and so disclose nothing about the ledger."""
+        """Warnings about what the results leave out for this principal.
+
+        Without `audit`, the warnings depend only on the grants, and so disclose nothing about the ledger.
+        """
         if not self._may_audit:
             return [
                 "not shown without the role reader or auditor on the whole ledger: tables that you may not "
@@ -91,7 +97,7 @@ class JournalActs:
         return found
 
     def turn(self, seqs: range) -> tuple[list[Act], range]:
-        """The acts of the first blocks, and the remaining blocks."""
+        """Search blocks until TURN_COST_MAX is spent. Return the acts, and the remaining blocks."""
         acts, cost = list[Act](), 0
         shows_writes = self._may_audit and not self._may_read(self.table)
         for count, (seq, block) in enumerate(self.journal.blocks(seqs)):
@@ -186,7 +192,10 @@ class JournalActs:
             yield _Found("file", Change(f"file {file.id} attached ({'not shown' if payload else 'erased'})"))
 
     def _of_table(self, leaf: Leaf, seq: int, index: int) -> list[Change]:
-        """Replays only the previous entry, and those with the terms of the holds that this entry releases."""
+        """Describe what a catalogue entry changed about its table.
+
+        Replays only the previous entry, and those with the terms of the holds that this entry releases.
+        """
         own, previous = self.journal.with_previous(leaf, seq, index)
         entries = [(each.seq, each.prev_seq, each.payload) for each in (previous, own) if each is not None]
         holds = [parse_table(leaf.key, data, at, before).entry.holds for at, before, data in entries]

@@ -33,16 +33,16 @@ from storage.view import Revision, TableInfo, View
 
 PAGE_COST_MAX = 4_000
 BLOCK_COST = 10
-"""The work of one turn, and of reading a block or its author, in decoded leaves."""
+"""Costs that bound a page, in decoded leaves. Reading a block or its author costs BLOCK_COST."""
 
 LAG_US_MAX = 60_000_000
-"""A commit time that is further from its block's gets a warning if it takes a change out of a period."""
+"""Warn if a change was recorded in the period, but committed outside it and over this long apart."""
 
 PARTS_MAX = 1_024
-"""The later blocks of a transaction in which its claim is sought."""
+"""How many later blocks of a split PostgreSQL transaction are searched for its claimed user."""
 
 LEFT_OUT_BLOCKS_MAX = 10_000
-"""The blocks whose changes that warning counts."""
+"""The most blocks that the warning about left-out changes counts."""
 
 SKIPPED_BYTES_PER_COST = 1_024
 """Searching so many bytes of leaves takes about as long as decoding one leaf."""
@@ -52,7 +52,9 @@ SOUGHT_DOCUMENTS_MAX = 64
 
 
 class Extent(NamedTuple):
-    """The blocks to walk. A source's commits count by their times, and other blocks if they are `recorded`.
+    """The blocks and the period that `changes()` covers.
+
+    Commits mirrored from a source are selected by commit time; other blocks must be in `recorded`.
 
     All bounds are inclusive.
     """
@@ -75,7 +77,7 @@ class Extent(NamedTuple):
 
 
 class _Block(NamedTuple):
-    """`shown` has the index and the leaf of each change, by its ordinal."""
+    """A decoded block. `shown` has the index and the leaf of each listed change."""
 
     seq: int
     shown: list[tuple[int, Leaf]]
@@ -106,7 +108,7 @@ class JournalChanges:
         self._authors = Authors(journal, view)
         self._declarations: dict[str, Declarations] = {}
         self._block = _Block(-1, [], False)
-        """The last one read, because a large block has many pages."""
+        """The last block read, cached because a large block spans many pages."""
         self._cost = 0
         self._claims: dict[object, str | None] = {}
         """By its xid, the user of the last transaction that has several blocks."""
@@ -170,7 +172,7 @@ class JournalChanges:
         return _is_among(self.tables[leaf.table], walk.tables) and _is_among(leaf.key, walk.keys)
 
     def _places(self, walk: Walk, after: str) -> Iterator[tuple[int, int, tuple[int, Leaf] | None]]:
-        """The block, ordinal and leaf of each change. A place without a leaf ends the turn."""
+        """Yield (block, ordinal, leaf) for each change. The leaf is None once the page's budget is spent."""
         first: Place = max(walk.first, (self.extent.first_seq, 0))
         last: Place = min(walk.last, (self.extent.last_seq, INTEGER_MAX))
         if after:
@@ -291,7 +293,10 @@ class JournalChanges:
     def _side(
         self, table: str, revision: Revision | None, declarations: list[Declaration | None] | None
     ) -> Side | None:
-        """Adds its declaration to those of the page. Without them, it leaves out the contents."""
+        """The before or after image of a change; None if the document does not exist.
+
+        Adds the revision's declaration to `declarations`. If that is None, the contents are left out.
+        """
         if revision is None or revision.op == "delete":
             return None
         if revision.erased_by is not None or declarations is None:

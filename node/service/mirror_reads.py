@@ -21,7 +21,7 @@ _NOT_EXACT = "the next changes in the ledger have no commit time"
 
 
 class MirrorReads:
-    """For one statement, as of `view`."""
+    """Maps PostgreSQL's commit times to blocks for one statement, as of `view`."""
 
     def __init__(self, views: Views, view: View, may_read: Callable[[str], bool]) -> None:
         self._views, self._view, self._may_read = views, view, may_read
@@ -61,7 +61,10 @@ class MirrorReads:
         return [f"changes() may lack changes of {', '.join(map(repr, names))}: {reason}"] if names else []
 
     async def _is_interrupted(self, table: str, reach: Reach) -> bool:
-        """A source notices a migration only later, so it may have happened before the time of `reach`."""
+        """Whether mirroring of a table was interrupted between `reach.seq` and `reach.beyond_seq`.
+
+        A source notices a migration only later, so it may have happened before the time of `reach`.
+        """
         return table in await self._source_times.unfollowed(reach.seq, reach.beyond_seq)
 
     async def table_warnings(self, past: Snapshot, *, is_cosigned: bool) -> list[str]:

@@ -17,7 +17,7 @@ Report = Callable[[int], Awaitable[None]]
 
 @asynccontextmanager
 async def reporting(read_page: ReadPage, report: Report) -> AsyncIterator[ReadPage]:
-    """Context manager: `read_page`, whose documents are reported at intervals from the first one on.
+    """Yield a wrapper of `read_page` that counts documents, and `report` the count periodically.
 
     At its end, it raises what `report` has raised.
     """

@@ -36,8 +36,7 @@ from stele.wire.postgres import PAGE_RULE, QUERY_CANCELED
 
 QUERIES_LONG_MAX = 2
 QUERY_LONG_S = 2.0
-"""After QUERY_LONG_S, a query gives its turn to a waiting one and continues in addition, up to this
-number."""
+"""After QUERY_LONG_S, up to QUERIES_LONG_MAX queries give their slots to waiting ones, and keep running."""
 
 QUERY_READER_WAIT_S = 1.0
 """How long a query may wait for its client to read rows, in total. Beyond that, it is ended if others
@@ -68,13 +67,13 @@ class _Running:
     waited_s: float = 0.0
     waits_since_s: float | None = None
     is_long: bool = False
-    """Whether it has given its turn to another query, and continues in addition."""
+    """Whether the query has freed its slot for another query, and keeps running without one."""
 
     gave_way: str = ""
     """Why it was ended in favour of others."""
 
     missing_indexes: list[str] = field(default_factory=list)
-    """The statements that create them."""
+    """CREATE INDEX statements for the indexes that the query lacks."""
 
     @property
     def has_more_time(self) -> bool:

@@ -87,7 +87,10 @@ class RangeNodes:
         yield b"]}\n"
 
     def _places(self, node: Bucket, documents: range) -> Generator[bytes, None, dict[int, bytes]]:
-        """Return the member `place` of the documents that need it. Yields nothing but pauses."""
+        """Return inclusion paths (`,"place":…`) for the documents written before `signed_since_seq`.
+
+        Yields empty bytes wherever the caller may pause.
+        """
         if not self.signed_since_seq:
             return {}
         older = {}

@@ -40,7 +40,7 @@ PIECE_S = 0.005
 """The work of one step of the event loop. To finish a line, it may be twice as much."""
 
 _AT_ONCE_SHARE = 0.25
-"""The part of a piece that needs no turn. It suffices for a total."""
+"""The share of a piece that is built without queueing in `Reads.turn`. It suffices for a total."""
 _WATCH_S = 1.0
 _ERASURES_AT_ONCE = 256
 
@@ -113,7 +113,10 @@ class RangeProofs:
     async def prove(
         self, reading: Reading, query: AsksCosignatures, table: str, name: str, request: RangeRequest
     ) -> RangeProof:
-        """Raises Problem, IndexUnknown, TableUnknown, TableDropped, and as `Proofs.cosigned`."""
+        """Begin a proof of ranges of the index `name`, under a cosigned checkpoint.
+
+        Raises Problem, IndexUnknown, TableUnknown, TableDropped, and as `Proofs.cosigned`.
+        """
         ledger = reading.ledger
 
         async def make() -> tuple[tuple[DocumentProof, Entry, RangeProof], Sealed]:

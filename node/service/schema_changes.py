@@ -241,7 +241,7 @@ class SchemaChanges:
 
 
 def show_block(writer: Writer, sender: Sender, read: View, block: Committed) -> View | None:
-    """As Writer.view_after; names that ledger to the sender."""
+    """Return the view after `block`, and report its ledger id and `read.seq` to the sender."""
     view = writer.view_after(read.ledger, block)
     if view is not None:
         sender.shows(view.ledger_id, read.seq)

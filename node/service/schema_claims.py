@@ -20,7 +20,10 @@ class SchemaClaims:
 
     @asynccontextmanager
     async def held(self, principal: Principal, ledger: str, statement: str) -> AsyncIterator[None]:
-        """Run a ledger's claimed definitions one at a time. Raises Problem for an outdated claim."""
+        """Serialize a ledger's schema statements that carry a claim of `stele schema apply`.
+
+        Raises Problem if another run has taken over the claimed file.
+        """
         if (claim := claim_of(statement)) is None:
             yield
             return

@@ -60,7 +60,9 @@ def members_of(payload: bytes) -> dict[str, Any]:
 
 
 class Reach(NamedTuple):
-    """Block `seq` ends the last transaction that is known to have committed by some time.
+    """The position of a PostgreSQL commit time in the journal.
+
+    Block `seq` ends the last transaction that is known to have committed by some time.
 
     `is_reached`: a later block shows that the ledger has all commits up to that time. `is_exact`: no changes
     without a reliable commit time lie between `seq` and that block.
@@ -72,7 +74,7 @@ class Reach(NamedTuple):
     is_reached: bool
     is_exact: bool
     beyond_seq: int
-    """That later block, or the last block of the journal."""
+    """The later block that establishes `is_reached`, or else the last block of the journal."""
 
 
 class SourceTimes:
@@ -131,7 +133,10 @@ class SourceTimes:
         return max(times_us)
 
     async def reach(self, time_us: int) -> Reach:
-        """A binary search, whose steps stay the same while the ledger grows."""
+        """Find the block for a source's commit time.
+
+        The binary search probes the same blocks while the ledger grows.
+        """
         found = None
         low = 0
         for bit in reversed(range(self._view.seq.bit_length())):
@@ -182,7 +187,7 @@ class SourceTimes:
             yield from ((each, commit_of(each, self._authors, is_of_source=True)) for each in page.revisions)
 
     def _whole(self, position: Revision) -> int:
-        """The block of a position, or the one before the transaction of which it has only some parts."""
+        """The block of a source position; if that is within a transaction, the position's block before it."""
         for _ in range(UNTIMED_BLOCKS_MAX):
             parts = members_of(position.payload).get("parts")
             if type(parts) is not int or not 0 < parts <= position.version:

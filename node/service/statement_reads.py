@@ -484,7 +484,7 @@ class StatementReads:
         return Extent(first_seq, last_seq, recorded, start.time_us, end.time_us)
 
     async def _erased_sides(self, past: JournalRange) -> int:
-        """The erased contents before and after the changes, and the contexts for a reader of all contexts."""
+        """Count the erased before and after images in a range, and erased contexts if they are readable."""
         changes = await self._journal(past)
         view, extent = changes.view, changes.extent
         tables, contexts = [*changes.tables], view.table(CONTEXTS_TABLE)
@@ -506,7 +506,7 @@ class StatementReads:
         return None if isinstance(past, JournalRange) else await self._declaration(wanted.table, past)
 
     async def _declaration(self, table: str, past: Snapshot | History) -> Declaration | None:
-        """As `declaration_of`."""
+        """A table's declaration for a read of the past; None if it is unknown or not readable."""
         if table in INFORMATION_SCHEMA or not self._may_read(table_name(table)):
             return None
         with suppress(TableUnknown, BlockUnknown, NotPast, TimeAhead):
@@ -654,7 +654,7 @@ def _range(wanted: ByIndex) -> tuple[IndexRange, int, int]:
 
 
 def _revisions_at_once(wanted: DocumentRead) -> int:
-    """A hash or an author takes several times as long as reading the revision."""
+    """The page size for revisions. It is capped with hashes or authors, which cost several reads each."""
     is_slow = wanted.members is None or not wanted.members.isdisjoint(("hash", "author"))
     return min(wanted.rows, limits.QUERY_PAGE_ROWS) if is_slow else wanted.rows
 

@@ -20,7 +20,7 @@ LEDGERS_CACHED = 64
 
 
 class _Forms(NamedTuple):
-    """A table outside a transaction, in one, and in one that has written to it."""
+    """Three schemas of a table: for plain reads, for reads in a transaction, and after its write."""
 
     created_seq: int
     plain: Table
@@ -37,7 +37,7 @@ class _Schema(NamedTuple):
 
 
 _SCHEMAS: dict[int, _Schema] = {}
-"""By the identity of the catalogue's state, which the stamp keeps alive."""
+"""Cached schemas by `id(stamp.catalogue)`. Each schema's stamp keeps that object alive."""
 
 
 def hold_tables(view: View, principal: Principal, transaction: Transaction | None) -> list[Table]:
@@ -60,7 +60,7 @@ def hold_tables(view: View, principal: Principal, transaction: Transaction | Non
 
 
 def named_schemas(view: View, principal: Principal, names: frozenset[str]) -> tuple[Table, ...]:
-    """As `schemas_of` for those of `hold_tables` that have these folded names. No index stays held."""
+    """The schemas of the accessible tables with these case-folded names. No index stays held."""
     try:
         tables = _held_schema(view).for_plans
     finally:

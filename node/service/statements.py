@@ -62,7 +62,9 @@ STATEMENT_RUNS_UNLOCKED = 2
 _is_key_of_earlier_client = re.compile(
     r"expires-[0-9]{4}-[0-9]{2}-[0-9]{2}-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 ).fullmatch
-"""Clients of protocol version 4 send such keys also with schema statements, but never repeat these."""
+"""Matches the idempotency keys of clients of protocol version 4. Those clients also send keys with schema
+statements, but never retry such statements.
+"""
 
 
 class Done(NamedTuple):
@@ -298,7 +300,7 @@ class Statements:
         return found
 
     def _check_moves(self, ledger: str, writes: Sequence[Write]) -> None:
-        """Raise Problem if a row leaves a hold. A new primary key is a delete that a put follows."""
+        """Raise Problem if a change of primary key (a delete, then a put) moves a row out of a hold."""
         moves = [(old, new) for old, new in pairwise(writes) if old.document is None and new.document]
         if not moves:
             return

@@ -36,7 +36,7 @@ def without_referrer(message: str) -> tuple[str, str] | None:
 
 
 def is_of_one_document(index_failure: str) -> bool:
-    """Whether a document does not fit an index. Otherwise two documents have equal values."""
+    """Whether an index build failed on one unfit document, rather than on duplicate values."""
     return index_failure.startswith("document ")
 
 

@@ -68,7 +68,9 @@ Stamp = tuple[bytes, int]
 """The id and time of a transaction."""
 
 Turn = Literal["shared"] | Transaction | None
-"""How a write queues for contended keys: with other blind writes, as a transaction that has read, or not."""
+"""How a write queues for contended keys: "shared" with other blind writes, as part of a Transaction that has
+read, or not at all (None).
+"""
 
 Origin = tuple[bytes, int, str, bytes, bytes]
 """The fields of every change of a table: transaction id, time, author, salt, and required ledger id."""

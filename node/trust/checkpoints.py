@@ -125,7 +125,7 @@ class Checkpoints:
         self._signed.update(signed)
 
     async def _made(self, trees: Sequence[Tree]) -> tuple[list[tuple[int, int, str]], _Signed]:
-        """The notes to store, and the trees that are signed once they are.
+        """Sign trees. Return the notes to store, and the entries for `_signed` once they are stored.
 
         Raises as `sign`.
         """

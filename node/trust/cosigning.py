@@ -181,7 +181,7 @@ class Cosigning:
     def _exists(self, info: LedgerInfo) -> bool:
         """Whether the ledger still exists.
 
-        It may have been deleted since the round began, while a token signed.
+        It may have been deleted since the round began, while an HSM signed.
         """
         found = self._store.ledger(info.name)
         return found is not None and found.id == info.id
@@ -341,9 +341,9 @@ class Cosigning:
         """The ledger's newest seal, unless an import is unfinished, or has blocks after it.
 
         Clients rely on this node to have the contents, and to enforce the rules, that it has cosigned. It
-        checks imported blocks less, and a compromised leader can make any new ledger an import. No row that
-        it could not forge tells where an import has ended, so all blocks count that the ledger had when this
-        process first saw it finished.
+        checks imported blocks less, and a compromised leader can make any new ledger an import. That leader
+        could also forge any record of where an import ended. So the seal must cover all blocks that the
+        ledger had when this process first saw it outside an import.
         """
         if info.importing:
             return None

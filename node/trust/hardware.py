@@ -19,10 +19,10 @@ from stele.hardware.key import SEED_MESSAGE
 T = TypeVar("T")
 
 TOKEN_CHECK_S = 10.0
-"""How often each key in hardware must sign, so that a missing token is noticed."""
+"""How often each key in hardware must sign, so that a missing HSM is noticed."""
 
 _thread = ThreadPoolExecutor(1, "token")
-"""A separate thread, so that a token that hangs does not delay syncs of the disk."""
+"""A separate thread, so that an HSM that hangs does not delay syncs of the disk."""
 
 
 async def sign_with(signers: Iterable[SigningKey | Cosigner], work: Callable[[], T]) -> T:
@@ -61,7 +61,7 @@ def failures(keys: Iterable[object]) -> list[str]:
 def log_secret(log_key: Ed25519PrivateKey | None, purpose: bytes) -> bytes | None:
     """Derive a secret of 32 bytes from the log's key, for one purpose.
 
-    Only the nodes can derive it. None while this node lacks the log's key, or has not reached its token.
+    Only the nodes can derive it. None while this node lacks the log's key, or has not reached its HSM.
     """
     return next(log_secrets(log_key, purpose), None)
 
@@ -69,7 +69,7 @@ def log_secret(log_key: Ed25519PrivateKey | None, purpose: bytes) -> bytes | Non
 def log_secrets(log_key: Ed25519PrivateKey | None, purpose: bytes) -> Iterator[bytes]:
     """Yield `log_secret`, then for a key in a file the secret that it has in hardware.
 
-    The two differ, because a token does not reveal the key's bytes.
+    The two differ, because an HSM does not reveal the key's bytes.
     """
     if isinstance(log_key, HardwareKey):
         if log_key.seed is not None:

@@ -58,7 +58,7 @@ TIMESTAMP_OFFSET_S_MAX = 600.0
 
 SIGNED_TABLE = "signed"
 TEXTS_TABLE = "timestamps"
-"""Earlier versions write and read only this table, and take its tokens for those of a checkpoint's text."""
+"""Timestamps that cover only a checkpoint's text. Earlier versions read and write only this table."""
 _SIZE_DIGITS = 16
 _ROWS_PER_SCAN = 8
 
@@ -117,7 +117,7 @@ class Timestamps:
 
 
 def _timestamp(key: str, payload: bytes) -> Timestamp:
-    """Raises ValueError and MalformedNote."""
+    """Decode a stored timestamp document. Raises ValueError and MalformedNote."""
     try:
         recorded = msgspec.json.decode(payload, type=_Recorded)
     except (msgspec.DecodeError, RecursionError) as error:
@@ -152,7 +152,7 @@ def _check_time(existed_at: datetime) -> None:
 
 
 def read_authorities(path: Path | None) -> list[x509.Certificate]:
-    """Raises ConfigInvalid."""
+    """Load the certificates of `timestamp_ca_file`, if it is set. Raises ConfigInvalid."""
     if path is None:
         return []
     try:
@@ -254,7 +254,9 @@ class Timestamping:
         return found
 
     async def _best_note(self, info: LedgerInfo, size: int, until_s: float) -> str | None:
-        """A checkpoint of `size` blocks or more that all have cosigned, or at `until_s` the most.
+        """Wait for a fully cosigned checkpoint of at least `size` blocks.
+
+        At `until_s`, return the checkpoint with the most signatures instead.
 
         The newest one of a busy ledger has no cosignatures yet. Raises LedgerUnknown and LedgerReplaced.
         """

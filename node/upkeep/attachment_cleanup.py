@@ -1,7 +1,7 @@
 """Erases the files of erased revisions, and uploads that were aborted or abandoned.
 
 The work follows from the stored erasures and uploads, so a new leader continues it. Apply refuses to erase a
-file that is committed meanwhile (storage/apply/attached.py).
+file that is committed meanwhile (stele.rules.system.check_file_ended).
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ async def paced(items: Iterable[T]) -> AsyncIterator[T]:
 
 @dataclass
 class _Swept:
-    """No erasure in a ledger's first `size` blocks has left files."""
+    """Cleanup progress: the files of all erasures in a ledger's first `size` blocks are gone."""
 
     size: int = 0
     has_caught_up: bool = False
@@ -146,7 +146,7 @@ class AttachmentCleanup:
         return not swept.has_caught_up
 
     async def _erase_file(self, files: StoredFiles, file: FileKeys) -> bool:
-        """Returns whether nothing of the file was left to erase."""
+        """On the leader, erase a file's remaining parts. Return whether none is left."""
         left = files.parts_left(file)
         if not left or not self._replica.is_leader:
             return not left

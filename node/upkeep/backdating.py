@@ -23,7 +23,7 @@ _US_PER_S = 1_000_000
 
 
 class Backdating:
-    """Knows the latest time of an entry that had passed, by this node's clock, when it was applied.
+    """Detects backdated blocks, by the latest entry time that was not ahead of this node's clock.
 
     `accepted_from_us` is the operator's word that blocks may be as old as this, in microseconds since the
     epoch. `wall_ns` returns nanoseconds since the epoch.

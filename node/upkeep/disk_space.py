@@ -198,8 +198,8 @@ class DiskSpace:
 def _left_size_bytes(command: Command | None, reserve_size_bytes: int) -> int:
     """The free space that a command must leave; None stands for a write.
 
-    Others are small, or delete a ledger: CreateLedger, for example, precedes SetLedger. The cluster's own
-    ledgers always take writes, so that keys and tokens can be revoked.
+    Commands that may use the whole reserve are small, or delete a ledger: CreateLedger, for example, precedes
+    SetLedger. The cluster's own ledgers always take writes, so that keys and tokens can be revoked.
     """
     if isinstance(command, RequestApproval):
         return _left_size_bytes(command.wanted, reserve_size_bytes)
@@ -214,7 +214,7 @@ def _left_size_bytes(command: Command | None, reserve_size_bytes: int) -> int:
 
 
 def _is_record_of_series(command: Transact) -> bool:
-    """Only administrators can write these tables."""
+    """Whether a transaction writes a record of a series' list, which only administrators can do."""
     tables = [operation.table for operation in command.operations]
     return command.ledger.endswith(LIST_SUFFIX) and tables == [RECORDS_TABLE, SUMMARIES_TABLE]
 

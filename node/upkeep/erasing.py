@@ -35,7 +35,9 @@ REWRITING_SHARE_MAX = 0.2
 """Rewrite files with at most this share of a processor. Later erasures share the next pass."""
 
 EXPIRED_SHARE_MAX = 0.03
-"""The same while only expired contents are pending. No client waits, and a pass may rewrite whole tables."""
+"""Replaces REWRITING_SHARE_MAX while only expired contents are pending. No client waits, and a pass may
+rewrite whole tables.
+"""
 
 EXPIRED_PAUSE_S_MAX = 3600.0
 
@@ -89,7 +91,7 @@ class Erasing:
         return "log" if self._log.status().first_index <= index else "files"
 
     def awaited_ids(self, index: int) -> list[str]:
-        """The members for which this node delays that erasure: they lack its entry, or have their turn."""
+        """The members that delay the erasure in entry `index`: they lack it, or rewrite files first."""
         if self.waiting_for(index) == "files":
             return self._turns.awaited_ids()
         status = self._log.status()

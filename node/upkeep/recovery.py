@@ -200,7 +200,7 @@ def _counted_columns(store: Store) -> Iterator[str]:
 
 
 def check_has_database(data_dir: Path) -> None:
-    """Raises NotAStore and RestoreUnfinished."""
+    """Check that `data_dir` has a database. Raises NotAStore and RestoreUnfinished."""
     if not directory.holds_database(data_dir):
         raise NotAStore(
             f"data_dir: {data_dir} has no database: restore a backup first (stele backup restore). If the "
@@ -209,7 +209,7 @@ def check_has_database(data_dir: Path) -> None:
 
 
 def _keep_if_behind(data_dir: Path) -> str | None:
-    """Copy a database that is behind its mark, once, and describe the loss.
+    """If the database has lost synced writes, keep one copy of it, and describe the loss.
 
     Opening the database deletes the tables that its MANIFEST has lost. The copy has hard links to them.
     """
@@ -225,9 +225,10 @@ def _keep_if_behind(data_dir: Path) -> str | None:
 
 
 def recovery_times(store: Store) -> list[int]:
-    """Up to when each recovery has certainly kept the former cluster's blocks, the newest first.
+    """For each recovery, newest first, the time up to which its blocks were certainly committed.
 
-    In microseconds since the epoch. Later blocks may come from log entries that were never committed there.
+    In microseconds since the epoch. Later blocks may come from log entries that the former cluster never
+    committed.
     """
     info = store.ledger(SYSTEM_LEDGER)
     view = None if info is None else store.view(SYSTEM_LEDGER)
@@ -275,7 +276,7 @@ def open_store(config: Config, progress: Progress) -> Store:
 
 
 def _members_of(config: Config, store: Store) -> Membership:
-    """Raise NotRecovered for the database of a node that was never in a cluster."""
+    """The membership in the Raft log. Raises NotRecovered if the node was never in a cluster."""
     try:
         return members_of(store.raft_rows)
     except InvariantBroken as error:

@@ -78,13 +78,13 @@ class _Progress:
     run_at_us: int | None = None
     """When the present run began, if there is one."""
     next_run_s: float = -math.inf
-    """On the event loop's clock."""
+    """The earliest start of the next run, on the event loop's clock."""
     retry_s: float = EXPIRY_POLL_S
     batch_size: int = BATCH_DOCUMENTS_MAX
     refused: Collection[Expired] = ()
-    """Documents of the last batch."""
+    """The documents whose erasure was refused in the last batch."""
     erased: int = 0
-    """Documents since the last log line."""
+    """The number of documents erased since the last log line."""
 
     def begin_run(self, at_us: int) -> None:
         self.run_at_us, self.refused = at_us, ()

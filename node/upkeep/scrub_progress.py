@@ -30,14 +30,17 @@ class LedgerProgress(msgspec.Struct):
 
 
 class Progress(msgspec.Struct):
-    """`finished_s` is the end of the last round, or else the first start. `ledgers` remain in this round."""
+    """The saved state of the scrub.
+
+    `finished_s` is the end of the last round, or else the first start. `ledgers` remain in this round.
+    """
 
     finished_s: float
     ledgers: list[LedgerProgress] = []
 
 
 class ProgressFile:
-    """Its failures are only logged: the scrub can go on without the file."""
+    """Saves and loads the scrub's progress. Failures are only logged: the scrub can go on without it."""
 
     def __init__(self, data_dir: Path) -> None:
         self._path = data_dir / PROGRESS_FILE

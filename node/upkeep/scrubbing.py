@@ -33,12 +33,12 @@ SCRUB_ROUND_S = 6 * 86_400
 
 SCRUB_ROWS_PER_S_MIN = 80
 SCRUB_CORE_SHARE_MAX = 0.05
-"""The bounds of the pace without a fixed rate."""
+"""Without `scrub_rows_per_s`: the scrub's lowest rate, and its largest share of a core."""
 
 SCRUB_SAVE_INTERVAL_S = 10.0
 
 _SKIPPED_ROWS_PER_ROW = 20
-"""Passing a row of a tree after a restart counts as this much less work than checking it."""
+"""When the scrub resumes, this many skipped tree rows cost as much as one checked row."""
 
 
 class Scrubbing:
@@ -145,7 +145,10 @@ class Scrubbing:
             yield 1
 
     def _trees(self, name: str, at: LedgerProgress) -> Iterator[float]:
-        """The position counts rows, because their keys contain indexed values."""
+        """Check the tree rows of a ledger's provable indexes, and yield the cost of each.
+
+        The saved position is a row count, not a key, because the keys contain indexed values.
+        """
         ledgers, disk = self._store.machine.ledgers, self._store.engine
         if name not in ledgers:
             return

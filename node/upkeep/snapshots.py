@@ -127,9 +127,9 @@ class Installation:
 class Sink:
     """Receives and verifies a snapshot, then calls `on_received` once.
 
-    `on_fatal` gets the error if a snapshot was received correctly but is invalid (F8). One thread does all
-    work on files, in the order of the calls; both callbacks run on the event loop. Satisfies
-    consensus.snapshot.SnapshotSink.
+    `on_fatal` gets the error if a snapshot was received correctly but is invalid (F8 in
+    docs/internals/consensus.md). One thread does all work on files, in the order of the calls; both callbacks
+    run on the event loop. Satisfies consensus.snapshot.SnapshotSink.
     """
 
     def __init__(

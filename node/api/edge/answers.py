@@ -219,9 +219,9 @@ async def begin_stream(
 
 
 def types_member(view: View, table: str, written_seq: int | None = None) -> bytes:
-    """The member `types` for the documents of a table, after a comma; nothing if none is declared.
+    """The JSON fragment `,"types":…` with a table's declared types; empty if it has none.
 
-    With `written_seq`, it is that of a revision in this block, as in a history. `table` is a name or an id.
+    With `written_seq`, use the types of a revision written in that block. `table` is a name or an id.
     """
     if written_seq is None:
         info = view.table(table)

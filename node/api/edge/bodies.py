@@ -31,7 +31,7 @@ BODY_DEADLINE_S = 300.0
 """The longest time for a whole request body."""
 
 BODY_STOPPED_S = 1.0
-"""When that memory is full, a body that has paused for this long may be dropped."""
+"""When the memory for request bodies is full, a body stalled for this long may be dropped."""
 
 _SLUGS = {
     "json-syntax": "invalid-json",
@@ -104,7 +104,7 @@ class Bodies:
         return canonical
 
     async def operation(self, call: Call, text: bytes, size_bytes_max: int, table: str) -> bytes:
-        """The canonical form of a write, which is to `table` unless it names one. Raises Problem."""
+        """Canonicalize one write operation. `table` is its default table. Raises Problem."""
         (canonical,) = await self._parts(call, text, size_bytes_max, table)
         return canonical
 
@@ -134,7 +134,10 @@ class Bodies:
         is_transaction: bool = False,
         is_document: bool = False,
     ) -> list[bytes]:
-        """As `canonical_parts`. `table` is as in `Declared`; None if nothing is written. Raises Problem."""
+        """Run `canonical_parts`. If a number is refused, retry with the tables' declared types.
+
+        `table` is the default table of the body's writes; None if nothing is written. Raises Problem.
+        """
         read = self._canonicalizer.parts
         try:
             try:

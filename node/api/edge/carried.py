@@ -1,4 +1,4 @@
-"""A request that arrived in the body of another one, and is dispatched like any other."""
+"""Sub-requests of POST …/writes. The outer request is called their carrier."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ class CarriedRequest:
     def __init__(
         self, carrier: Call, inherited: CIMultiDict[str], write: SingleWrite, *, is_counted: bool
     ) -> None:
-        """`is_counted`: the carrier has counted for it in the sender's limits.
+        """Build a sub-request. With `is_counted`, it already counts towards the sender's limits.
 
         Raises Problem (invalid-field, invalid-header).
         """
@@ -103,6 +103,6 @@ class CarriedRequest:
 
 
 def carried(call: Call) -> CarriedRequest | None:
-    """The request of a call, if another one has carried it."""
+    """The call's request if it is a sub-request of POST …/writes; otherwise None."""
     request: object = call.request
     return request if isinstance(request, CarriedRequest) else None

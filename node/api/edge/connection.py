@@ -104,7 +104,7 @@ class Connection(BoundedHeads):
 
         self.on_left: Callable[[], None] | None = None
         self.relayed_size_bytes = 0
-        """What the connection to the leader buffers of a forwarded answer while the client does not read."""
+        """Bytes of a forwarded response that are buffered upstream while the client does not read."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # The base class sets `transport` to None in force_close, while the last answers are still being sent.
@@ -170,7 +170,10 @@ class Connection(BoundedHeads):
         )
 
     def waited_for_client_s(self, now_s: float) -> float:
-        """The age of a request whose client has not sent all of it, read the answer, or ended TLS; else 0."""
+        """The age of the current request if it is blocked on the client; otherwise 0.
+
+        It is blocked until the client has sent the body, read the response, or completed the TLS shutdown.
+        """
         is_ending = not self.is_answering and not self.is_idle
         is_waiting = (
             is_ending or not self._newest_body.is_eof() or self._force_close or self._unsent_size_bytes()

@@ -13,7 +13,7 @@ _log = structlog.get_logger("node.leadership")
 
 CHECK_PERIOD_S = 2.0
 FAILED_PROBES_MIN = 3
-"""These take longer than the election that replaces a leader which has died."""
+"""Failed probes before the alarm. They take longer than the election that replaces a dead leader."""
 
 
 class LeaderReach:

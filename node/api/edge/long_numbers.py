@@ -63,7 +63,10 @@ def _objects(listed: object) -> list[dict[str, Any]]:
 
 
 def converted_body(body: bytes, declared: Declared) -> bytes:
-    """A body that has passed `tables_named`, with documents in their stored form. Raises CanonicalError."""
+    """Canonicalize a body, keeping all digits of numbers in declared DECIMAL fields.
+
+    The body must have passed `tables_named`. Raises CanonicalError.
+    """
     value: Any = read_digits(body)
     if declared.is_document:
         return canonicalize(with_long_numbers(declared.declarations[declared.table], value))

@@ -196,7 +196,7 @@ def build_document(routes: Sequence[Route], *, version: str) -> dict[str, Any]:
 
 
 def _published(components: dict[str, Any]) -> dict[str, Any]:
-    """The schemas under their published names, with the members as nodes send them."""
+    """Give msgspec's schemas their API names, and mark members that nodes always send as required."""
     # A route's subclass with further members replaces the shared class of that name.
     components = dict(sorted(components.items(), key=lambda each: each[0] not in SCHEMA_NAMES))
     text = json.dumps(list(components.values()))

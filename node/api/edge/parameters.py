@@ -161,9 +161,9 @@ class TimedQuery(ViewQuery, kw_only=True, frozen=True):
 
 
 def table_of(name: str, table_id: str | UnsetType) -> str:
-    """The table that a request means: the id, if given, of a table that has or had this name.
+    """Return `table_id` if the request has one, otherwise `name`.
 
-    Raises TableUnknown for the id of another one, on which the sender may have no role.
+    Raises TableUnknown if the id belongs to a table of another name, on which the sender may have no role.
     """
     if isinstance(table_id, UnsetType):
         return name

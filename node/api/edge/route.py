@@ -252,10 +252,10 @@ class Route:
 
     leader: Leader = "asked"
     only_reads: bool = False
-    """It never writes, and is a POST only because it needs a body."""
+    """Whether the route never writes, and is a POST only because it needs a body."""
 
     of_system_ledger: bool = False
-    """Whether it may change the system ledger."""
+    """Whether the route may change the system ledger."""
 
     work_timeout_s: float = 0.0
     """Extra time for the answer. The work is cancelled when the client disconnects."""
@@ -273,7 +273,10 @@ class Route:
         return get_type_hints(self.handler)
 
     def bound(self, parts: Mapping[type, object]) -> Callable[[Call], Awaitable[Any]]:
-        """The handler with the parts that it names. Raises KeyError for one that node/wiring.py lacks."""
+        """The handler with its dependencies injected from `parts`, by the types of its parameters.
+
+        Raises KeyError for a type that node/wiring.py does not provide.
+        """
         named = self.types.keys() - {"call", "query", "return"}
         handle = partial(self.handler, **{name: parts[self.types[name]] for name in named})
         return (lambda call: handle(call, query=call.query)) if "query" in self.types else handle
@@ -303,7 +306,7 @@ class Route:
 
     @property
     def is_without_contents(self) -> bool:
-        """Whether it needs no credentials while the node does not know whether there is access control.
+        """Whether the route is open while the node does not know whether there is access control.
 
         An operator needs these routes to repair a cluster without a majority.
         """

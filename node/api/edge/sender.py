@@ -33,7 +33,7 @@ def stamp(call: Call, writer: Writer) -> Stamp:
 
 
 def origin_of(call: Call, query: LedgerQuery, writer: Writer) -> Origin:
-    """As `stamp`, for a change of a table."""
+    """The transaction id, time, author, salt and ledger id for a request that changes a table."""
     return writer.origin(*stamp(call, writer), call.principal.name, query.wanted_ledger)
 
 

@@ -215,7 +215,7 @@ def _asked(call: Call, query: ScopeQuery) -> GrantDocument:
 
 
 def _by_age(grants: list[GrantInfo]) -> tuple[list[GrantInfo], list[GrantInfo] | None]:
-    """The members `grants` and `further_grants`."""
+    """Split grants into `grants` (roles in FIRST_ROLES) and `further_grants` (newer roles, or None)."""
     further = [each for each in grants if each.role not in FIRST_ROLES]
     return [each for each in grants if each.role in FIRST_ROLES], further or None
 

@@ -1,4 +1,4 @@
-"""The acts in a journal that `changes()` does not list."""
+"""Lists acts: journal events that `changes()` omits, such as erasures and schema changes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from stele.wire.acts import Act, ActPage
 
 PAGE_BLOCKS_MAX = 10_000
 PAGE_ACTS = 1_000
-"""A page ends with the block of this act. Hidden acts have no effect on its end."""
+"""A page ends with the block in which it reaches this many acts. Hidden acts do not count."""
 
 ROUTES = Routes("journal", "/v1/ledgers/{ledger}")
 

@@ -90,7 +90,7 @@ async def put_approval_rules(
 
 
 def replaced(since: Since) -> int | None:
-    """`ChangeApprovals.replaced` for a member `since`."""
+    """Convert a request's `since` to `ChangeApprovals.replaced`: unset is None, and null is 0."""
     return None if isinstance(since, UnsetType) else since or 0
 
 

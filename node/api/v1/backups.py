@@ -37,7 +37,7 @@ BACKUP_REQUEST_SIZE_BYTES_MAX = 4 << 20
 """The largest list of files in an earlier backup, which a client sends: some 40,000 files."""
 
 BACKUP_UNREAD_TIMEOUT_S = 600.0
-"""The same for a backup, whose client also waits for an object store."""
+"""Replaces UNREAD_TIMEOUT_S for a backup, whose client also waits for an object store."""
 
 BACKUP_CATCH_UP_TIMEOUT_S = 10.0
 """How long a backup waits until its node has applied what the leader had at the start."""

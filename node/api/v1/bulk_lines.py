@@ -387,7 +387,10 @@ class Chunk:
 
 
 def _forbidden(refused: Refused) -> Problem:
-    """The problem of a line that was left out. 412 is for conditions in headers, not for signed versions."""
+    """The problem for a refused line.
+
+    A version mismatch becomes condition-failed: 412 is for conditions in headers, not for signed versions.
+    """
     if refused.reason == "version-mismatch":
         refused = msgspec.structs.replace(refused, reason="condition-failed")
     return refusal(refused)

@@ -128,7 +128,7 @@ class Progress:
         )
 
     async def _files_cleared_at(self, ledger: str, seq: int) -> int | None:
-        """When the attachments that end with an erasure left this node: 0 without any, None if not yet."""
+        """When this node cleared the attachments of erasure `seq`; 0 if it has none, None if not yet."""
         files, latest = self.store.files(ledger), 0
         if files is not None:
             async for file in paced(files.ended_by(*files.erasures(seq, 1)[0])):

@@ -141,7 +141,7 @@ def _found(call: Call, view: View, name: str) -> schemas.Index:
 
 
 def _described(info: IndexInfo, may_read: bool, read_seq: int = -1) -> schemas.Index:
-    """Describe an index. `detail` names documents, so readers only get it."""
+    """Describe an index. `detail` names documents, so only readers of the table get it."""
     return schemas.Index(
         name=info.name,
         fields=list(info.fields),

@@ -155,7 +155,7 @@ async def list_stored_revisions(
 
 
 def _start(query: RevisionsQuery) -> RevisionPlace | None:
-    """The place after which the page begins. Raises Problem."""
+    """Parse the cursor `after`; without one, start at `prefix`. Raises Problem."""
     if not query.after:
         return RevisionPlace(query.prefix, 0, 0) if query.prefix else None
     seq, leaf_index, key = query.after.split("/", 2)

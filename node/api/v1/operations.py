@@ -169,7 +169,7 @@ class Health:
 
 
 def _forgetful_members(replica: Replica) -> list[str]:
-    """Alarms of a leader that cannot take the vote of a member that has lost entries."""
+    """On the leader, an alarm for each member that has lost entries which it acknowledged."""
     if not replica.is_leader:
         return []
     return [

@@ -44,7 +44,7 @@ from storage.outcomes import Committed
 
 ROUTES = Routes("ledgers", "/v1/ledgers")
 _MILLISECOND_US = 1_000
-"""Between the ledger's first block and the first transaction, for the blocks that create its tables."""
+"""The ledger is created this long before its first transaction, to leave time for creating tables."""
 
 _Id = Annotated[str, Meta(pattern="^[0-9A-Za-z]{22}$")]
 
@@ -187,7 +187,7 @@ def _id_bytes(text: str, number: int) -> bytes:
 
 
 def _outline(information: bytes) -> str | None:
-    """QLDB's block in the information of one of ours, without its documents; None if it has none."""
+    """The QLDB block, without documents, that a block's `information` stores; None if there is none."""
     return _decode_information(information).qldb
 
 

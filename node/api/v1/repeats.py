@@ -26,7 +26,9 @@ _KEY = "idempotency_key"
 def as_repeat(
     call: Call, writer: Writer, command: Transact, outcome: object, canonical: bytes | msgspec.Raw
 ) -> Transact | None:
-    """The command that gets the first outcome, if the other route has committed this refused transaction.
+    """Rewrite a retry that was refused for a reused idempotency key, so that it gets its first outcome.
+
+    Returns None unless the same transaction was committed by the other route: alone, or in a batch.
 
     `canonical` is the transaction's text in the request.
     """

@@ -198,7 +198,7 @@ async def release_hold(
 
 
 def _check_key(field: str, value: str | None) -> None:
-    """Refuse what no document's key can be, which would protect nothing. Raises Problem."""
+    """Raise Problem if a hold's key or prefix is not a valid document key: it would protect nothing."""
     try:
         if value is not None:
             check_document_key(value)

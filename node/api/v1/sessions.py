@@ -277,7 +277,10 @@ async def _first_read(
     transactions: OpenTransactions,
     statements: Statements,
 ) -> bytes:
-    """The member `result` or `problem`, after a comma. Raises errors after which the client begins again."""
+    """Run the first read of a new transaction. Return the JSON `,"result":…` or `,"problem":…`.
+
+    Retryable problems, 401 and 403 are raised instead, so that the client begins again.
+    """
     try:
         if isinstance(body.get, UnsetType):
             result = answer_rows(
@@ -557,7 +560,10 @@ async def query_session(
 
 
 def _put_all(call: Call, transaction: Transaction, puts: Sequence[BufferedPut]) -> None:
-    """Raises Problem, and what the transaction raises."""
+    """Add the client's buffered puts to the transaction.
+
+    Raises Problem, and what the transaction raises.
+    """
     for index, each in enumerate(puts):
         payload, field = bytes(each.data), f"puts[{index}]"
         check_names(field, each.table, each.key)
@@ -581,7 +587,7 @@ def _encoded(document: Document, types: bytes = b"") -> bytes:
 
 
 def _begin_again(refused: Refused) -> Refused:
-    """The refusal for a client that must run the transaction again."""
+    """Map version-mismatch and overloaded to refusals that make the client rerun its transaction."""
     if refused.reason == "version-mismatch":  # Of a signed write. 412 is for conditions in headers.
         return msgspec.structs.replace(refused, reason="condition-failed")
     if refused.reason != "overloaded":

@@ -96,14 +96,14 @@ def _parsed(body: bytes) -> Writes:
 
 
 def _of_ledger(write: SingleWrite, ledger_id: bytes) -> SingleWrite:
-    """A write with the parameter `ledger_id`. That is its only valid parameter, so it may have it already."""
+    """Add `?ledger_id=…` to a write's target, unless it has a query. No other parameter is valid."""
     if write.target.partition("?")[2]:
         return write
     return msgspec.structs.replace(write, target=f"{write.target.rstrip('?')}?ledger_id={ledger_id.hex()}")
 
 
 def _links(writes: list[SingleWrite]) -> list[Link | None]:
-    """The link of each write that follows another one, or is followed."""
+    """Chain each write that has `follows` to its predecessor. Independent writes get None."""
     links: list[Link | None] = [None] * len(writes)
     for index in range(1, len(writes)):
         if writes[index].follows:

@@ -77,7 +77,10 @@ class Bucket:
 
 
 class Kinesis:
-    """Has its own thread, so that a stalled request delays nothing else. Needs botocore."""
+    """A Kinesis client.
+
+    Has its own thread, so that a stalled request delays nothing else. Needs botocore.
+    """
 
     def __init__(self, arn: str) -> None:
         self._arn = arn

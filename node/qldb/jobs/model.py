@@ -31,7 +31,7 @@ class S3Configuration(msgspec.Struct, frozen=True, rename="pascal"):
 
     @property
     def folder(self) -> str:
-        """The beginning of all keys."""
+        """The prefix of the S3 object keys, with a trailing slash unless it is empty."""
         return self.prefix.removesuffix("/") + "/" if self.prefix else ""
 
 

@@ -28,7 +28,7 @@ POLL_S = 0.2
 RETRY_S_MAX = 10.0
 
 BATCH_SIZE_BYTES = 128 << 10
-"""Of the blocks that are converted together."""
+"""A batch of blocks to convert ends at this size."""
 
 SAVE_INTERVAL_S_MAX = 900.0
 """The interval doubles up to this, because each node reads all of $access when it starts."""

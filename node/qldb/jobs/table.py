@@ -22,7 +22,10 @@ _decode = msgspec.json.Decoder(Job).decode
 
 @dataclass
 class JobTable:
-    """Changes are made on the leader. They raise QldbError, and what committing raises."""
+    """Stores export and stream jobs.
+
+    Changes are made on the leader. They raise QldbError, and what committing raises.
+    """
 
     writer: Writer
     _changing: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)

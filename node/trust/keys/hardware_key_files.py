@@ -1,7 +1,7 @@
 """Updates key files from settings that name a key in hardware.
 
-The journal decides which key is in use, and the setting decides where its key is. The key file caches the
-URI and the public key, so that a node starts without the token.
+The journal decides which key is in use, and the setting decides where its key is. The key file caches the URI
+and the public key, so that a node starts without the HSM.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ def take_up_named_keys(config: Config, history: KeyHistory) -> None:
 def stage_named_log_key(config: Config, history: KeyHistory) -> HardwareKey:
     """Make the key that log_key_file names the next log key, and return it.
 
-    It replaces the URIs of waiting keys, which would block the next rotation if their token is lost. Raises
+    It replaces the URIs of waiting keys, which would block the next rotation if their HSM is lost. Raises
     SigningKeyInvalid and OSError.
     """
     try:
@@ -82,7 +82,10 @@ def outdated_setting(field: str, setting: Path | None, in_use: object) -> list[s
 
 
 def _take_up(field: str, text: str, path: Path, log: KeyHistory | None) -> None:
-    """`log` is the history of the log's keys, if the file holds those."""
+    """Update one key file from the `pkcs11:` URI in `text`; see `take_up_named_keys`.
+
+    `log` is the history of the log's keys, if the file holds those.
+    """
     try:
         uri = KeyUri.parse(text)
         before = read_private_keys(path) if path.exists() else []
@@ -139,7 +142,10 @@ def _public(key: PrivateKey) -> bytes:
 
 
 def _is_uri_of(key: PrivateKey, named: HardwareKey) -> bool:
-    """False for a private key in the file: it may be the only backup of `named`."""
+    """Whether `key` is a reference to the same hardware key as `named`.
+
+    False for a private key in the file: it may be the only backup of `named`.
+    """
     return isinstance(key, HardwareKey) and _public(key) == _public(named)
 
 

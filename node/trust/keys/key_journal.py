@@ -74,8 +74,8 @@ class RecordedKeys:
     def cosigning_ids(self, found: frozenset[bytes] = frozenset()) -> frozenset[bytes]:
         """The ids of the keys that replicas may cosign with now.
 
-        `found` are those that have cosigned something: a replica that did so with a present key no longer has
-        the replaced keys that are missing.
+        `found` has the key ids seen in cosignatures. If a replica's current key is among them, its former
+        keys count only if they are among them, too.
         """
         history = self.history()
         ids = {key.key_id for keys in history.replicas.values() for key in keys}
@@ -85,7 +85,7 @@ class RecordedKeys:
         return frozenset(ids)
 
     def cosigner_names(self) -> dict[bytes, str]:
-        """The names of these keys, by key id."""
+        """The names of the replicas' current and former keys, by key id."""
         history = self.history()
         held = (*history.replicas.values(), *history.former.values())
         return {key.key_id: key.name for keys in held for key in keys}

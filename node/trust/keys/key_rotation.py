@@ -144,7 +144,7 @@ def _next_key(present: Ed25519PrivateKey, uri: str | None, history: KeyHistory) 
 def add_log_key(config: Config, uri: str | None = None) -> bool:
     """Append a new log key to log_key_file; False if one is waiting there already.
 
-    `uri` names a key in hardware. It replaces a waiting key whose token fails: the file has only the URI of
+    `uri` names a key in hardware. It replaces a waiting key whose HSM fails: the file has only the URI of
     that key, so no secret is lost. Raises KeyRotationFailed, SigningKeyInvalid, HardwareKeyError and OSError.
     """
     history, path = _history(config), config.log_key_path

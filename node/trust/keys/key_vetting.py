@@ -77,8 +77,9 @@ class KeyVetting:
     def skipped(self) -> list[int]:
         """The sizes of $system after changes of keys that this replica, which was down, has not cosigned.
 
-        A trust policy that needs all replicas follows the keys from one of these to the next. Ends before the
-        first key that the log's key alone has given to a replica, unless that has confirmed it.
+        A trust policy that needs all replicas follows the keys from each such checkpoint to the next. The
+        list ends before the first replica key that only the log's key has authorized, unless the replica has
+        confirmed it.
         """
         cosigned_size, history, known = self._cosigned_size(), KeyHistory(), self._known()
         found: list[int] = []

@@ -65,7 +65,7 @@ def _new_key_in_file(config: Config, held: LogKeys, history: KeyHistory) -> Ed25
 
 
 def _is_lost(key: Ed25519PrivateKey) -> bool:
-    """Whether the key file only names the key, and its token does not sign with it."""
+    """Whether the key file only names the key, and its HSM does not sign with it."""
     try:
         key.sign(b"")
     except HardwareKeyError:

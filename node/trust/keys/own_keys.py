@@ -54,7 +54,7 @@ class LogKeys:
         """The signers for the log `name`: the current key, then former ones in the file.
 
         A former key continues to sign, so that clients that trust it have time to update, until it is removed
-        from the file. It is skipped while its token fails. Empty if the file lacks the current key.
+        from the file. It is skipped while its HSM fails. Empty if the file lacks the current key.
         """
         present = self.present(history)
         if present is None:
@@ -217,7 +217,7 @@ class ReplicaKeys:
     def signers(self, node_id: str, history: KeyHistory) -> list[Cosigner]:
         """This node's cosigners: its keys once the journal names them, and former ones.
 
-        A former key cosigns as long as its file exists. It is skipped while its token fails.
+        A former key cosigns as long as its file exists. It is skipped while its HSM fails.
         """
         if not self.named_in(node_id, history):
             return []

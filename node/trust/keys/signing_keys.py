@@ -73,7 +73,7 @@ class CosignerKeys:
 
     @classmethod
     def read(cls, name: str, path: Path) -> CosignerKeys:
-        """Raises SigningKeyInvalid."""
+        """Load the keys from a file. Raises SigningKeyInvalid."""
         try:
             return cls(name, _read("cosigner_key_file", path))
         except SigningKeyInvalid:

@@ -15,7 +15,7 @@ from node.notices import KeysAsked, KeysHeld, decode_notice, encode_notice, is_k
 from stele.verify.key_history import KeyHistory
 
 ANSWER_TIMEOUT_S = 0.5
-"""After this time, a voter's last answer from the same disk counts."""
+"""How long to wait for a voter's keys. After that, its last response from the same disk is used."""
 
 _ANSWERS_SINCE_VERSION = 11
 """A node with an older protocol cannot be asked, and is assumed to cosign."""
