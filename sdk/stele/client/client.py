@@ -300,7 +300,7 @@ class Client(AccessControl):
 
 
 def _member_path(member_id: str) -> str:
-    """Raises Invalid for a malformed id."""
+    """The API path of a member. Raises Invalid for a malformed id."""
     if not _MEMBER_ID.fullmatch(member_id):
         raise Invalid(f"{member_id!r} is not the id of a node")
     return f"/v1/cluster/members/{member_id}"

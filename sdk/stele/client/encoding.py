@@ -45,7 +45,7 @@ def encode_json(value: Any, name: str = "") -> bytes:
 
 
 def encoded_now(data: Any) -> msgspec.Raw:
-    """A document for a call that waits before it sends, while the caller may change the object."""
+    """Encode a document at once, so that the caller's later changes do not affect a queued request."""
     return msgspec.Raw(encode_json(data, "data"))
 
 
@@ -184,7 +184,7 @@ def _is_plain(value: Any) -> bool:
 
 
 def _has_decimal_key(members: Sequence[Any]) -> bool:
-    """get_referents does not tell keys from values, and only a value may be a Decimal."""
+    """Whether a dict among `members` has a Decimal key. get_referents cannot tell keys from values."""
     return Decimal in {type(key) for member in members if type(member) is dict for key in member}
 
 

@@ -7,7 +7,7 @@ BULK_LINE_SIZE_BYTES_MAX = (1 << 20) + (4 << 10)
 SIGNED_CHUNKS_WAITING_MAX = 4
 """Chunks of a signed bulk load that wait to be signed."""
 SIGNATURE_VALID_S = 24 * 60 * 60
-"""A write is sent at once. The rest is for clocks that differ."""
+"""How long a write's signature is valid. The write is sent at once; the margin allows for clock skew."""
 SIGNED_LOOKUPS_MAX = 64
 """Documents whose versions a signed load or transaction asks for at once."""
 

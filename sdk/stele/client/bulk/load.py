@@ -97,7 +97,7 @@ class BulkReport(Result, frozen=True):
 
 
 def with_left_out(report: BulkReport, lines: object) -> BulkReport:
-    """Add the count of a source that leaves rows out."""
+    """Copy the count of skipped rows (`lines.left_out`, if present) into the report."""
     return msgspec.structs.replace(report, left_out=getattr(lines, "left_out", 0))
 
 

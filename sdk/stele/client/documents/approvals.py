@@ -33,7 +33,9 @@ from stele.wire.transactions import ApprovalState
 
 _is_salt = re.compile(f"[0-9a-f]{{{2 * SALT_SIZE_BYTES}}}").fullmatch
 _is_of_request = re.compile("r[0-9a-f]{64}").fullmatch
-"""Replicas accept other nonces without a request: those of a copy of the ledger, and of a transaction."""
+"""Matches the nonce of an approval request. Replicas accept other nonces without a request: those of a copy
+of the ledger, and of a transaction.
+"""
 
 VALIDITY_MAX = timedelta(days=91)
 """A request expires within 90 days; one more allows for clocks that differ."""

@@ -94,7 +94,7 @@ def _members(write: Write, idempotency_key: str) -> dict[str, object]:
 
 
 def _outcomes(answer: Answer, expected: int) -> list[Committed | SteleError]:
-    """Raises OutcomeUnknown."""
+    """Decode one result per transaction from a batch response. Raises OutcomeUnknown if malformed."""
     outcomes = answer.decode(_Outcomes).outcomes
     found = [each.committed if each.problem is None else error_of(each.problem) for each in outcomes]
     known = [each for each in found if each is not None]

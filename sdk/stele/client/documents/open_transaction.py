@@ -106,7 +106,7 @@ class _Call:
 
 
 class Looked(NamedTuple):
-    """What is proved of a key: whether its table exists, its stored document, and the table's declaration."""
+    """The result of a verified lookup: whether the table `exists`, the document, and the declaration."""
 
     exists: bool
     data: dict[str, Any] | None
@@ -115,7 +115,7 @@ class Looked(NamedTuple):
 
 @dataclass
 class Habits:
-    """What the runs of `transact` on one Ledger have shown.
+    """Hints from earlier runs of `transact` on one Ledger, which let later runs save requests.
 
     `needs_snapshot`: a function uses `id` or `read_seq`, so transactions must begin first, and keep their
     snapshot. `writable`: the tables that have taken a put, so that further ones can wait for the commit.
@@ -149,7 +149,9 @@ class Transaction:
         *,
         typed: bool = True,
     ) -> None:
-        """`written` is called with the block that the commit makes. With Habits, it has not begun yet.
+        """`written` is called with the block that the commit makes.
+
+        If `begun` is a Habits, the transaction has not begun on the server yet.
 
         `sign` makes the signatures with which the writes are committed. It gets each with the block as of
         which its document was proved, None for a write that does not depend on it. `typed` is as for Client.
@@ -235,7 +237,7 @@ class Transaction:
         return self.failure or error
 
     async def prepare_snapshot(self) -> None:
-        """Open a transaction with a fixed snapshot for `id` and `read_seq`, which cannot wait for one.
+        """Open a transaction with a fixed snapshot in advance: `id` and `read_seq` cannot await one.
 
         If a request comes first, that transaction is aborted, and the request begins another as usual.
         """
@@ -377,7 +379,7 @@ class Transaction:
                 del self._buffered[place]
 
     def _puts(self) -> dict[str, Any]:
-        """The member of a request that has the buffered puts."""
+        """The buffered puts as `{"puts": […]}` for a request body; empty if there are none."""
         puts = [
             {"table": table, "key": key, "data": msgspec.Raw(body)}
             for (table, key), body in self._buffered.items()

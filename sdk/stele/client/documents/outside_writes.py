@@ -18,7 +18,7 @@ from stele.client.errors import ConditionFailed, OwnWriteConflict, SteleError
 from stele.client.transport.http import Request, Transport
 
 Place = tuple[str | None, str | None]
-"""A table in lower case, as statements may name it, and a key. None is unknown."""
+"""(table, key) of a document; None means unknown. The table is in lower case, to match statements."""
 
 _NAMES = re.compile(r"'(?:[^']|'')*'|\"([^\"]+)\"|(\w+)")
 _TABLE_IN_PATH = re.compile("/v1/ledgers/[^/]+/tables/([^/]+)")
@@ -167,7 +167,7 @@ class OutsideWrites:
         task: asyncio.Task[Any] | None,
         previous: OutsideWrites | None,
     ) -> None:
-        """`task` runs the function, unless that is blocking. `previous` is the run before."""
+        """`task` runs the function; None for a blocking one. `previous` belongs to the previous run."""
         self._session, self._transaction, self._task = session, transaction, task
         self._writes: list[OutsideWrite] = []
         self._guard: _Guard | None = None if previous is None else previous._guard

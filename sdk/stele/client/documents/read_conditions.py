@@ -68,7 +68,10 @@ def conditions_of(ledger: str, reads: Sequence[Read], read_seq: int) -> list[Con
 
 
 def _condition(read: Read, table: str, key: str, read_seq: int) -> Condition:
-    """Unchanged, unless that would fail for a change between `read_seq` and this read."""
+    """The condition that a document is still as `read` saw it.
+
+    It is Unchanged, or VersionIs if a change between `read_seq` and the read could make Unchanged fail.
+    """
     if not isinstance(read, Document | Revision):
         return Unchanged(table, key) if read.read_seq == read_seq else VersionIs(table, key, None)
     if read.seq <= read_seq:

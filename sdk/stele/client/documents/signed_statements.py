@@ -57,7 +57,7 @@ class Evaluated(NamedTuple):
 
 
 def tables_named(statement: str, shown: Iterable[str]) -> set[str]:
-    """The names in a statement that mean tables if there are such.
+    """The names in a statement that may refer to tables.
 
     These are the plain names in FROM, and those of tables that the server has `shown`. Raises Invalid.
     """
@@ -94,7 +94,10 @@ def _parsed(statement: str) -> Node:
 
 
 def _stored(value: Value, declaration: Declaration | None, table: str, key: str | None) -> bytes:
-    """Raises CanonicalError, and ConstraintViolation as a node would."""
+    """Encode a value as a document in its table's stored form.
+
+    Raises CanonicalError, and ConstraintViolation as a node would.
+    """
     try:
         return document_of(value, declaration)
     except ConstraintViolated as error:

@@ -282,7 +282,10 @@ class Documents:
     async def look(
         self, table: str, key: str, moment: Moment, consistency: ReadConsistency, min_seq: int | None = None
     ) -> Looked:
-        """Prove a document and its table. The server has named the moment, so it cannot deny it."""
+        """Read a document and its table's declaration as of `moment`, with proofs.
+
+        The server has named the moment, so its denial of that moment raises VerificationFailed.
+        """
         floor = await self._reads.floor(strong=consistency == "strong", min_seq=min_seq)
         found, declaration = await self._reads.get_stored(
             self._session.document_path(table, key),

@@ -56,7 +56,7 @@ class TransactionState:
         self.writes = 0
         """The calls that have written."""
         self.required_writes: tuple[int, SteleError] | None = None
-        """With fewer writes than this number, the transaction fails with this error."""
+        """(count, error): the transaction fails with `error` if it has fewer than `count` writes."""
         self._id = ""
         self._running_calls = 0
         self._closing: asyncio.Event | None = None

@@ -106,7 +106,10 @@ class Transactions:
         return self._open(begun, floor)
 
     async def _floor(self) -> Floor | None:
-        """With a policy, signed statements change only documents that are proved."""
+        """The oldest state that the transaction may read; None without both a signer and a policy.
+
+        With a policy, signed statements change only documents that are proved.
+        """
         is_needed = self._session.signer is not None and self._session.verifies
         return await self._reads.floor(strong=True) if is_needed else None
 
@@ -251,7 +254,7 @@ class Transactions:
 
 
 def _code_of(work: Callable[..., object]) -> object:
-    """What the calls of one function have in common, although each may have a closure of its own."""
+    """A function's code object, which identifies it across closures, partials and decorators."""
     function = inspect.unwrap(work.func if isinstance(work, partial) else work)
     return getattr(function, "__code__", type(function))
 

@@ -38,7 +38,7 @@ def unsignable() -> Invalid:
 
 
 def typed_revision(made: Made) -> Made:
-    """The same with Decimal, date and datetime in `data`."""
+    """Convert the declared fields of a revision's `data` to Decimal, date and datetime."""
     return made if made.types is None else replace(made, data=with_types(made.data, made.types))
 
 

@@ -1,4 +1,4 @@
-"""Decide which contexts of transactions go with the documents of a survey."""
+"""Decide which transaction contexts are erased together with a subject's documents."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from stele.wire.inventory import StoredRevision
 
 
 class Contexts:
-    """The contexts of a survey's documents, once the parts of `going` are erased."""
+    """Plans the erasure of transaction contexts, assuming that the versions in `going` are erased."""
 
     def __init__(self, survey: Survey, going: Iterable[PlannedDocument]) -> None:
         self._survey = survey
@@ -28,7 +28,7 @@ class Contexts:
         self._of_users = {each.id for each in survey.tables.values() if not each.system}
 
     async def among(self, documents: Iterable[PlannedDocument]) -> list[PlannedDocument]:
-        """The same documents, of which contexts are kept if their transactions need them."""
+        """Return `documents`, marking contexts among them as kept if their transactions still need them."""
 
         async def judged(document: PlannedDocument) -> PlannedDocument:
             if document.table != self._table or not document.parts:
@@ -39,7 +39,7 @@ class Contexts:
         return await concurrently(judged, documents)
 
     async def following(self) -> list[PlannedDocument]:
-        """The unselected contexts of the blocks that wrote revisions which are erased, or are going."""
+        """Plan the contexts, not selected themselves, of blocks whose revisions are or will be erased."""
         table, survey = self._table, self._survey
         if table is None or survey.selection.is_listed:
             return []

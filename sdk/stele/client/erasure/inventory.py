@@ -94,7 +94,7 @@ class Matches(NamedTuple):
 
 
 class _Search(NamedTuple):
-    """The expression `matches` on the revisions of a table that `query` lists, and what it has `found`."""
+    """The state of a search for revisions of one table that meet the PartiQL expression `matches`."""
 
     table: str
     matches: str

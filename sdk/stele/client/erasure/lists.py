@@ -227,7 +227,10 @@ class ErasureLists:
         return SubjectErasure(report.erased, report.kept, report.rules, text)
 
     async def _hold_terms(self, kept: list[Kept]) -> list[bytes]:
-        """The openings of concealed holds. Their whole blocks could show other holds that were plain then."""
+        """The terms of the concealed holds in `kept`, which open their commitments.
+
+        Their whole blocks could disclose other holds that were plain then.
+        """
         ids = sorted({each.hold for each in kept if each.hold is not None})
         blocks = await concurrently(lambda seq: self._session.get(f"/blocks/{seq}", ShownBlock), ids)
         terms = [HoldTerms(2, each.header.seq, each.info) for each in blocks if each.info.statements]

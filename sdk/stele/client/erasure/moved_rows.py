@@ -16,7 +16,10 @@ _NAMED_MAX = 20
 async def moved_rows_warning(
     session: LedgerSession, table: str, selected: Mapping[str, Sequence[StoredRevision]]
 ) -> str | None:
-    """The journal does not link the two keys, so the other key is only named: it may be unrelated."""
+    """A warning that names other keys which the selected rows may have had; None if there are none.
+
+    The journal does not link the two keys, so the other key is only named: it may be unrelated.
+    """
     inserts, deletes = set[int](), set[int]()
     for revisions in selected.values():
         ends = {each.version for each in revisions if each.is_delete}

@@ -37,7 +37,9 @@ from stele.wire.inventory import Inventory, StoredRevision, StoredTable
 
 @dataclass(frozen=True)
 class ErasureEffects:
-    """`files` go with the versions; None if the sender may not read their names.
+    """The side effects of erasing versions of a document.
+
+    `files` are erased with the versions; None if the sender may not read their names.
 
     `write_once`: the table is write-once, and its totals change all the same.
     """

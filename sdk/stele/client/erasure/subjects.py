@@ -519,7 +519,7 @@ def _denied(documents: Iterable[PlannedDocument], survey: Survey) -> str | None:
 
 
 def _kept(documents: Iterable[PlannedDocument]) -> list[Kept]:
-    """What stays, by a survey after the erasures."""
+    """The versions that remain after the erasures, each with the reason."""
     kept = []
     for each in documents:
         if each.kept_by is not None:

@@ -113,7 +113,10 @@ class Erasures:
         *,
         is_listed: bool = False,
     ) -> Erasure:
-        """`is_listed`: it repeats an erasure from a list, so the source of a move takes it."""
+        """Send one erasure, and check that the response matches the request.
+
+        `is_listed` marks the repeat of an erasure from a list, which the source of a move still accepts.
+        """
         members = {"table": table, "key": key, "versions": wanted, "reason": reason}
         body = encode_json(members if signed is None else members | {"signed": signed})
         headers = {"Stele-Repeat": "true"} if is_listed else None

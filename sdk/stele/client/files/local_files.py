@@ -64,7 +64,7 @@ class Source:
         return min(CHUNK_SIZE_BYTES, self.size_bytes - number * CHUNK_SIZE_BYTES)
 
     def chunk(self, number: int) -> bytes:
-        """Raises Invalid if the file has become shorter."""
+        """Read chunk `number`. Raises Invalid if the file has become shorter."""
         content, size_bytes = b"", self.chunk_size_bytes(number)
         with self._lock:
             self._file.seek(self._start + number * CHUNK_SIZE_BYTES)

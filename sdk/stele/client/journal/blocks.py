@@ -67,7 +67,7 @@ class Journal:
         return await self._session.get("/acts", ActPage, wanted.acts_query())
 
     async def check_withheld(self, places: WithheldPlaces, size: int) -> list[LateErasure]:
-        """Demand an erasure for each content that the first `size` blocks lack and this principal may read.
+        """Check that readable contents missing from the first `size` blocks were really erased.
 
         Returns those that later blocks are proved to have erased. They count as missing until these blocks
         are checked against holds and retention: see `ExportVerifier.check_late`. Of the others, the server

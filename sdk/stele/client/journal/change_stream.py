@@ -146,7 +146,7 @@ def _check_form(position: str) -> None:
 
 
 def _change(event: Event, kind: type[C]) -> C:
-    """Raises ServerFailed."""
+    """Decode a server-sent event as a change with its position. Raises ServerFailed."""
     position = event.get("id", "")
     if not _is_position(position):
         raise ServerFailed(f"a change has the id {position[:80]!r}")

@@ -238,7 +238,10 @@ class IndexProofs:
 
 
 def _parsed(line: bytes) -> dict[str, Any]:
-    """Raises ServerFailed, and the error with which the server has ended the proof."""
+    """Decode one line of a range proof.
+
+    Raises ServerFailed, and the error with which the server has ended the proof.
+    """
     try:
         found = msgspec.json.decode(line, type=dict)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:

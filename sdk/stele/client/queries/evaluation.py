@@ -28,7 +28,7 @@ from stele.verify.entry import Moment
 
 
 def parameter_values(parameters: Sequence[object]) -> list[Value]:
-    """Raises Invalid and EvaluationFailed."""
+    """Convert Python parameters to the evaluator's values. Raises Invalid and EvaluationFailed."""
     body = exact_parameters(parameters)
     return values_of(body["parameters"], body.get("types"))
 

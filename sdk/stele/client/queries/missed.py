@@ -17,7 +17,10 @@ _SAMPLED_KEYS = 100
 
 
 async def missed_warnings(statement: str, ask: Callable[[str], Awaitable[QueryRows]]) -> list[str]:
-    """Scan the tables of a query that hold logs. Other receipts must not cost a scan of a large table."""
+    """Warn of log records that a query misses: unparsed ones, or those that spell a field differently.
+
+    Only tables that hold logs are scanned. Other receipts must not cost a scan of a large table.
+    """
     try:
         tree, _, past = parse(statement)
     except QueryError as error:  # The nodes may have a newer parser.

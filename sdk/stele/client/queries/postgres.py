@@ -281,7 +281,10 @@ class PostgresTransaction:
         return await self._statements.cosigned(statement, as_of_seq=read_seq)
 
     async def _in_one_page(self, statement: Statement) -> Part | None:
-        """None if the rows must be streamed. A stream could neither begin the transaction nor queue."""
+        """Run a statement with a single response; None if its rows must be streamed.
+
+        A streamed request could neither begin the transaction nor queue for contended documents.
+        """
         try:
             return _whole(await self._open.run_statement(statement.members(), TextRows))
         except Invalid as error:
@@ -325,7 +328,7 @@ def _check_unsigned(session: LedgerSession) -> None:
 
 @contextmanager
 def _doubting() -> Iterator[None]:
-    """Raise OutcomeUnknown for any error of a write that may have happened: an SQLSTATE says one thing."""
+    """Convert errors with `may_have_happened` to OutcomeUnknown: a SQLSTATE cannot carry that flag."""
     try:
         yield
     except SteleError as error:
@@ -359,7 +362,7 @@ def _whole(found: TextRows) -> Part:
 
 
 async def _opened(session: LedgerSession, request: Request, stack: AsyncExitStack) -> aiohttp.ClientResponse:
-    """As `open_stream`, whose retries would cost a fifth of a short query if they made the first attempt."""
+    """As `open_stream`, with a direct first attempt: its retry loop costs a fifth of a short query."""
     await session.transport.refresh()
     try:
         async with asyncio.timeout(request.attempt_timeout_s):

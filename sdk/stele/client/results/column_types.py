@@ -37,7 +37,7 @@ def holds_anything(field: Field) -> bool:
 
 
 def as_decimal(number: int | float | Decimal) -> Decimal:
-    """A float stands for its digits, as in queries."""
+    """Convert a number to Decimal, a float by its repr as in queries: 0.1 is Decimal("0.1")."""
     return Decimal(repr(number)) if isinstance(number, float) else Decimal(number)
 
 

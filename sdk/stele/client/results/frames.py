@@ -66,7 +66,7 @@ def _polars_series(polars: Any, values: list[Any], declared: Field | None) -> An
 
 
 def _polars_type(polars: Any, field: Field) -> Any:
-    """None if polars has no such type."""
+    """The polars dtype of a field; None if polars has no such type."""
     if field.type == "DECIMAL" and field.precision <= _POLARS_DIGITS_MAX:
         return polars.Decimal(field.precision, field.scale)
     if field.type == "TIMESTAMP":

@@ -19,7 +19,7 @@ from stele.rules.declaration import Field
 IN_MEMORY_SIZE_BYTES_MAX = 32 << 20
 BATCH_SIZE_BYTES = 4 << 20
 BATCH_CELLS = 1_000_000
-"""A batch ends once it has either."""
+"""A batch of rows ends at BATCH_SIZE_BYTES or at BATCH_CELLS, whichever comes first."""
 
 
 class Batch(NamedTuple):

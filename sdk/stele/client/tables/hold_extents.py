@@ -45,7 +45,10 @@ async def extent_of(session: LedgerSession, table: str, kind: Kind, given: objec
 
 
 async def _chosen(session: LedgerSession, table: str, kind: Kind, given: str, meant: list[str]) -> Extent:
-    """Choose `given` if it names documents, else the reading that does, else the likeliest one."""
+    """Choose a hold's key or prefix among `given` and its interpretations `meant`.
+
+    Prefers `given` if it names documents, then the interpretation that does, then the likeliest one.
+    """
     noun = _NOUNS[kind]
     valid = [each for each in dict.fromkeys([*meant, given]) if _fault(kind, each) is None]
     if not valid:

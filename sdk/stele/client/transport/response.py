@@ -49,7 +49,7 @@ class Answer:
             raise self.unusable(f"it has the status {self.status}, and a node sends 204")
 
     def unusable(self, reason: str) -> SteleError:
-        """ServerFailed, for a success that no node has sent. For a write, it is also OutcomeUnknown."""
+        """The error for a malformed success response: ServerFailed, and for a write also OutcomeUnknown."""
         error = ServerFailed(f"the answer is not what this client expects: {reason}")
         error.idempotency_key = self.idempotency_key
         return in_doubt(error) if self.is_of_write else error

@@ -301,7 +301,7 @@ def _size_of(remembered: Remembered) -> int:
 
 
 def _put(entries: dict[str, T], key: str, entry: T) -> None:
-    """Raises MemoryDamaged when there is no room for another entry."""
+    """Set an entry. Raises MemoryDamaged when there is no room for another entry."""
     if key not in entries and len(entries) >= MEMORY_ENTRIES_MAX:
         raise MemoryDamaged(f"{MEMORY_ENTRIES_MAX} entries are remembered already; forget some")
     entries[key] = entry

@@ -361,7 +361,7 @@ class Guard:
                 return
 
     async def _departure_of(self, note: str, seen: Checkpoint, known: Remembered | None) -> Departure | None:
-        """The stated departure, once `seen` is proved to extend it.
+        """The tree at which the server says the ledger moved, once `seen` is proved to extend it.
 
         It is not signed, so it never takes back a block that another cluster already had to continue.
         """
@@ -418,7 +418,10 @@ class Guard:
         return self._open_cached(remembered.note)
 
     def _split_advice(self) -> str:
-        """A recovery that lost blocks looks like a rewritten journal once the ledger has grown again."""
+        """Advice for a SplitView error.
+
+        A recovery that lost blocks looks like a rewritten journal once the ledger has grown again.
+        """
         return (
             "This may be an attack that rewrote the journal: keep both checkpoints as evidence. "
             "A recovery that lost acknowledged blocks has the same effect: ask the operators whether they "

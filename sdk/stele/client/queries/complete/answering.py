@@ -78,11 +78,11 @@ class _Outdated(Exception):
 
 
 class _BrokenOff(Exception):
-    """A proof begins again, and rows of the previous one were passed on."""
+    """A proof had to restart after some of its rows were already emitted."""
 
 
 class Answering:
-    """One answer. `emit` gets its rows in parts, except for the last ones.
+    """Evaluates one query on range proofs. `emit` gets the rows in parts, except for the last part.
 
     For a receipt, `proofs` keep their nodes. `ask_node` runs an unproved query as of a block, for facts
     about a table that is read only by key.
@@ -114,7 +114,10 @@ class Answering:
         self._held_size_bytes: dict[Wanted, int] = {}
 
     async def rows(self, *, may_scan: bool = True) -> Rows:
-        """Raises QueryError, NotProvable, Unsettled, and unless it `may_scan`, NodeReadsLess."""
+        """Plan and evaluate the query. Return the verified rows that were not emitted.
+
+        Raises QueryError, NotProvable, Unsettled, and unless it `may_scan`, NodeReadsLess.
+        """
         asked = self._asked
         parameters = parameter_values(asked.parameters)
         outline = outline_of(asked.text)
@@ -199,7 +202,7 @@ class Answering:
         raise Unsettled("the proofs of the query's indexes keep having different checkpoints; try again")
 
     async def _check_absent(self, fields: set[tuple[str, str]]) -> None:
-        """Raise NotProvable if a table has a field after all, which the rows assume that it lacks."""
+        """Raise NotProvable if a (table, field) exists that the evaluation assumed to be absent."""
         for table, name in sorted(fields):
             text = f"SELECT VALUE 1 FROM {quoted(table)} AS d WHERE d.{name} IS NOT MISSING LIMIT 1"  # noqa: S608
             if self._ask_node is None:
@@ -332,7 +335,7 @@ class Answering:
 
 
 def _seeks_keys(trial: Trial) -> bool:
-    """Whether a scan stands for a range or a page of keys."""
+    """Whether the query scanned a table where a node would read only a range or a page of keys."""
     statement = trial.statement
     return any(
         each.access.fields or (each.access.order and statement.is_page)

@@ -21,7 +21,10 @@ from stele.verify.statement_proof import PARTS_MAX, ShownPart, StatementProof
 
 
 async def make_receipt(answering: Answering, asked: Asked, guard: Guard) -> bytes:
-    """Raises Invalid, and the errors of a complete query."""
+    """Run a query on range proofs, and encode them as a receipt.
+
+    Raises Invalid, and the errors of a complete query.
+    """
     try:
         check_repeatable(asked.text)
         erased = (await answering.rows()).erased

@@ -1,4 +1,4 @@
-"""Choose the proofs to request for the reads of a trial."""
+"""Choose the proofs to request after a trial: a run of the query on the data proved so far."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from stele.verify.limits import RANGES_MAX
 from stele.verify.range_shape import KeyRange, RangeRequest
 
 FIRST_ROWS = 100
-"""Requested without a LIMIT. MIN and EXISTS stop earlier, and a short answer needs no stream."""
+"""Rows requested first without a LIMIT. MIN and EXISTS stop earlier, and a short answer needs no stream."""
 
 FIRST_SCANNED_ROWS = 1_001
 """A smaller table is scanned in the order of its keys, as without a provable index."""
@@ -39,7 +39,7 @@ class Requests:
         self._limits: dict[IndexName, int] = {}
 
     def after(self, trial: Trial, *, whole: bool) -> list[Wanted]:
-        """All that the trial has read. `whole`: all rows of its indexes."""
+        """The proof requests that cover a trial's reads; with `whole`, all rows of its indexes."""
         if whole:
             everything = RangeRequest(_in_hex([EVERYTHING]), rows=True)
             names = [*trial.totals, *[name for name, _ in trial.subtotals], *trial.reads]
@@ -71,7 +71,7 @@ class Requests:
 
 
 def _rows_needed(trial: Trial, name: IndexName, read: IndexRead) -> int:
-    """A guess, which grows after it was too low."""
+    """Estimate how many rows to request from an index. The estimate grows after it was too low."""
     statement, table = trial.statement, name[0]
     if table in trial.scanned and table in statement.in_key_order:
         return LIMITED_ROWS_MAX + 1
