@@ -177,7 +177,7 @@ def _unknown_scope(client: BlockingClient, grant: GrantInfo) -> str | None:
 
 
 def _nearest(name: str, known: Collection[str]) -> str:
-    """A question with the most similar name; empty if none is similar."""
+    """The hint "; did you mean NAME?" for the most similar known name; empty if there is none."""
     # The prefix of people and groups would make all of them similar.
     by_text = {each.split(":", 1)[-1].casefold(): each for each in sorted(known)}
     near = get_close_matches(name.split(":", 1)[-1].casefold(), by_text, 1, 0.75)

@@ -32,7 +32,10 @@ def check_values(_command: App, _commands: tuple[str, ...], arguments: ArgumentC
 
 
 def _keep_one_place(arguments: ArgumentCollection) -> None:
-    """Of --local and --endpoints, an option overrides the other's variable. Refuse any other pair."""
+    """Resolve --local against --endpoints: a flag overrides the other's environment variable.
+
+    Raises CoercionError if both are flags, or both are variables.
+    """
     given = [each for each in arguments if each.tokens and each.name in ("--local", "--endpoints")]
     if len(given) == 2:
         variables = [each for each in given if each.tokens[0].source == "env"]

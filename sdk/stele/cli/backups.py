@@ -187,7 +187,7 @@ def _record_lineage(
 
 
 def _recipients(given: tuple[str, ...], *, plain: bool) -> Recipients:
-    """Those of the options, or else of the environment."""
+    """The encryption keys from --recipient, or else STELE_BACKUP_RECIPIENTS; none with --plain."""
     if given and plain:
         raise UsageError("give either --recipient or --plain")
     listed = os.environ.get(_RECIPIENTS_VARIABLE)
@@ -297,7 +297,7 @@ def _some(repository: Repository, place: str) -> list[Backup]:
 
 
 def _point_out_less(backups: list[Backup], only: Backup | None = None) -> None:
-    """Print which backups, or whether `only` this one, have less than an older one."""
+    """Warn of backups whose log ends before that of an older backup. `only` selects one to check."""
     for backup, older in with_less(backups):
         if only is None or backup.id == only.id:
             complain(
@@ -511,9 +511,9 @@ def _kept(repository: Repository, histories: list[History], keep: int) -> list[H
 
 
 def _check_successors(repository: Repository, staying: list[Backup], leaving: list[Backup]) -> None:
-    """Raise BackupInvalid unless a backup that stays is as sound as those that leave.
+    """Before pruning, raise BackupInvalid unless a remaining backup passes a check of its files.
 
-    Files that all of them share are not read, so the cost follows what has changed.
+    Files that all `leaving` backups share are not read, so the cost follows what has changed.
     """
     shared = set.intersection(*[set(map(each.path_of, each.files)) for each in leaving])
     for backup in staying:

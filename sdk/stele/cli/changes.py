@@ -197,7 +197,7 @@ def _field(contents: Item, name: str) -> str:
 
 
 def _name(text: str) -> str:
-    """Quoted unless it is one word, so that it cannot imitate the rest of its line."""
+    """Quote a name unless it is one word, so that it cannot imitate the rest of its line."""
     return text if re.fullmatch(r"[\w.@-]+", text) else _value(text)
 
 

@@ -118,7 +118,7 @@ class Connection:
         return BlockingClient(self._reaching(endpoint), only_these=True, **self._how_at(endpoint) | options)
 
     def _reaching(self, endpoint: str) -> str:
-        """The only node of a local ledger has no address of its own."""
+        """The address to connect to: `endpoint`, or the folder of a local ledger, whose node has none."""
         return self.endpoints if is_folder(self.endpoints) else endpoint
 
     def _how_at(self, endpoint: str) -> dict[str, Any]:
@@ -167,7 +167,7 @@ class Connection:
     def open_unproved(self, what: str, *, unverified: bool) -> BlockingClient:
         """A client for answers without proofs.
 
-        Raises UsageError unless these are accepted.
+        Raises UsageError if a policy or key is set, unless --unverified is given.
         """
         if self.trusts and not unverified:
             raise UsageError(

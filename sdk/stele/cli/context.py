@@ -15,7 +15,7 @@ Context = Annotated[
 
 
 def context_of(given: Context) -> dict[str, str] | None:
-    """Raises UsageError."""
+    """Parse the --context NAME=VALUE options; None if there are none. Raises UsageError."""
     return assignments("--context", given) or None
 
 

@@ -46,13 +46,13 @@ class QueryProgress:
         self._done = f", {searched:,} of {total:,} blocks searched"
 
     def closing(self, parts: Iterator[T]) -> Iterator[T]:
-        """The same parts, whose query the end of the context cancels."""
+        """Return `parts`, and close it when the context exits, which cancels its query."""
         if isinstance(parts, Generator):
             self._closing.callback(parts.close)
         return parts
 
     def before(self, parts: Iterator[T]) -> Iterator[T]:
-        """The parts of an answer. The line is cleared first, unless they go to a file.
+        """Yield `parts`, clearing the progress line first unless standard output is a file.
 
         The end of the context cancels their query, as after Ctrl-C.
         """

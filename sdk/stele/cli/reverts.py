@@ -51,7 +51,7 @@ class _Write(NamedTuple):
 
 
 class _Shortfall(NamedTuple):
-    """What the revert of a document does not undo, and the number in the output that counts it."""
+    """Something that a revert does not undo: the output counter for it, and a message."""
 
     counted_as: Literal["without_files", "partly"]
     text: str

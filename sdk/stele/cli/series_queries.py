@@ -113,7 +113,10 @@ def _absence_receipt(client: BlockingClient, period: Period, table: str) -> msgs
 
 
 def _proved_list(client: BlockingClient, name: str) -> tuple[Series, list[msgspec.Raw]]:
-    """The client checks each receipt against its own policy."""
+    """Fetch and verify a series' list of periods. Return it with the receipts of its records.
+
+    The client checks each receipt against its own policy.
+    """
     count = SeriesList(client, name).read().record_count
     listed, records = client.ledger(list_name(name)), []
     for number in range(_RECORDS_MAX):

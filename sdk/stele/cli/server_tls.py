@@ -28,7 +28,10 @@ class _Loaded(NamedTuple):
 
 
 class ServerTls:
-    """Each handshake of `context` uses the last usable files. Raises InputError."""
+    """A server's TLS `context` that reloads its certificate when the files change.
+
+    Unusable new files are ignored. The constructor raises InputError.
+    """
 
     def __init__(self, certificate_file: Path, key_file: Path | None, protocol: str) -> None:
         files = certificate_file, key_file or certificate_file

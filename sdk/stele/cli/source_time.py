@@ -78,7 +78,10 @@ def tables_in(statement: str) -> Iterator[str]:
 
 
 def _may_be_mirrored(ledger: BlockingLedger) -> bool:
-    """One small request, which spares other ledgers a statement for each table."""
+    """Whether the ledger has a source's table; also True if the sender may not know.
+
+    This one small request spares unmirrored ledgers a statement for each table.
+    """
     try:
         ledger.table(SOURCE_TABLE)
     except (NotFound, Forbidden) as error:

@@ -29,7 +29,7 @@ POLL_S = 0.2
 REPORT_S = 10.0
 """Interval of progress lines if standard error is not a terminal."""
 STARTING_TIMEOUT_S = 2.0
-"""For the answer of a member that may be starting."""
+"""The timeout of a request to a member that may be starting."""
 
 
 def wait_until(

@@ -43,7 +43,10 @@ OF_EARLIER_VERSION = "the timestamp is from an earlier version of Stele, and cov
 
 @dataclass(frozen=True, kw_only=True)
 class Demands:
-    """The options that both commands have for a receipt. Raises UsageError if one lacks another."""
+    """The receipt options of `stele verify` and `stele-verify`.
+
+    Raises UsageError if an option is given without another one that it needs.
+    """
 
     ledger: str | None
     attachment: Path | None

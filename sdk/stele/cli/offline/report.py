@@ -25,7 +25,7 @@ from stele.verify.receipt import Receipt, ReceiptReport
 
 
 def receipt_item(report: ReceiptReport, policy: TrustPolicy, claim: dict[str, Any]) -> dict[str, Any]:
-    """`claim` has the members that belong to a statement."""
+    """The fields to print for a verified receipt. `claim` adds those of a query's receipt."""
     receipt, checkpoint = report.receipt, report.checkpoint
     signers = open_note(report.note, (report.policy or policy).for_origin(receipt.ledger).keys).verified_names
     item: dict[str, Any] = {

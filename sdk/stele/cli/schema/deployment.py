@@ -51,7 +51,8 @@ class Begun(msgspec.Struct, frozen=True):
     table_id: str = ""
     after_key: str | None = None
     later_hash: str = ""
-    """Of the statements after a fill. If they are unchanged, new text in its place corrects the fill."""
+    """The hash of the statements after a fill. If they are unchanged, an edited fill counts as a correction.
+    """
 
 
 class Record(msgspec.Struct, frozen=True):
@@ -255,7 +256,10 @@ class _FileRun:
         await self._commit(following)
 
     async def _next_batch(self, table: str, begun: Begun, size: int) -> list[Document]:
-        """This scans the present, because a scan of the past omits rows whose earlier version is erased."""
+        """The next `size` documents that already existed when the fill began.
+
+        This scans the present, because a scan of the past omits rows whose earlier version is erased.
+        """
         batch: list[Document] = []
         async with aclosing(self._ledger.scan(table, after=begun.after_key)) as documents:
             async for each in documents:

@@ -100,7 +100,10 @@ def has_happened(effect: Effect, tables: Tables, seq: int) -> bool:
 
 def _is_like(table: TableInfo, declaration: Declaration | None, write_once: bool | None) -> bool:
     def comparable(given: Declaration) -> object:
-        """The node resolves references, removes unfit defaults, and notes unique constraints later."""
+        """Normalize a declaration, so that a planned one can be compared with the stored one.
+
+        The node resolves references, removes unfit defaults, and notes unique constraints later.
+        """
         fields = tuple([without_unfit_default(each).with_note("unique") for each in given.fields])
         references = [(each.name, each.fields, each.table.lower()) for each in given.references]
         return replace(given, fields=fields, references=()), references

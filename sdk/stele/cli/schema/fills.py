@@ -33,7 +33,10 @@ def _has_clock_default(table: TableInfo) -> bool:
 
 
 class Fill:
-    """A statement that changes each row independently. Creating it raises Invalid for any other."""
+    """An UPDATE or DELETE that can run in batches, such as a backfill.
+
+    The constructor raises Invalid unless the statement changes each row independently.
+    """
 
     def __init__(self, step: Step, tables: Tables) -> None:
         self._step = step

@@ -48,7 +48,10 @@ def omissions(ledger: BlockingLedger, sender: Whoami, tables: Sequence[TableInfo
 
 
 def script_of(tables: Sequence[TableInfo]) -> Iterator[str]:
-    """References follow all tables, because they may form cycles."""
+    """Yield the statements that create the tables, then their references, then their indexes.
+
+    References follow all tables, because they may form cycles.
+    """
     was_postgres = False
     for part in (_creation, _references, _indexes):
         for table in tables:

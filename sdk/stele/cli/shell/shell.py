@@ -117,7 +117,7 @@ class Shell:
         }
 
     def run(self, step: Step) -> None:
-        """Raises SteleError, UsageError and Leave."""
+        """Run a statement or a shell command. Raises SteleError, UsageError and Leave."""
         if step.is_command:
             self._command(step.text)
             return
