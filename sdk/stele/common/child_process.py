@@ -7,7 +7,7 @@ import sys
 
 
 def module_command(module: str, *arguments: str) -> list[str]:
-    """The command. Without -P, a package in the current folder would hide ours of the same name."""
+    """The argv for `python -P -m module`. Without -P, a package in the current folder could hide ours."""
     return [sys.executable, "-P", "-m", module, *arguments]
 
 

@@ -22,7 +22,7 @@ _PARENT_POLL_S = 0.2
 
 
 def tied_command(module: str, *arguments: str) -> tuple[list[str], Callable[[], None] | None]:
-    """The command, and the `preexec_fn` to start it with."""
+    """The argv and `preexec_fn` that run `module` as a child which dies with this process."""
     libc, parent_pid = ctypes.CDLL(None), os.getpid()
     if not hasattr(libc, "prctl"):
         return module_command(__name__, str(parent_pid), module, *arguments), None

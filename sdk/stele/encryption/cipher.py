@@ -22,9 +22,9 @@ class _Buffers:
 
     def __init__(self) -> None:
         self.inputs: SimpleQueue[bytes | None] = SimpleQueue()
-        """Empty at the end, and None to abandon the stream."""
+        """Input pieces. Empty bytes end the stream, and None abandons it."""
         self.outputs: SimpleQueue[bytes | BaseException | None] = SimpleQueue()
-        """None or an exception at the end."""
+        """Output pieces, followed by None at the end, or by an exception."""
         self._piece = io.BytesIO()
         self._written: list[bytes] = []
         self._has_ended = False
@@ -83,7 +83,7 @@ class Cipher:
 
     @classmethod
     def decrypting(cls, identities: Identities, name: str) -> Cipher:
-        """`name` is that of the file, for errors."""
+        """A cipher that decrypts with `identities`. `name` names the file in errors."""
         age = pyrage()
 
         def failure(error: BaseException) -> EncryptionError:

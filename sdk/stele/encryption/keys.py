@@ -47,7 +47,10 @@ class Recipients:
 
 
 def _recipient(text: str, number: int) -> tuple[str, object]:
-    """The name and the key. Errors do not quote the text, which may be a secret of any kind."""
+    """Parse an age or SSH public key. Return its normalized text and pyrage's recipient.
+
+    Errors do not quote the text, which may be a secret of any kind.
+    """
     if _has_secret(text):
         raise KeyInvalid(
             f"recipient {number} is a secret key: give its public key, which `age-keygen -y FILE` prints"

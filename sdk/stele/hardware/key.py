@@ -77,7 +77,9 @@ class HardwareKey(Ed25519PrivateKey):
         return self._public_key
 
     def sign(self, data: Any) -> bytes:
-        """Blocks for `stele.hardware.token.CALL_TIMEOUT_S` at most: not for an event loop.
+        """Sign `data` in the HSM, and verify the signature.
+
+        Blocks for `stele.hardware.token.CALL_TIMEOUT_S` at most: not for an event loop.
 
         Raises TokenUnavailable and KeyRefused.
         """

@@ -125,7 +125,7 @@ class Module:
             self._library = None  # The next call loads it again, and reports any error.
 
     def _session(self, uri: KeyUri, *, writes: bool) -> Session:
-        """Raises TokenUnavailable, KeyRefused and PKCS11Error."""
+        """Open a PKCS#11 session and log in. Raises TokenUnavailable, KeyRefused and PKCS11Error."""
         from pkcs11 import PinExpired, PinIncorrect, PinInvalid, PinLenRange, PinLocked, UserAlreadyLoggedIn
 
         token = self._token(uri)
@@ -147,7 +147,7 @@ class Module:
         return session
 
     def _token(self, uri: KeyUri) -> Token:
-        """Raises TokenUnavailable, KeyRefused and PKCS11Error."""
+        """Find the one token that the URI names. Raises TokenUnavailable, KeyRefused and PKCS11Error."""
         from pkcs11 import PKCS11Error
 
         try:
@@ -165,7 +165,7 @@ class Module:
         return found[0]
 
     def _matching(self, uri: KeyUri) -> list[Token]:
-        """Raises TokenUnavailable and PKCS11Error."""
+        """The tokens with the URI's label and serial number. Raises TokenUnavailable and PKCS11Error."""
         import pkcs11
 
         if self._library is None:

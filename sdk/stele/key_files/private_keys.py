@@ -65,7 +65,7 @@ def read_private_keys(path: Path) -> list[PrivateKey]:
 
 
 def _parsed(path: Path, uri: bytes, pem: bytes) -> PrivateKey:
-    """Raises PrivateKeyInvalid."""
+    """Parse a PEM private key, or a `pkcs11:` URI with its public key. Raises PrivateKeyInvalid."""
     try:
         if uri:
             public = load_pem_public_key(pem)

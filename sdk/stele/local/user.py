@@ -16,7 +16,7 @@ from stele.local import folder as files
 from stele.wire.errors import FolderUnusable
 
 _STARTS_MAX = 3
-"""A node may be killed while it starts."""
+"""Attempts to start the node, which may be killed while it starts."""
 _REPORT_SIZE_BYTES_MAX = 4096
 
 
@@ -139,6 +139,6 @@ def _launch(folder: int, report: socket.socket, *arguments: str) -> subprocess.P
 
 
 def _hides_server(place: Path) -> bool:
-    """Whether an application's modules there have the names of the server's packages."""
+    """Whether modules in the directory `place` would shadow `node`, `storage` or `consensus`."""
     names = (name + ending for name in ("node", "storage", "consensus") for ending in (".py", "/__init__.py"))
     return not os.path.exists(place / "consensus/raft") and any(os.path.exists(place / n) for n in names)

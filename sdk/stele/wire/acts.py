@@ -1,4 +1,4 @@
-"""The acts in a journal that `changes()` does not list."""
+"""Acts: journal events that `changes()` omits, such as erasures and schema changes."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from msgspec import Meta
 from stele.wire.members import Response
 
 ONLY_READABLE = "changes() lists only the tables that you may read"
-"""Begins a warning, which the omissions replace in a list with acts."""
+"""The prefix of a warning of `changes()`. A list with acts shows its own omissions instead."""
 
 FILES_UNMATCHED = "erased and unreadable files have no known table or key: search without these to list them"
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 TIMEOUT = "timeout_s"
-"""The parameter of the request."""
+"""The request parameter with a query's timeout, in seconds."""
 
 LONGEST = 0
 """The timeout that asks for as much time as the node allows."""

@@ -18,6 +18,6 @@ def with_claim(statement: str, key: str, version: int) -> str:
 
 
 def claim_of(statement: str) -> tuple[str, int] | None:
-    """The key and version of the record."""
+    """The (key, version) of the deployment record in a statement's claim; None without a claim."""
     found = _CLAIM.search(statement)
     return None if found is None else (found[1], int(found[2]))
