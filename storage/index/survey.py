@@ -24,7 +24,7 @@ _SHAPES_MAX = 64
 _NANOSECONDS = "." + "0" * 9
 
 
-class Surveyed(Protocol):
+class SurveyedDocument(Protocol):
     """A document."""
 
     has_other_case: bool
@@ -53,7 +53,9 @@ class Survey:
         found.contents, found.after, found.since_seq = self.contents, self.after, self.since_seq
         return found
 
-    def note(self, document: Surveyed, paths: Sequence[tuple[str, ...]], values: Sequence[Any]) -> None:
+    def note(
+        self, document: SurveyedDocument, paths: Sequence[tuple[str, ...]], values: Sequence[Any]
+    ) -> None:
         """Note a document with these values in its key."""
         for place, value in enumerate(values):
             kind = type(value)
@@ -74,7 +76,7 @@ class Survey:
                 self._set(place, has_other_case=True)
 
     def note_columns(
-        self, alike: Surveyed, paths: Sequence[tuple[str, ...]], columns: Sequence[Sequence[Any]]
+        self, alike: SurveyedDocument, paths: Sequence[tuple[str, ...]], columns: Sequence[Sequence[Any]]
     ) -> None:
         """Note many documents, given as the values of each field. They spell names and types as `alike`."""
         for place, column in enumerate(columns):
@@ -84,7 +86,7 @@ class Survey:
                 if "+" <= value < ":" if kind is str else kind is list or kind is dict:
                     self.note(alike, paths, [*before, value])
 
-    def _note_text(self, place: int, text: str, document: Surveyed, path: tuple[str, ...]) -> None:
+    def _note_text(self, place: int, text: str, document: SurveyedDocument, path: tuple[str, ...]) -> None:
         if text[YEAR : YEAR + 1] in ("-", "T") and self._note_time(place, text):
             return
         known = self.contents[place]

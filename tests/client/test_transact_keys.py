@@ -20,7 +20,7 @@ from stele.client import (
     SigningKey,
     Transaction,
 )
-from stele.client.documents.open_transaction import Habits
+from stele.client.documents.open_transaction import TransactHints
 from stele.client.transport.response import Answer
 from stele.format.expiring_key import expiring_key
 from tests.client.conftest import url_of
@@ -217,4 +217,4 @@ async def test_a_leader_that_ignores_the_key_is_refused():
         return Answer(201, {}, b'{"session":"%b","read_seq":0}' % (b"0" * 32))
 
     with pytest.raises(Invalid):
-        await Transaction(old_leader, "/v1/ledgers/x", Habits(), print).begin_with_key("a")
+        await Transaction(old_leader, "/v1/ledgers/x", TransactHints(), print).begin_with_key("a")

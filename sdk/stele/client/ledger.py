@@ -9,7 +9,7 @@ from inspect import iscoroutinefunction
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar, overload
 
 from stele.client.documents.approvals import Approvals
-from stele.client.documents.open_transaction import Habits, Transaction
+from stele.client.documents.open_transaction import TransactHints, Transaction
 from stele.client.documents.signed_writes import SignedWrites
 from stele.client.documents.single import Documents
 from stele.client.documents.transactions import Transactions
@@ -223,7 +223,7 @@ class Ledger:
     ) -> None:
         self._session = session = LedgerSession(transport, name, trust, memory, written, signer, typed)
         self.name, self.path, self.verifies = session.name, session.path, session.verifies
-        self._habits = Habits()
+        self._hints = TransactHints()
 
     @cached_property
     def _parts(self) -> dict[str, Any]:
@@ -238,7 +238,7 @@ class Ledger:
             signing := SignedWrites(session, retention),
             approvals := Approvals(session, signing),
             documents := Documents(session, reads, signing),
-            transactions := Transactions(session, reads, tables, signing, documents, self._habits),
+            transactions := Transactions(session, reads, tables, signing, documents, self._hints),
             queries := Queries(session, reads, tables, ranges, documents, transactions),
             files := Attachments(session, receipts),
             journal := Journal(session, receipts),

@@ -91,6 +91,9 @@ MOVED: dict[str, dict[str, str]] = {
     "client.data_tools": {"client.queries.statements": "*"},
     "client.database_copy": {"client.admin.database_copy": "*", "wire.cluster": "DatabaseFile DatabaseHead"},
     "client.documents": {"client.documents.single": "Documents ReadConsistency view_query"},
+    "client.documents.open_transaction": {
+        "client.documents.open_transaction": "Habits=TransactHints Looked=ProvedLookup"
+    },
     "client.erasure_lists": {"client.erasure.lists": "*"},
     "client.erasure_plans": {"client.erasure.plans": "*"},
     "client.erasure_survey": {"client.erasure.search": "*"},
@@ -147,7 +150,7 @@ MOVED: dict[str, dict[str, str]] = {
     "client.succession": {"client.trust.key_changes": "*"},
     "client.tables": {"client.tables.definitions": "Tables"},
     "client.transaction": {
-        "client.documents.open_transaction": "*",
+        "client.documents.open_transaction": "* Habits=TransactHints Looked=ProvedLookup",
         "wire.transactions": "Begun",
         "client.documents.reruns": "Reruns",
     },

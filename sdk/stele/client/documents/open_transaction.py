@@ -67,6 +67,7 @@ from stele.client.results.rows import (
 from stele.client.session import document_path, table_path
 from stele.client.transport.http import Request
 from stele.client.transport.response import Answer
+from stele.format.deprecation import moved
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
 from stele.query.syntax.tokens import DEFINING, first_word, may_change
@@ -105,7 +106,7 @@ class _Call:
         self._state.end_call(error, writes=self._writes)
 
 
-class Looked(NamedTuple):
+class ProvedLookup(NamedTuple):
     """The result of a verified lookup: whether the table `exists`, the document, and the declaration."""
 
     exists: bool
@@ -114,7 +115,7 @@ class Looked(NamedTuple):
 
 
 @dataclass
-class Habits:
+class TransactHints:
     """Hints from earlier runs of `transact` on one Ledger, which let later runs save requests.
 
     `needs_snapshot`: a function uses `id` or `read_seq`, so transactions must begin first, and keep their
@@ -143,7 +144,7 @@ class Transaction:
         self,
         call: Callable[[Request], Awaitable[Answer]],
         ledger_path: str,
-        begun: Begun | Habits,
+        begun: Begun | TransactHints,
         written: Callable[[int], None],
         sign: Sign | None = None,
         *,
@@ -151,13 +152,15 @@ class Transaction:
     ) -> None:
         """`written` is called with the block that the commit makes.
 
-        If `begun` is a Habits, the transaction has not begun on the server yet.
+        If `begun` is a TransactHints, the transaction has not begun on the server yet.
 
         `sign` makes the signatures with which the writes are committed. It gets each with the block as of
         which its document was proved, None for a write that does not depend on it. `typed` is as for Client.
         """
-        self._habits = begun if isinstance(begun, Habits) else None
-        self._id, self._read_seq = ("", -1) if isinstance(begun, Habits) else (begun.session, begun.read_seq)
+        self._hints = begun if isinstance(begun, TransactHints) else None
+        self._id, self._read_seq = (
+            ("", -1) if isinstance(begun, TransactHints) else (begun.session, begun.read_seq)
+        )
         self.state = TransactionState()
         self.reads = ReadSet()
         self.begun_seq = self._read_seq
@@ -174,7 +177,7 @@ class Transaction:
         self._commit_body: bytes | None = None
         self._first: Committed | None = None
         """In a replay, what the idempotency key has committed."""
-        self.look: Callable[[str, str, int], Awaitable[Looked]] | None = None
+        self.look: Callable[[str, str, int], Awaitable[ProvedLookup]] | None = None
         """Proves whether a table exists as of a block, and the content of a document in it.
 
         For statements that are signed.
@@ -213,16 +216,16 @@ class Transaction:
     @property
     def id(self) -> str:
         self._use_prepared()
-        if not self._id and not self._proposed_id and self._habits is not None:
-            self._habits.needs_snapshot = True
+        if not self._id and not self._proposed_id and self._hints is not None:
+            self._hints.needs_snapshot = True
             self._proposed_id = transaction_id(time.time_ns() // 1_000, secrets.randbits(80)).hex()
         return (self._id or self._proposed_id) if self._first is None else self._first.tx
 
     @property
     def read_seq(self) -> int:
         self._use_prepared()
-        if self._habits is not None and self.state.phase in ("open", "spoiled"):
-            self._habits.needs_snapshot = self._has_shown_seq = True
+        if self._hints is not None and self.state.phase in ("open", "spoiled"):
+            self._hints.needs_snapshot = self._has_shown_seq = True
             if not self._id:
                 raise self._run_again("it uses read_seq before its first request")
         return self._read_seq
@@ -246,11 +249,11 @@ class Transaction:
             self._prepared = (await self._send(request)).decode(Begun)
 
     def _use_prepared(self) -> None:
-        if self._prepared is not None and self._habits is not None and not self._id:
+        if self._prepared is not None and self._hints is not None and not self._id:
             self._id = self._prepared.session
             self._read_seq = self.begun_seq = self._prepared.read_seq
-            self._habits.needs_snapshot = True
-            self._habits = self._prepared = None
+            self._hints.needs_snapshot = True
+            self._hints = self._prepared = None
 
     async def _check_shown_seq(self) -> None:
         """Spoil the transaction if its snapshot has advanced past the `read_seq` that the function saw."""
@@ -342,8 +345,8 @@ class Transaction:
                 await self._put(table, key_text(key), data, body)
 
     async def _put(self, table: str, key: str, data: Json, body: bytes) -> None:
-        suffix, habits = document_path("", table, key), self._habits
-        may_buffer = habits is not None and table in habits.writable and self._may_buffer(data, body)
+        suffix, hints = document_path("", table, key), self._hints
+        may_buffer = hints is not None and table in hints.writable and self._may_buffer(data, body)
         await self._flush((table, key), writes=True)  # The node must see both writes of a key.
         if may_buffer:
             self.state.check_usable()
@@ -351,8 +354,8 @@ class Transaction:
             return
         async with self._sending:
             await self._step("PUT", suffix, body, Answer.check_empty)
-        if habits is not None:
-            habits.writable.add(table)
+        if hints is not None:
+            hints.writable.add(table)
         if self._sign is not None:
             self._writes[table, key] = Put(table, key, msgspec.Raw(body))
 
@@ -391,9 +394,9 @@ class Transaction:
 
         Raises IdempotencyKeyReused, IdempotencyKeyExpired, and Invalid if the leader is too old.
         """
-        if self._sign is not None or (self._habits is not None and self._habits.needs_snapshot):
-            self._habits = None
-        path, body = f"{self._ledger_path}/sessions", encode_json({"queues": self._habits is not None})
+        if self._sign is not None or (self._hints is not None and self._hints.needs_snapshot):
+            self._hints = None
+        path, body = f"{self._ledger_path}/sessions", encode_json({"queues": self._hints is not None})
         answer = await self._send(Request("POST", path, body=body, idempotency_key=key, only_reads=True))
         begun = answer.decode(Begun)
         self._id, self._takes_puts = begun.session, True
@@ -704,8 +707,8 @@ class Transaction:
             response = await self._send(request)
             answer = response.decode(SessionCommitted)
         except SteleError as error:
-            if isinstance(error, NotFound | Forbidden) and self._habits is not None:
-                self._habits.writable.clear()
+            if isinstance(error, NotFound | Forbidden) and self._hints is not None:
+                self._hints.writable.clear()
             raise self.state.note_failed_commit(error, is_repeat=is_repeat) from error.__cause__
         if (read_seq := response.headers.get(_READ_SEQ, "")).isdecimal():
             self._read_seq = int(read_seq)
@@ -782,3 +785,6 @@ def _begun(answer: Answer) -> tuple[Answer, Begun]:
 
 def _document(answer: Answer, *, typed: bool) -> TransactionDocument:
     return typed_document(answer.decode(TransactionDocument), types_in(answer) if typed else None)
+
+
+moved(__name__)

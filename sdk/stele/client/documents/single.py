@@ -11,7 +11,7 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from stele.client.documents.open_transaction import Looked
+from stele.client.documents.open_transaction import ProvedLookup
 from stele.client.documents.operations import with_encoded_data
 from stele.client.documents.read_conditions import read_from
 from stele.client.documents.signed_writes import SignedWrites
@@ -281,7 +281,7 @@ class Documents:
 
     async def look(
         self, table: str, key: str, moment: Moment, consistency: ReadConsistency, min_seq: int | None = None
-    ) -> Looked:
+    ) -> ProvedLookup:
         """Read a document and its table's declaration as of `moment`, with proofs.
 
         The server has named the moment, so its denial of that moment raises VerificationFailed.
@@ -294,10 +294,10 @@ class Documents:
             floor,
         )
         if not isinstance(found, NotFound):
-            return Looked(True, found.data, declaration)
+            return ProvedLookup(True, found.data, declaration)
         if found.problem is None or found.problem.slug in UNPROVED:
             raise VerificationFailed(f"the server answers as of {moment}, then denies it") from found
-        return Looked(found.problem.slug not in ("table-unknown", "table-dropped"), None, declaration)
+        return ProvedLookup(found.problem.slug not in ("table-unknown", "table-dropped"), None, declaration)
 
     async def check_recent(self, read_seq: int, floor: Floor) -> None:
         """Raise Rollback for an answer older than a block acknowledged or shown before."""

@@ -16,7 +16,7 @@ from stele.client.bulk.load import BulkLoad, BulkReport, Load, OnAcknowledged, l
 from stele.client.bulk.signed_load import SignedLoad
 from stele.client.bulk.target import BulkTarget, Following, read_target
 from stele.client.documents.batches import write_batch
-from stele.client.documents.open_transaction import Habits, Looked, Transaction
+from stele.client.documents.open_transaction import ProvedLookup, TransactHints, Transaction
 from stele.client.documents.operations import documents_in, with_encoded_data
 from stele.client.documents.outside_writes import note_load
 from stele.client.documents.read_conditions import conditions_of, warn_of_unchecked_reads
@@ -61,7 +61,7 @@ class Transactions:
     _tables: Tables
     _signing: SignedWrites
     _documents: Documents
-    _habits: Habits
+    _hints: TransactHints
 
     async def transact(
         self, work: Callable[[Transaction], Awaitable[T]], idempotency_key: Key | None = None
@@ -78,7 +78,7 @@ class Transactions:
                         async with transaction:
                             with runs.watching(transaction):
                                 result = await finished(work(transaction), transaction)
-                            if transaction.begun_seq >= 0 and not self._habits.needs_snapshot:
+                            if transaction.begun_seq >= 0 and not self._hints.needs_snapshot:
                                 lazy_functions.add(code)
                             return result
                     except Exception as error:
@@ -89,12 +89,12 @@ class Transactions:
         """A transaction for one run of `transact`. If it can, it begins with its first read."""
         if idempotency_key is not None:
             key = idempotency_key_of(idempotency_key)
-            transaction = self._open(self._habits, await self._floor())
+            transaction = self._open(self._hints, await self._floor())
             await transaction.begin_with_key(key)
             return transaction
-        if self._session.signer is not None or self._habits.needs_snapshot:
+        if self._session.signer is not None or self._hints.needs_snapshot:
             return await self.begin()
-        return self._open(self._habits)
+        return self._open(self._hints)
 
     async def begin(self) -> Transaction:
         """Open a transaction to commit or abort explicitly. `transact` is the usual way.
@@ -113,7 +113,7 @@ class Transactions:
         is_needed = self._session.signer is not None and self._session.verifies
         return await self._reads.floor(strong=True) if is_needed else None
 
-    def _open(self, begun: Begun | Habits, floor: Floor | None = None) -> Transaction:
+    def _open(self, begun: Begun | TransactHints, floor: Floor | None = None) -> Transaction:
         session = self._session
         sign = None if session.signer is None else self._signing.signatures_of
         watch_dropped_coroutines()
@@ -124,7 +124,7 @@ class Transactions:
             transaction.look = partial(self._look_in_block, floor)
         return transaction
 
-    async def _look_in_block(self, floor: Floor, table: str, key: str, seq: int) -> Looked:
+    async def _look_in_block(self, floor: Floor, table: str, key: str, seq: int) -> ProvedLookup:
         await self._documents.check_recent(seq, floor)
         return await self._documents.look(table, key, Moment(seq=seq), "strong")
 

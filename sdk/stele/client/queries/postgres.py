@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import aiohttp
 import msgspec
 
-from stele.client.documents.open_transaction import Habits, Transaction
+from stele.client.documents.open_transaction import TransactHints, Transaction
 from stele.client.documents.single import view_query
 from stele.client.encoding import encode_json
 from stele.client.errors import (
@@ -243,7 +243,7 @@ class PostgresTransaction:
         self._open = Transaction(
             lambda request: session.call(statements.dated(request)),
             session.path,
-            Habits(),
+            TransactHints(),
             session.note_written,
         )
         self._has_begun = False

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from stele.client.documents.open_transaction import ANY_KEY, Looked, Transaction
+from stele.client.documents.open_transaction import ANY_KEY, ProvedLookup, Transaction
 from stele.client.documents.single import Documents, ReadConsistency, view_query
 from stele.client.documents.transactions import Transactions
 from stele.client.encoding import detached, encode_json, parameter_members
@@ -339,7 +339,7 @@ class Queries:
         # The state after a block never changes. That at a time may lack blocks after an old checkpoint.
         fresh: ReadConsistency = "snapshot" if moment.at is None else consistency
 
-        async def look(table: str, key: str) -> Looked:
+        async def look(table: str, key: str) -> ProvedLookup:
             return await self._documents.look(
                 table, key, moment, fresh, None if moment.at is None else min_seq
             )
