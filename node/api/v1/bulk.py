@@ -34,7 +34,7 @@ from node.api.edge.route import IDEMPOTENCY_KEY, NDJSON, Call, Content, Header, 
 from node.api.edge.tracebacks import drop_tracebacks
 from node.api.v1.bulk_lines import Chunk, LineCutter, LineReader, SignedLine, TooLong
 from node.config import Config
-from node.ledger.committer import CommitError, StreamInterrupted
+from node.ledger.committer import CommitError
 from node.problems import Problem
 from node.service.writer import Writer, refusal
 from node.telemetry import Metrics
@@ -173,8 +173,8 @@ class _Load:
             asyncio.Queue(limits.BULK_CHUNKS_IN_FLIGHT_MAX)
         )
         self._failure: Problem | None = None
-        self._has_unsubmitted = False
-        """Whether a chunk could not be submitted. That becomes the failure only after the earlier chunks."""
+        self._not_submitted: Problem | None = None
+        """Why a chunk was not submitted. It refuses the later chunks while earlier ones are in flight."""
         self._accepted = 0
         self._refused = 0
 
@@ -197,6 +197,7 @@ class _Load:
             raise failures.exceptions[0] from failures
         finally:
             drop_tracebacks(self._failure)
+            drop_tracebacks(self._not_submitted)
             del self._reader  # It references this load: the cycle would keep the chunks.
         problem = self._failure
         await response.write(
@@ -315,11 +316,9 @@ class _Load:
         self._known_tables.clear()
         if not chunk.lines:
             return
-        commit: asyncio.Future[Outcome] | Problem | None = None
-        if chunk.operations:
+        commit: asyncio.Future[Outcome] | Problem | None = self._not_submitted
+        if chunk.operations and commit is None:
             try:
-                if self._has_unsubmitted:
-                    raise StreamInterrupted("the lines before these were not committed")
                 command = await self._writer.prepare(
                     self._draft(chunk), self._writer.new_stamp(), context=b""
                 )
@@ -328,7 +327,7 @@ class _Load:
                     command, after=self._last_commit, check=partial(self._check_sender, chunk)
                 )
             except (CommitError, ConsensusError, Problem) as error:
-                commit, self._has_unsubmitted = _commit_problem(error), True
+                commit = self._not_submitted = _commit_problem(error)
                 drop_tracebacks(error)
             chunk.submitted()
         await self._queue.put((chunk, commit))

@@ -448,8 +448,8 @@ def test_no_chunk_is_committed_after_one_that_could_not_be_submitted(
     monkeypatch.setattr(bulk._Load, "_read", read_and_tell)
     monkeypatch.setattr(committer, "submit_patiently", refuse_second)
     monkeypatch.setattr(committer.pacing, "portion", lambda full: 1)
-    _, done = acknowledgements(load(node, ledger, ({"key": key, "data": {}} for key in "abc")))
-    assert (done["accepted"], done["refused"], slug_of(done)) == (1, 2, "overloaded")
+    lines, done = acknowledgements(load(node, ledger, ({"key": key, "data": {}} for key in "abc")))
+    assert [slug_of(each) for each in (*lines[1:], done)] == ["overloaded"] * 3
     assert list(documents(node, ledger)) == ["a"]
 
 
