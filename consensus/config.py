@@ -156,7 +156,7 @@ class ReplicaConfig:
 
     @property
     def location(self) -> Location:
-        """Where this server is, for the others."""
+        """The addresses that this server advertises to the other members."""
         own = self.self_peer
         return Location(own.host, own.port, own.http)
 
@@ -183,7 +183,10 @@ class ReplicaConfig:
 
 
 class SnapshotProgress(NamedTuple):
-    """Step 0 receives a snapshot, and counts bytes. Later steps install it. A `total` of 0 is unknown."""
+    """A follower's progress in receiving and installing a snapshot.
+
+    Step 0 receives the snapshot, and counts bytes. Later steps install it. A `total` of 0 is unknown.
+    """
 
     step: int
     done: int

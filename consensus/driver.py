@@ -147,7 +147,7 @@ class Driver:
         self._sync_took_s = perf_counter() - started_s
 
     def _sync_done(self, sync: Future[None]) -> None:
-        """On the thread."""
+        """Pass the result of a sync to the event loop. Runs on the sync thread."""
         self.loop.call_soon_threadsafe(partial(self._synced, sync.exception()))
 
     def _synced(self, error: BaseException | None) -> None:

@@ -82,9 +82,12 @@ CATCH_UP_RATE_BYTES_S = 32 << 20
 
 CATCH_UP_PACED_RATE_BYTES_S_MIN = 2 << 20
 CATCH_UP_PACE_FACTOR = 3
-"""While clients write, members that lag are sent at most CATCH_UP_PACE_FACTOR times the peak rate of writes
-since they fell behind, but at least the other rate: applying 1 MiB of small documents takes a follower about
-70 ms of processor time. Under steady writes, catching up takes at most half as long as the absence."""
+"""Limits the catch-up rate of lagging members while clients write.
+
+The limit is CATCH_UP_PACE_FACTOR times the peak rate of writes since the members fell behind, but at least
+CATCH_UP_PACED_RATE_BYTES_S_MIN: applying 1 MiB of small documents takes a follower about 70 ms of processor
+time. Under steady writes, catching up takes at most half as long as the absence.
+"""
 
 CATCH_UP_WRITTEN_BYTES_S_MIN = 16 << 10
 """Clients that write less than this do not slow down catching up."""
@@ -94,8 +97,7 @@ SNAPSHOT_PACE_FACTOR = 8
 
 CATCH_UP_LAG_SIZE_BYTES_MAX = 4 << 20
 CATCH_UP_LAG_SIZE_BYTES_MIN = 1 << 20
-"""A member that lacks more than the first is sent entries at a limited rate, until it lacks less than the
-second."""
+"""A follower that lags by more than MAX when probed is rate-limited until its lag falls to MIN."""
 
 SNAPSHOT_CHUNK_SIZE_BYTES = 256 << 10
 SNAPSHOT_CHUNKS_IN_FLIGHT_MAX = 16

@@ -44,7 +44,10 @@ _Text: TypeAlias = Annotated[str, Meta(max_length=limits.ADDRESS_LENGTH_MAX)]
 _Value = TypeVar("_Value", int, float)
 
 _HTTP_URL = r"^(https?://[A-Za-z0-9_.:\[\]-]+)?\Z"
-"""Nodes send requests there, so a member must not give them anything else."""
+"""The pattern of a member's HTTP address: scheme, host and port only, or empty.
+
+Nodes send requests to this address, so a member must not advertise anything else.
+"""
 
 
 class MembershipRefused(ConsensusError):
@@ -242,7 +245,7 @@ class Membership(Struct, frozen=True, array_like=True, forbid_unknown_fields=Tru
         return self._replacing(msgspec.structs.replace(member, voter=False, returning=True))
 
     def with_location(self, member_id: str, location: Location) -> Membership:
-        """Records where a server is. Two that exchange their addresses have the same one for a moment."""
+        """Records a server's addresses. Two servers that swap addresses briefly share one."""
         member = self[member_id]
         return self._replacing(
             msgspec.structs.replace(

@@ -213,7 +213,10 @@ class Replica:
 
     @property
     def backlog(self) -> Backlog:
-        """That of this member's store, but at least RAISED if no majority is free of a backlog."""
+        """How far this member's store lags with its flushes and compactions.
+
+        At least RAISED if every majority includes a follower with a backlog.
+        """
         core = self._started()
         return core.state.backlog or (Backlog.RAISED if core.replication.has_backlog() else Backlog.NONE)
 
@@ -399,7 +402,10 @@ class Replica:
                 self._give_way(driver, _Leader(peer_id, message.term))
 
     def _give_way(self, driver: Driver, leader: _Leader) -> None:
-        """Fails what is pending, and names `leader` until the core has got its message."""
+        """Fails pending requests because a new leader was elected during a slow sync.
+
+        The replica reports `leader` as the leader until the core has handled that leader's message.
+        """
 
         def forget(_: RaftCore) -> None:
             if self._later_leader is leader:

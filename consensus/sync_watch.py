@@ -21,16 +21,22 @@ long as a majority needed to acknowledge the same entries."""
 
 
 class SyncWatch:
-    """Observes the syncs of one driver, on the event loop. `on_sync` gets the seconds of each."""
+    """Times the Raft log's disk syncs, to detect a stalled or slow disk.
+
+    Runs on the event loop of one driver. `on_sync` gets the duration of each sync in seconds.
+    """
 
     def __init__(self, state: State, on_sync: Callable[[float], None]) -> None:
         self._state = state
         self._on_sync = on_sync
         self.running_s = 0.0
-        """The age of the sync on the thread. It counts ticks, so a pause of the process adds nothing."""
+        """Seconds for which the current background sync of the log has been running.
+
+        Counted in timer ticks, so that a pause of the whole process does not look like a stalled disk.
+        """
         self._began_at = 0.0
         self._index: int | None = None
-        """The last entry that a leader syncs on the thread."""
+        """On a leader, the index of the last new entry in the running sync; else None."""
         self._acknowledged_s: dict[str, float] = {}
         self._slow_syncs = 0
         self._faster_ids: list[str] = []
@@ -45,21 +51,21 @@ class SyncWatch:
         return self._faster_ids if self._slow_syncs >= SLOW_SYNCS_MIN else []
 
     def began(self) -> None:
-        """A sync has begun on the thread."""
+        """Record the start of a background sync of the log."""
         state, log = self._state, self._state.log
         self._began_at = state.clock()
         if state.leads and log.last_index > log.synced_index:
             self._index = log.last_index
 
     def tick(self) -> None:
-        """The sync on the thread still runs."""
+        """Add one timer tick to `running_s`, and warn once if the sync has stalled."""
         was_stalled = self.is_stalled
         self.running_s += self._state.timing.tick_s
         if self.is_stalled and not was_stalled:
             logger.warning("a sync of the log has not ended after %g s; check the disk", STALLED_S)
 
     def answered(self, peer_id: str, response: AppendResponse) -> None:
-        """A follower's response has arrived during the sync."""
+        """Record how long a follower took to acknowledge the entries being synced."""
         if self._index is not None and response.accepted and response.log_index >= self._index:
             self._acknowledged_s.setdefault(peer_id, self._state.clock() - self._began_at)
 

@@ -72,7 +72,7 @@ class DurableLog:
 
     @property
     def sizes(self) -> LogSizes:
-        """For reading only."""
+        """The sizes of the log's entries. Callers must not modify the result."""
         return self._sizes
 
     @property

@@ -107,7 +107,7 @@ class Compaction:
         return min(held, self._unwanted_index + 1)
 
     def _overdue(self) -> int:
-        """Where the log may begin for the requests whose wait has ended."""
+        """The index up to which compaction requests no longer wait for absent members."""
         since = self._state.clock() - (0.0 if self.is_space_short else self._erasure_wait_s)
         while self._requests and self._requests[0][0] <= since:
             _, self._overdue_index = self._requests.popleft()

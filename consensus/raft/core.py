@@ -154,7 +154,10 @@ class RaftCore:
         self._election.start_wait.arrived(peer_id)
 
     def located(self, member_id: str, location: Location | None) -> None:
-        """A member, which may be this one, was reached where it says that it is; None: not there."""
+        """Records the advertised address at which a member, possibly this one, was reached.
+
+        None means that the member was not reached at its advertised address.
+        """
         if location is None:
             self.state.locations.pop(member_id, None)
         else:
@@ -170,9 +173,9 @@ class RaftCore:
             self.replication.progress[peer_id].restart()
 
     def membership_changed(self) -> None:
-        """A membership is new, or was committed: passes it on.
+        """Sends the newest committed membership to connected peers, after a change or commit.
 
-        A member that knows a former address of the leader does not hear of the new one from it.
+        A member that has an outdated address of the leader does not learn the new address from the leader.
         """
         for peer_id in sorted(self.state.connected):
             self._send_contacts(peer_id)

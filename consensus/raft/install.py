@@ -41,7 +41,7 @@ def _membership_of(snapshot: Snapshot) -> list[tuple[bytes, bytes]]:
 
 
 def _last_entry(received: LogStore, snapshot: Snapshot) -> tuple[bytes, bytes]:
-    """Raises LogCorrupt."""
+    """The key and checked record of the snapshot's last log entry. Raises LogCorrupt."""
     index, term = snapshot.index, snapshot.term
     row = received.get(entry_key(index, term))
     if row is None:

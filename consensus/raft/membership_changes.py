@@ -156,7 +156,10 @@ class MembershipChanges:
             self._record_locations()
 
     def _record_locations(self) -> None:
-        """Records where a member is that has moved. One that joins or was away finds it by that."""
+        """Appends a membership entry with the new address of one member that has moved.
+
+        Servers that join or were down need the entry to find that member.
+        """
         state, present = self._state, self._state.membership
         for member_id, location in list(state.locations.items()):
             if member_id not in present.ids:

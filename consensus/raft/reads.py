@@ -98,7 +98,7 @@ class Reads:
         return self._has_quorum(each for each in progress if progress[each].confirmed_round >= read_round)
 
     def _promised(self) -> bool:
-        """Whether a majority has answered it with a promise that is long enough for a lease."""
+        """Whether a majority answered the open read round with a promise long enough for a lease."""
         progress, read_round = self._replication.progress, self._state.read_round
         return self._has_quorum(each for each in progress if progress[each].promised_round >= read_round)
 

@@ -19,7 +19,7 @@ logger = logging.getLogger(__name__)
 
 
 class Kept(NamedTuple):
-    """The part of a SnapshotResponse that the sink decides; fields as there."""
+    """Whether a chunk was accepted, and how many bytes of the snapshot are stored."""
 
     accepted: bool
     offset: int
@@ -29,7 +29,7 @@ NOTHING = Kept(False, 0)
 
 
 class Answered(NamedTuple):
-    """The answer to a `message`."""
+    """A received InstallSnapshot message, its sender, and the result to send back."""
 
     sender_id: str
     message: InstallSnapshot
@@ -37,7 +37,10 @@ class Answered(NamedTuple):
 
 
 class SnapshotIntake:
-    """Without a `sink` this member stores no snapshot. Use it on the core's thread only."""
+    """Queues received snapshot chunks, and writes them to `sink` in the background.
+
+    Without a `sink`, this member stores no snapshot. Use this class on the core's thread only.
+    """
 
     def __init__(self, sink: SnapshotSink | None) -> None:
         self._sink = sink
@@ -107,7 +110,10 @@ class SnapshotIntake:
         return None
 
     def _keep(self, sink: SnapshotSink, chunks: list[tuple[str, InstallSnapshot]]) -> list[Answered]:
-        """Runs on the sink's thread. The leader retries with each heartbeat; log a failure once."""
+        """Write and sync chunks on the sink's thread, and return a result for each.
+
+        A repeated failure is logged once, because the leader retries with each heartbeat.
+        """
         try:
             answers = [Answered(sender, each, keep_chunk(sink, each)) for sender, each in chunks]
             sink.sync()

@@ -126,7 +126,7 @@ class SnapshotStreams:
         )
 
     def send(self, peer_id: str, stream: SnapshotStream, *, heartbeat: bool) -> bool:
-        """Queues what a follower is due of the snapshot; returns whether that has chunks."""
+        """Queues a follower's next probe and chunks; returns whether it queued a chunk."""
         snapshot, term, outbox = self.snapshot, self._state.term, self._state.outbox
         if snapshot is None:
             return False

@@ -94,7 +94,7 @@ class State:
 
     @property
     def membership(self) -> Membership:
-        """The latest one in the log, committed or not (thesis section 4.1)."""
+        """The latest membership in the log, committed or not (thesis section 4.1)."""
         latest = self.log.memberships.latest
         return self.bootstrap if latest is None else latest.membership
 

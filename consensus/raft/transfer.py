@@ -24,7 +24,7 @@ class Attempt:
 
 
 class Transfer:
-    """One attempt at a time, on the old leader."""
+    """Hands the leadership to another voter, one attempt at a time. Runs on the old leader."""
 
     def __init__(self, state: State, replication: Replication, reads: Reads) -> None:
         self._state = state

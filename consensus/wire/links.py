@@ -248,7 +248,10 @@ class Outbound(asyncio.Protocol):
         self.welcomed.set_result(answer.version)
 
     def _left_behind(self, answer: GivenUp) -> LeftBehind | IdentityRefused:
-        """The error for this claim, which has no effect without its proof."""
+        """The error for a peer's claim that a disaster recovery excluded this member.
+
+        LeftBehind if the claim has a valid proof, and otherwise IdentityRefused.
+        """
         claim = f"{answer.sender} is in a cluster that steled recover made, without {self._hello.sender}"
         proof = self._recovery_proof(answer.sender, self._hello.sender)
         if proof and hmac.compare_digest(proof, answer.proof):

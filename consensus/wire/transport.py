@@ -33,7 +33,7 @@ from consensus.wire.tls import MutualTls
 logger = logging.getLogger(__name__)
 
 _NEXT_ADDRESS_AFTER_S = 0.25
-"""RFC 8305 recommends it."""
+"""Delay before dialling a host's next IP address, as RFC 8305 recommends."""
 
 
 class Receiver(Protocol):
@@ -48,7 +48,7 @@ class Receiver(Protocol):
         ...
 
     def located(self, member_id: str, location: Location | None) -> None:
-        """This member, or the one itself, was reached where it says that it is; None: not there."""
+        """A peer or this node was reached at its advertised `location`; None if it was not."""
         ...
 
     def link_up(self, peer_id: str) -> None: ...
@@ -354,7 +354,7 @@ class TcpTransport:
                 )
 
     def _locate(self, peer_id: str) -> None:
-        """Reports whether a connected peer is where it says."""
+        """Tells the receiver whether a peer was reached at the address that it advertises."""
         inbound, outbound = self._inbound.get(peer_id), self._outbound.get(peer_id)
         if inbound is not None and outbound is not None:
             said = inbound.location
