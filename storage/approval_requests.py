@@ -13,7 +13,10 @@ from storage.commands import ChangeApprovals, Erase, SetApprovals, Transact
 from storage.legacy import waived_for
 
 Wanted = Transact | Erase | SetApprovals | ChangeApprovals
-"""Here a transaction has exactly one operation, and an erasure lists its versions."""
+"""A command that can wait for approvals.
+
+A transaction must have exactly one operation, and an erasure must list its versions.
+"""
 
 _NONCE_PREFIX_LENGTH = 32
 

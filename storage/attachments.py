@@ -92,7 +92,10 @@ class StoredFiles:
             return None  # No honest leader has written it.
 
     def earlier_namesakes(self, file: FileKeys) -> Iterator[tuple[int, str] | None]:
-        """Block and id of the document's earlier files with this file's name; None for each other upload."""
+        """Yield (commit block, id) of the document's earlier files with the same name.
+
+        Yields None for each of the document's other uploads.
+        """
         name, manifest = self.name(file), self._current(file.manifest)
         if name is None or manifest is None:
             return

@@ -37,7 +37,7 @@ def quota_refusal(
 
 
 def counted(command: Transact, operations: Sequence[Operation]) -> Sequence[Operation]:
-    """These operations of a command, with its writes to system tables."""
+    """The writes that count towards the quota: `operations` and `command.system`."""
     return [*operations, *command.system] if command.system else operations
 
 

@@ -94,7 +94,10 @@ class _Pass:
 
 
 class Clearing:
-    """Belongs to the event loop that owns the store, except what `rewriting` returns."""
+    """Purges erased contents, deleted ledgers and dropped indexes from a node's files.
+
+    Use it on the store's event loop. Only the function that `rewriting` returns may run on another thread.
+    """
 
     def __init__(self, engine: Engine, machine: LedgerMachine, lock: directory.DirectoryLock) -> None:
         self._engine = engine
@@ -126,7 +129,10 @@ class Clearing:
 
     @property
     def is_awaited(self) -> bool:
-        """Whether more is pending than erasures of expired contents. A move waits for those, too."""
+        """Whether a client or a ledger's move may be waiting for data to be cleared.
+
+        All pending work counts, except erasures of expired contents in a ledger that has no move.
+        """
         for state in self._machine.ledgers.values():
             if state.erasures.is_awaited or state.dropped_indexes or (state.row.move and state.erasures):
                 return True

@@ -115,7 +115,7 @@ class CreateDeclaredTable(CreateTable, array_like=True, frozen=True, tag="create
 
 
 class CreateSystemTable(CreateTable, array_like=True, frozen=True, tag="create-system-table"):
-    """Create one of `stele.rules.system`."""
+    """Create one of the system tables that `stele.rules.system` defines."""
 
 
 class DeclareTable(msgspec.Struct, array_like=True, frozen=True, tag="declare-table"):
@@ -140,7 +140,7 @@ class DeclareTable(msgspec.Struct, array_like=True, frozen=True, tag="declare-ta
 
 
 class DropTable(msgspec.Struct, array_like=True, frozen=True, tag="drop-table"):
-    """`table_id`: only the table with this id, not another one that has its name now."""
+    """Drop a table. With `table_id`, only that table, not a later one with its name."""
 
     ledger: str
     table: str
@@ -196,7 +196,7 @@ class UndropWithIndexes(UndropTable, array_like=True, frozen=True, tag="undrop-w
 
 
 class DropIndex(msgspec.Struct, array_like=True, frozen=True, tag="drop-index"):
-    """`created_seq`: only the index that this block created, not another one that has its name now.
+    """Drop an index. With `created_seq`, only the index that this block created.
 
     `table_id` as in `DropTable`.
     """

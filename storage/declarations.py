@@ -13,7 +13,10 @@ from stele.rules.revision_types import revision_declaration
 
 _WIDER = {"int2": "int4", "varchar": "text"}
 _ONCE_OTHER = {"text", "time", "timetz", "cidr", "macaddr", "varbit", "int4range", "int8range", "daterange"}
-"""A source of 0.4.0 declares these types as `other`, and also `name`, which is now `text`."""
+"""PostgreSQL types that a source of version 0.4.0 declares as `other`.
+
+That version also declares `name` as `other`, which is now `text`.
+"""
 
 
 class Declarations(NamedTuple):
@@ -38,7 +41,10 @@ class Declarations(NamedTuple):
         return revision_declaration(self.at(seq), self.at(today_seq))
 
     def of_revisions(self, seqs: Sequence[int], today_seq: int) -> tuple[list[Declaration | None], list[int]]:
-        """`of_revision` for many: the declarations that occur and, if several do, each revision's place."""
+        """The declarations for revisions in the blocks `seqs`, as `of_revision` gives them.
+
+        Also returns each revision's index in that list, or no indexes if one declaration covers all.
+        """
         if seqs and bisect_right(self.seqs, min(seqs)) == bisect_right(self.seqs, max(seqs)):
             return [self.of_revision(seqs[0], today_seq)], []
         spans = [bisect_right(self.seqs, each) for each in seqs]
@@ -62,7 +68,10 @@ class Declarations(NamedTuple):
 
 
 def _widened(field: Field | None, other: Field | None) -> Field | None:
-    """A field for the values of two; None if they differ in more than precision, scale and NOT NULL."""
+    """A field declaration that admits the values of both fields.
+
+    None if their types are incompatible. They may differ in length, precision, scale and NOT NULL.
+    """
     if field and other and field.mirrors:
         return _widened_mirror(field, other)
     if field and other and (field.subtype, other.type, other.name) == ("int8", "INT", field.name):

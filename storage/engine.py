@@ -51,14 +51,14 @@ _FILES_POLL_S = 0.02
 _UNUSED_KEY = b"M"
 """No row has this key. It lies next to the applied index, so its tombstone widens no file's range of keys."""
 _NO_ROW = b"\0\0no row"
-"""No row's key ends with this."""
+"""A suffix that no row's key has, to write tombstones that delete nothing."""
 _FIRST_MANIFEST = "MANIFEST-000001"
 _ROCKSDICT_SETTINGS = "rocksdict-config.json"
 _OPTIONS_FOLDER = Path(__file__).with_name("rocksdb")
 _LOSS_ACCEPTED = "000001.log"
 """An operator creates this file to open a database without its lost logs. RocksDB then deletes it."""
 _LOGGED_KEY = re.compile(rb"'([0-9A-F]+)(?:'|$)", re.MULTILINE)
-"""RocksDB cuts long lines short, also within a key."""
+"""Matches a hex key in RocksDB's info log, even if the line is truncated within the key."""
 _CHECK_CACHE_SIZE_BYTES = 1 << 20
 _WINDOW_BITS_DEFAULT = -14
 

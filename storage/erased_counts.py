@@ -20,7 +20,10 @@ _ROW = struct.Struct(">3Q")
 
 
 class _Spans(NamedTuple):
-    """The spans that begin and end in some blocks, and the last of these blocks that has either."""
+    """How many erased puts became current, and ceased to be, in a range of blocks.
+
+    `last_seq` is the last block of the range in which either happened.
+    """
 
     begun: int = 0
     ended: int = 0
@@ -38,7 +41,7 @@ def _decode(row: bytes | None) -> _Spans:
 
 
 def erased_count(disk: Rows, ledger: int, table: int, since_seq: int, until_seq: int) -> int:
-    """The erased puts that were current at some time from the end of one block to the end of another."""
+    """Count the erased puts that were current as of any block from `since_seq` to `until_seq`."""
     total = _decode(disk.get(keys.erased_counts(ledger, table, _LEVELS, 0)))
     spans = {
         seq: total if total.last_seq <= seq else _up_to(disk, ledger, table, seq)
@@ -48,7 +51,7 @@ def erased_count(disk: Rows, ledger: int, table: int, since_seq: int, until_seq:
 
 
 def erased_sides(disk: Rows, ledger: int, table: int, first_seq: int, last_seq: int) -> int:
-    """The erased puts that some blocks wrote, plus those that they replaced or deleted."""
+    """Count the erased puts that a range of blocks wrote, plus those it replaced or deleted."""
     if disk.get(keys.erased_counts(ledger, table, _LEVELS, 0)) is None or first_seq > last_seq:
         return 0
     before, after = (_up_to(disk, ledger, table, seq) for seq in (first_seq - 1, last_seq))

@@ -44,7 +44,10 @@ def of_index(number: int, table: int, index: int) -> list[Range]:
 
 
 class IndexPlaces(NamedTuple):
-    """Where an index puts values, or ever did. Unlike an `Index`, it may be used on another thread."""
+    """The key prefixes of an index, and all key layouts that it has had.
+
+    Unlike an `Index`, it may be used on another thread.
+    """
 
     prefix: bytes
     tree_prefix: bytes | None
@@ -52,7 +55,10 @@ class IndexPlaces(NamedTuple):
 
     @classmethod
     def of(cls, index: Index, declarations: Declarations) -> IndexPlaces:
-        """A new declaration may have changed the keys. The files keep former keys until a compaction."""
+        """Collect an index's key layouts under each declaration since its creation.
+
+        A new declaration may have changed the keys, and the files keep former keys until a compaction.
+        """
         later = declarations.declared[bisect_right(declarations.seqs, index.number) :]
         layouts = [index.layout]
         for declaration in (declarations.at(index.number), *later):

@@ -59,11 +59,11 @@ class ExpiryCursor(msgspec.Struct, array_like=True):
 
     @classmethod
     def at(cls, ledger_id: bytes, table_id: str, seq: int) -> ExpiryCursor:
-        """A cursor before block `seq` and all later ones."""
+        """A new cursor that has yet to search block `seq` and all later blocks."""
         return cls(ledger_id, table_id, [Stretch(NEW, Place(seq), _ENDLESS_SEQ)])
 
     def add(self, wait: Wait, start: Place, last_seq: int) -> None:
-        """Come back to these blocks after a wait."""
+        """Schedule the journal from `start` to block `last_seq` for another search after `wait`."""
         known = next((each for each in self.stretches if each.wait == wait), None)
         if known is None:
             self.stretches.append(Stretch(wait, start, last_seq))

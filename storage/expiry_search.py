@@ -29,7 +29,7 @@ _ANY_TIME_US = 1 << 63
 """Later than the end of every retention."""
 
 _ROW_SIZE_BYTES = 4_096
-"""A block counts as one more row for each of these."""
+"""Reading this many bytes of a block costs one more row of the search's budget."""
 
 
 class Expired(NamedTuple):

@@ -22,7 +22,7 @@ STORE_FORMAT = b"stele-store-15"
 version is reported as such, and not as damaged."""
 
 UNCOUNTED_FORMAT = b"stele-store-7"
-"""Does not count what ledgers and tables hold."""
+"""The store format that lacks the usage counts of ledgers and tables."""
 
 UNTALLIED_FORMATS = (
     *UNPACKED_FORMATS,
@@ -34,10 +34,10 @@ UNTALLIED_FORMATS = (
     b"stele-store-12",
     b"stele-store-13",
 )
-"""Do not count erased contents."""
+"""The store formats that lack the counts of erased contents."""
 
 PREVIOUS_FORMATS = (*UNTALLIED_FORMATS, b"stele-store-14")
-"""The newest lacks only optional fields and kinds of rows."""
+"""Store formats that `upgrade` converts. The newest lacks only optional fields and kinds of rows."""
 
 Progress = Callable[[int, int], None]
 """Called with the number of rows that were read, and an estimate of how many there are at most."""

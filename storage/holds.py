@@ -13,7 +13,7 @@ from storage.rows import StoredBlock
 
 _OPENED_MAX = 4_096
 _open_hold = lru_cache(_OPENED_MAX)(open_hold)
-"""Each erasure opens all holds of its table."""
+"""A cached `open_hold`, because each erasure opens all concealed holds of its table."""
 
 
 def opened_holds(holds: Iterable[Hold], block: Callable[[int], StoredBlock]) -> dict[Hold, str | None]:

@@ -42,7 +42,7 @@ class _Retention(Retention, frozen=True, forbid_unknown_fields=True): ...
 
 
 class CatalogueEntry(TableEntry, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The form that nodes require of an entry. They could not enforce a member that they do not know."""
+    """A table's catalogue entry, decoded strictly: a node cannot enforce an unknown field."""
 
     indexes: tuple[_Index, ...]
     retention: _Retention | None = None

@@ -106,7 +106,10 @@ class Legacy:
         return (short + rest)[:_SHORT_NONCE_LENGTH]
 
     def waived_in_snapshots(self, *, is_known: bool) -> Waiver:
-        """The violations that missed commands may have written. `is_known`: this node has the ledger."""
+        """The rule violations to tolerate in a snapshot, because old commands allowed them.
+
+        `is_known`: this node already has the ledger.
+        """
         if not self.accepts_twins:
             return Waiver.NONE
         return Waiver.UNAPPROVED_NEW_RULE | (Waiver.NONE if is_known else Waiver.UNRECORDED_RELEASE)
@@ -135,11 +138,12 @@ def prolonged_days(keep_days: int, last_at_us: int, at_us: int) -> int:
 
 
 def version_of_block(block: ImportedBlock) -> int:
-    """6 for a block with `CatalogueEntry.released_in`, 5 with `released_by` or `Signed.nonce`, or else 0.
+    """The protocol version that the import of this block requires; 0 for any.
 
-    Also 6 if it lacks contents: earlier versions do not check that a later block has erased them. 12 for a
-    system table, or one with a declaration. 13 for concealed holds, keys, references or products. 14 for
-    the table of counters.
+    5 for a block with `released_by` or `Signed.nonce`. 6 for `CatalogueEntry.released_in`, or for missing
+    contents: earlier versions do not check that a later block has erased them. 12 for a system table, or a
+    table with a declaration. 13 for concealed holds, keys, references or products. 14 for the table of
+    counters.
     """
     nonce, found = b'"nonce":', 0
     if nonce in block.information:

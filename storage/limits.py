@@ -145,8 +145,10 @@ LEVEL_ZERO_FILES_MAX = 48
 """Level-0 files at which RocksDB sleeps in writes, and blocks them. A node stops writing earlier
 (node/ledger/pacing.py)."""
 RAFT_LEVEL_ZERO_FILES_MAX = 4_096
-"""Both limits for the Raft log, which must take entries while nothing is applied. It is read in order, so
-many files cost little."""
+"""Level-0 files of the Raft log at which RocksDB slows down and blocks writes.
+
+The log must take entries while nothing is applied. It is read in order, so many files cost little.
+"""
 BASE_LEVEL_SIZE_BYTES = 96 << 20
 """The level below level 0. Each erasure rewrites it whole, because a flushed file spans all kinds of rows.
 A smaller one makes loads write more."""
@@ -218,7 +220,10 @@ UNSEALED_KEYS_KEPT_MAX = 65_536
 never reached while seals are made."""
 
 UPDATED_SIZE_BYTES_MAX = 4 << 20
-"""The documents that one transaction updates, before the update."""
+"""Total size of the documents that one transaction updates, before the update."""
 
 UPDATED_PER_ENTRY_SIZE_BYTES_MAX = 2 * UPDATED_SIZE_BYTES_MAX
-"""The same for a Raft entry. Its few bytes could otherwise make every replica write gigabytes."""
+"""Total size of the documents that one Raft entry updates.
+
+An entry of a few bytes could otherwise make every replica write gigabytes.
+"""

@@ -18,7 +18,7 @@ LEAF_MAX = (1 << LEAF_BITS) - 1
 
 _STEPS_MAX = 8
 _STEPPED_SIZE_BYTES_MAX = 16 << 10
-"""The older rows of a document, and their likely size, that cost less to read than a seek."""
+"""Up to this count and estimated size, reading older revisions is cheaper than a seek."""
 
 _BACKWARD_COST_ROWS = 4
 """Rows of a scan that cost as much as the two seeks of one step backwards."""

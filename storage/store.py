@@ -561,7 +561,10 @@ class Store:
 
 
 def lost_writes(data_dir: Path) -> str | None:
-    """What the closed database of a locked directory lacks of its mark. Raises StorageFailed and OSError."""
+    """Describe the synced writes that a database has lost (sync_mark.py); None if none.
+
+    The database must be closed, and its directory locked. Raises StorageFailed and OSError.
+    """
     marked = read_mark(data_dir)
     if marked is None:
         return None

@@ -65,7 +65,10 @@ class Position(NamedTuple):
     log: LogEnd
 
     def loss_since(self, marked: Position) -> str | None:
-        """What this database lacks of a marked position; None if nothing, or if the mark is foreign."""
+        """Describe how this position is behind `marked`, which was synced earlier.
+
+        None if no write was lost, or if the mark belongs to another disk's log.
+        """
         log, before = self.log, marked.log
         if log.incarnation not in (before.incarnation, _NO_INCARNATION):
             return None

@@ -43,7 +43,7 @@ class Uncleared(Mapping[int, rows.ErasureRow]):
         """The newest erasure that is not known to be an expiry."""
         self._rows: dict[int, rows.ErasureRow] = {}
         self._values: dict[int, tuple[list[ErasedValues], int]] = {}
-        """By block, with their size in bytes."""
+        """By erasure block: the erased index values, and their estimated memory in bytes."""
         self._size_bytes = 0
 
     def __getitem__(self, seq: int) -> rows.ErasureRow:

@@ -115,14 +115,13 @@ class View:
         self._disk = disk
         self._state = state
         self.held_indexes: Mapping[tuple[str, str], HeldIndex] = {}
-        """By their tables' names and their own."""
+        """The indexes that this view has pinned for reading, by table name and index name."""
         self._opened: dict[tuple[str, str], IndexAsOf] = {}
         self._frozen: FrozenRows | None = None
         self.seq = seq
 
     @property
     def ledger(self) -> str:
-        """The ledger's name."""
         return self._state.name
 
     @property
@@ -131,7 +130,7 @@ class View:
 
     @property
     def references(self) -> References:
-        """Those of the newest block, which may be later than the view's."""
+        """The references between tables as of the newest block, which may follow the view's."""
         return self._state.references
 
     def etag(self, table: str, version: int) -> str:

@@ -85,10 +85,10 @@ def change_request(
 
 
 def _nonce(state: LedgerState, transition: Transition, command: RequestApproval, index: int) -> str:
-    """A value that no other request has.
+    """A unique nonce that binds signatures to one approval request.
 
-    Not one with the same id after this one has ended, because of the index, nor one in another copy of the
-    ledger, because of that copy's id and journal.
+    The Raft `index` distinguishes it from a later request with the same id. The copy id and the journal's
+    head distinguish it from a request in another copy of the ledger.
     """
     copy = (state.row.copy_id or "").encode()
     made = hashlib.sha256(copy + state.head + command.wanted.tx + index.to_bytes(8))
@@ -338,7 +338,7 @@ def _put(state: LedgerState, transition: Transition, request: ApprovalRequest) -
 
 
 def _remove(state: LedgerState, transition: Transition, tx: bytes, why: Refused | None = None) -> None:
-    """Deletes a request. `why` is the outcome of its transaction, if that will never be."""
+    """Deletes an approval request, and records `why`, if given, as its outcome."""
     transition.batch.delete(keys.approval_request(state.number, tx))
     del state.approval_requests[tx]
     if why is not None:

@@ -86,7 +86,10 @@ def change_catalogue(
 def _change(
     state: LedgerState, transition: Transition, command: CatalogueChange, begun: Progress = BEGUN
 ) -> Outcome:
-    """`begun` is the first progress of a new index."""
+    """Check and commit a change of a table's catalogue entry, or refuse it.
+
+    `begun` is the initial build progress of a new index.
+    """
     table = state.tables.get(command.table)
     try:
         entry = _next_entry(state, transition, table, command)

@@ -1,4 +1,7 @@
-"""A context ends with the last content of its transaction. Deterministic, like all of apply."""
+"""Find the transaction contexts that an erasure must erase too.
+
+A context is erased with the last content of its transaction. Deterministic, like all of apply.
+"""
 
 from __future__ import annotations
 
@@ -19,9 +22,10 @@ from storage.ledger_state import LedgerState
 def ended_contexts(
     state: LedgerState, transition: Transition, chosen: Sequence[Row]
 ) -> Iterator[tuple[str, Row]]:
-    """The keys and rows of the contexts that go if these revisions are erased, unless a rule keeps them.
+    """Yield key and row of each transaction context to erase with the revisions `chosen`.
 
-    It ends early if the entry has read too much, so check that afterwards.
+    Omits contexts that a retention or hold protects. Stops early if the Raft entry has used up its read
+    budget, so the caller must check that budget afterwards.
     """
     table = state.tables.get(CONTEXTS_TABLE)
     if table is None or not table.entry.system:

@@ -23,7 +23,7 @@ class CurrentRows:
         self._young: dict[bytes, bytes] = {}
         self._old: dict[bytes, bytes] = {}
         self._read: dict[bytes, bytes | None] = {}
-        """What the disk has answered since the last entry."""
+        """Rows read from the disk since the last Raft entry; None for a missing row."""
 
     def get(self, key: bytes) -> bytes | None:
         """The stored row, without changes of the current entry."""

@@ -67,7 +67,10 @@ def _dangling(
     operations: Sequence[Operation],
     referring: dict[int, Referring],
 ) -> Iterator[tuple[int, Refused]]:
-    """The puts that lack a target after the operations, and then those that needed such a put."""
+    """Yield index and refusal of each put that refers to a missing document.
+
+    Documents that `operations` write count as present, unless their own puts are refused here.
+    """
     puts = Counter([(each.table, each.key) for each in operations])  # A referenced table has no deletes.
 
     def exists(table: str, key: str) -> bool:

@@ -340,7 +340,10 @@ def _spend(transition: Transition, signatures: Sequence[Signature]) -> None:
 
 
 def _change_table(state: LedgerState, transition: Transition, seq: int, entry: TableEntry) -> None:
-    """Takes an entry. The last check needs former tables, which only the rows have."""
+    """Apply an imported catalogue entry. Raises BlockInvalid for a hold on an unknown table.
+
+    The hold is checked here because former tables are only in the stored rows.
+    """
     held = next((each.table_id for each in entry.holds if each.id == seq), None)
     if (
         held is not None

@@ -43,7 +43,11 @@ def take_entry(state: LedgerState, transition: Transition, seq: int, entry: Tabl
 def imported_changes(
     state: LedgerState, transition: Transition, operations: Sequence[Operation]
 ) -> list[TableChange]:
-    """As `changes_of`. Indexes are built again if they forbid the block: one has failed at its origin."""
+    """The index changes that an imported block makes, as `changes_of` returns them.
+
+    If an index refuses the block, that index had failed in the source cluster. The indexes of the block's
+    tables are then rebuilt, and the result is empty.
+    """
     if not state.indexed:
         return []
     # A revision that is imported without its content has no entries.

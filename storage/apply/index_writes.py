@@ -35,7 +35,7 @@ class TableChange(NamedTuple):
     """The last operation on each document."""
     documents: list[DocumentChange]
     amounts: dict[tuple[int, str], int]
-    """By the number of a provable index and a document's key."""
+    """Each document's amount in a provable index's sum, by (index number, document key)."""
     were_erased: set[str]
     """The documents whose newest revision was erased before the transaction."""
 

@@ -93,9 +93,15 @@ class LedgerMachine:
         self.required_version = int.from_bytes(disk.get(keys.REQUIRED_VERSION) or b"", "big")
         """The protocol version that all nodes must speak according to the log."""
         self.check_time: Callable[[int], None] = lambda at_us: None
-        """As in `Transition`. Set by the node."""
+        """Raises if this node's clock is far behind a time that an irreversible step relies on.
+
+        The node sets this callback.
+        """
         self.earliest_at: Callable[[int], int] = lambda entry_at_us: 0
-        """Notes the next entry's time (0: none), and returns `Transition.earliest_at`. Set by the node."""
+        """Returns the earliest time that a new block may have (`Transition.earliest_at`).
+
+        The node sets this callback, which gets and records the next Raft entry's time (0: none).
+        """
         self.changed: tuple[LedgerState, ...] = ()
         """The ledgers that the last entry changed."""
         self.disputes: tuple[Dispute, ...] = ()
@@ -156,7 +162,10 @@ class LedgerMachine:
         return refusal(state, Transition(self.disk, self._current_rows, 0), command, ())
 
     def protection_of(self, state: LedgerState, table_id: str) -> Protection:
-        """As `retained.protection_of`. Call between entries."""
+        """The rules that protect a table, even a dropped one, from erasure.
+
+        See `retention_checks.protection_of`. Call between Raft entries.
+        """
         return protection_of(state, Transition(self.disk, self._current_rows, 0), table_id)
 
     def line_runs(self, state: LedgerState, key_hash: bytes, first: int, end: int) -> list[rows.LineRun]:
@@ -405,7 +414,7 @@ def _reuses_id(state: LedgerState, transition: Transition, command: Command) -> 
 
 
 def _has_id(ids: bytes, ledger_id: str) -> bool:
-    """Whether ids of ledgers, one after the other, include this one, which is in hex."""
+    """Whether the hex `ledger_id` is among the concatenated 16-byte `ids`."""
     return any(ids[start : start + 16].hex() == ledger_id.lower() for start in range(0, len(ids), 16))
 
 

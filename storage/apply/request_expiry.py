@@ -38,7 +38,7 @@ def forget_requests(state: LedgerState, transition: Transition, command: ForgetR
 
 
 def key_forgotten(row: rows.LedgerRow, idempotency_key: str) -> Refused | None:
-    """Refuses a key that has no row, if it may have had one."""
+    """Refuses an unknown idempotency key if its record may have expired and been deleted."""
     if not row.forgotten_until:
         return None
     expired_at = expires_at(idempotency_key)

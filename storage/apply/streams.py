@@ -96,7 +96,11 @@ def _overtaken(
     operations: tuple[Operation, ...],
     fresh: list[int],
 ) -> dict[int, int]:
-    """Operations of `fresh` on documents that a later line wrote last, with its number."""
+    """Find retried lines that would overwrite a later line of the same bulk stream.
+
+    `fresh` has the indexes of the uncommitted `operations`. The result maps such an index to the number of
+    the later line that wrote the document's current revision.
+    """
     if not transition.has_lines_behind(state, key_hash, first_line):
         return {}
     found: dict[int, int] = {}
@@ -149,7 +153,10 @@ def _committed_lines(
 def _revision(
     state: LedgerState, transition: Transition, operation: Operation, seq: int, leaf_index: int
 ) -> rows.RevisionRow | None:
-    """Leaf `leaf_index` of block `seq`, if `operation` writes the same. Erased content is not compared."""
+    """The revision at leaf `leaf_index` of block `seq` if it matches `operation`, or None.
+
+    Erased content is not compared.
+    """
     table = state.tables.get(operation.table)
     if table is None:
         return None

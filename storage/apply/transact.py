@@ -267,7 +267,10 @@ def _conditions_refusal(state: LedgerState, transition: Transition, command: Tra
 
 
 def _is_at_version(state: LedgerState, transition: Transition, condition: Condition) -> bool:
-    """Whether this is the most frequent kind of condition, and holds. `_check_condition` decides the rest."""
+    """Fast path: whether `condition` requires a document version, and is met.
+
+    This is the most frequent kind of condition. `_check_condition` decides all other cases.
+    """
     if condition.kind != "version" or condition.key is None or condition.index is not None:
         return False
     table = state.tables.get(condition.table)

@@ -58,7 +58,7 @@ class Transition:
         self.current_rows: dict[bytes, bytes] = {}
         self.revision_rows: dict[bytes, bytes] = {}
         self.rewritten: dict[bytes, bytes] = {}
-        """Those of `current_rows` that are not the first of their document."""
+        """The subset of `current_rows` that replace an earlier row of their document."""
         self._written_answers: dict[bytes, rows.FirstAnswer | None] = {}
         self._written_lines: dict[tuple[int, bytes], list[rows.LineRun]] = {}
         # By ledger and stream, then by block. Loaded when `line_of` is first called for a stream.
@@ -70,7 +70,7 @@ class Transition:
         """The stored revision that was read last. An erasure needs it several times."""
         self._dropped: set[int] = set()
         self.dropped_ids: dict[str, bytes] = {}
-        """By name, the rows of deleted ledgers that this step has put."""
+        """For each ledger name that this step deleted: the concatenated ids of its ledgers."""
         self._changes: dict[int, Changes] = {}
         self.condition_rows_left = limits.CONDITION_SCAN_ROWS_MAX
         """Documents that conditions of this step may still read one by one."""
@@ -90,7 +90,7 @@ class Transition:
         """This replica stops at a new block with an earlier time, unless that is imported."""
         self.legacy = legacy_at(0)
         self._replaced_tables: dict[tuple[int, int], rows.TableUse] = {}
-        """Changed tables whose names other tables have now."""
+        """Updated usage of dropped tables whose names were reused, by ledger and table number."""
 
     @property
     def indexes(self) -> IndexStep:
@@ -266,7 +266,10 @@ class Transition:
         return self._last_read[1]
 
     def newest_place(self, stem: bytes) -> tuple[bytes, int] | None:
-        """The key and the version of a document's newest revision, without a seek. `stem` as below."""
+        """The row key and version of a document's newest revision, found without a seek.
+
+        `stem` is the key prefix of the document's revisions.
+        """
         row = self.current_rows.get(key := keys.current_of_stem(stem)) or self._stored_current.get(key)
         if row is None:
             return None

@@ -121,7 +121,10 @@ def check(
 def _check_log(
     path: Path, links: Path, state: Engine, check_log: CheckLog | None
 ) -> tuple[str | None, str | None]:
-    """What the database lacks of its mark, and what is wrong with its Raft log. Raises StorageFailed."""
+    """Describe lost synced writes, and damage in the Raft log; None where there is none.
+
+    Raises StorageFailed.
+    """
     applied_index = int.from_bytes(state.get(keys.APPLIED_INDEX) or b"", "big")
     marked = read_mark(path)
     try:

@@ -11,7 +11,10 @@ from storage.statemap.tree import NUMBERS_END, first_of
 
 
 class FiledBuckets(StateBuckets):
-    """Each seal writes its buckets at once, so none is ever outdated. Raises OSError."""
+    """State map buckets that fsck keeps in a file. Methods raise OSError.
+
+    Each seal writes its buckets at once, so no bucket is ever dirty.
+    """
 
     def __init__(self, file: IO[bytes]) -> None:
         self.kept = {}
@@ -22,18 +25,18 @@ class FiledBuckets(StateBuckets):
         self._end = 0
 
     def numbers(self) -> Iterable[int]:
-        """Of the buckets with rows, in order."""
+        """The numbers of the non-empty buckets, ascending."""
         return (found.start() for found in re.finditer(b"\x01", self._has_rows))
 
     def numbered(self, number: int) -> bytes:
-        """Empty for a bucket without rows."""
+        """Read bucket `number` from the file; empty if the bucket has no rows."""
         if number >= NUMBERS_END or not self._sizes_bytes[number]:
             return b""
         self._file.seek(self._offsets[number])
         return self._file.read(self._sizes_bytes[number])
 
     def put(self, number: int, bucket: bytes) -> None:
-        """A bucket's room is a power of two, so it seldom moves."""
+        """Write a bucket to the file. Its slot's size is a power of two, so it seldom moves."""
         size_bytes = len(bucket) if len(bucket) > BUCKET_HEAD_SIZE_BYTES else 0
         if size_bytes.bit_length() > self._sizes_bytes[number].bit_length():
             self._offsets[number] = self._end
@@ -48,10 +51,10 @@ class FiledBuckets(StateBuckets):
         return self.numbered(first_of(node)) or None
 
     def outdate(self, changed: Iterable[int]) -> None:
-        """Nothing is written back later."""
+        """Do nothing: this class has no dirty buckets to write back."""
 
     def divided(self, node: int, into: Iterable[int]) -> None:
-        """The first part takes the number of the whole."""
+        """Do nothing: the first part of a split bucket overwrites it under the same number."""
 
     def change(self, changed: dict[int, bytes], divided: Iterable[int], size: int, rows: int) -> None:
-        """The caller of the seal reads the former buckets, and then calls `put`."""
+        """Do nothing: after a seal, the caller reads the old buckets and then calls `put`."""

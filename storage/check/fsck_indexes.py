@@ -99,7 +99,11 @@ class _Table:
                 self._check_entries(index)
 
     def _are_sound(self, indexes: Sequence[Index]) -> bool:
-        """Compares sums of hashes, to read both sides in order. The secret keeps faults from cancelling."""
+        """Whether the stored index entries match the table's documents.
+
+        Compares sums of hashes, so that both sides are read in key order. A random secret in the hashes keeps
+        faults from cancelling each other.
+        """
         secret = os.urandom(32)
 
         def hashed(key: bytes, value: bytes) -> int:

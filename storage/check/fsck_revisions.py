@@ -39,13 +39,13 @@ class _Documents:
         self._current_count = 0
 
     def _current_row(self, key: bytes) -> bytes | None:
-        """In a sound store, it is the next row in key order."""
+        """Read a document's current row. In an intact store, it is the scan's next row."""
         row = next(self._current_rows, None)
         self._current_count += row is not None
         return row[1] if row is not None and row[0] == key else self.engine.get(key)
 
     def count_current_rows(self) -> int:
-        """Call it once, after the last document."""
+        """Count the ledger's current rows. Call once, after the last document."""
         return self._current_count + sum(1 for _ in self._current_rows)
 
     def _count_leaves(self, seq: int) -> int:
@@ -80,7 +80,7 @@ class _Documents:
             self.report.add(self.where(stem), f"version {revision.version} names no previous block")
 
     def finish(self) -> None:
-        """At the end of a document: its first revision must have been reached."""
+        """End the check of a document, and report if its oldest revisions are missing."""
         if self._awaited is not None:
             self.report.add(self.where(self._stem), f"(version, block) {self._awaited} is missing")
         self._awaited = None

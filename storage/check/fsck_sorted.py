@@ -16,19 +16,25 @@ _Summary = tuple[bytes, bytes, int]
 
 
 def revision_digest(key: bytes, head: bytes, commitment: str) -> bytes:
-    """`head` is the row up to its salt."""
+    """SHA-256 of a revision's row key, commitment and `head`, the row up to its salt."""
     return hashlib.sha256(b"%d %d %b%b%b" % (len(key), len(head), key, head, commitment.encode())).digest()
 
 
 class SortedRevisions:
-    """Confirms sound revisions. The caller reads all others, and reports what is wrong with them."""
+    """Digests of a ledger's revisions in journal order, to check them without seeks.
+
+    The caller reads each revision whose digest does not match, and reports what is wrong with it.
+    """
 
     def __init__(self, engine: Engine, number: int) -> None:
         self._summaries = _in_journal_order(engine, number)
         self._next = next(self._summaries, None)
 
     def payload_size_bytes(self, suffix: bytes, digest: bytes) -> int | None:
-        """None unless a row has this digest. Call in the journal's order, in which suffixes descend."""
+        """The payload size of the stored revision with this digest; None if there is none.
+
+        Call in the journal's order, in which the suffixes of row keys descend.
+        """
         while self._next is not None and self._next[0] >= suffix:
             _, found, size_bytes = self._next
             self._next = next(self._summaries, None)

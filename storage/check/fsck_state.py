@@ -156,7 +156,7 @@ class ReplayedState:
 
 
 def _shown(bucket: bytes) -> bytes:
-    """The bucket as it is stored. An empty one is not."""
+    """The bucket as stored, or `_NOTHING` if it is empty: empty buckets are not stored."""
     return bucket if len(bucket) > BUCKET_HEAD_SIZE_BYTES else _NOTHING
 
 

@@ -46,7 +46,10 @@ _Entry = tuple[bytes, int, bytes]
 
 @dataclass
 class KnownNodes:
-    """Nodes that match the documents as of the newest seal, of which `erased` were erased."""
+    """Describes an index tree that is known to match the documents at the newest seal.
+
+    `erased` counts the documents that were erased as of that seal.
+    """
 
     erased: int
     newer_keys: list[str]
@@ -99,7 +102,7 @@ def root_document(disk: Disk, roots: TableState, key: bytes) -> bytes:
 
 
 def _root_documents(disk: Disk, tables: Iterable[TableState]) -> dict[tuple[str | None, str], bytes]:
-    """By table id and key."""
+    """The documents that record the roots of provable indexes, by (table id, key)."""
     return {
         (table.id, key.decode(errors="replace")): document
         for table in tables
@@ -166,7 +169,7 @@ class _TreeCheck:
         self._entries = TreeEntries(disk, table, index)
         self._nodes_seq = end.size
         self._changed: dict[str, _Entry | None] = {}
-        """The documents that are newer than the nodes, each with its entry in these."""
+        """For each document that is newer than the stored tree: its entry in that tree."""
         self._documents = self._found = self._erased_now = self._erased_in_nodes = 0
         self._known_rows = 0
 

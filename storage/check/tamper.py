@@ -110,7 +110,7 @@ def _flipped(value: bytes, byte: int) -> bytes:
 
 
 def _block(store: Store, state: LedgerState, _: TableState, key: str, current: Current) -> _Place:
-    """The time at which it was committed, by some seconds."""
+    """Locate a byte whose change shifts a block's commit time by some seconds."""
     row = keys.block(state.number, current.seq)
     head = Journal(store.engine, state).block(current.seq).head
     at = (store.engine.get(row) or b"").index(head) + PACKED_TIME_AT + _SECONDS_AT
@@ -118,7 +118,7 @@ def _block(store: Store, state: LedgerState, _: TableState, key: str, current: C
 
 
 def _revision(store: Store, _: LedgerState, table: TableState, key: str, current: Current) -> _Place:
-    """A character of the content, which stays JSON."""
+    """Locate a letter or digit in a document's content, to alter it and keep it JSON."""
     row = (
         table.revisions_prefix + key.encode() + b"\0" + keys.revision_suffix(current.seq, current.leaf_index)
     )
@@ -171,7 +171,7 @@ def _tile(store: Store, state: LedgerState, _: TableState, __: str, ___: Current
 
 
 def _checkpoint(store: Store, state: LedgerState, _: TableState, __: str, ___: Current) -> _Place:
-    """A character of the root."""
+    """Locate a character of the root hash in the ledger's newest checkpoint."""
     prefix = keys.of_ledger(b"K", state.number)
     row = store.engine.last(prefix, keys.end_of(prefix))
     if row is None:

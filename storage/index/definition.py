@@ -48,7 +48,10 @@ REKEYING: Final = Progress(detail="it is rebuilt after ALTER TABLE, and writes t
 their wording is fixed."""
 
 _PLAIN: Final = Document(b"{}")
-"""What a survey needs of the documents that `Layout.columns` reads: no other case, and no types of Ion."""
+"""Stands in, for a survey, for the documents that `Layout.columns` reads.
+
+Those documents have no field names in another letter case, and no Ion types.
+"""
 
 encode_progress = msgspec.msgpack.Encoder().encode
 decode_progress = msgspec.msgpack.Decoder(Progress).decode
@@ -64,12 +67,12 @@ class Index:
     progress: Progress = BEGUN
     number: int = field(init=False)
     prefix: bytes = field(init=False)
-    """With which the keys of its entries begin."""
+    """The key prefix of this index's entries."""
     layout: Layout = field(init=False)
     survey: Survey = field(init=False)
     provable: Provable | None = field(init=False, default=None)
     tree: StoredTree | None = field(init=False, default=None)
-    """Of a provable index, once it is loaded or written to."""
+    """The Merkle tree of a provable index, once it is loaded or written to."""
 
     def __post_init__(self) -> None:
         self.number = self.definition.created_seq
@@ -128,7 +131,7 @@ class Index:
 
 
 def surveyed(survey: Survey, layout: Layout, document: Document) -> list[Any]:
-    """The values in a document's key, which the survey notes."""
+    """Return a document's typed values of the indexed fields, and record them in `survey`."""
     values = layout.typed([document.value_at(path) for path in layout.paths])
     survey.note(document, layout.paths, values)
     return values

@@ -17,7 +17,7 @@ _OVERHEAD_SIZE_BYTES = 200
 """What Python adds to a path and its row."""
 
 _caches_by_store: WeakKeyDictionary[Rows, WeakKeyDictionary[NodeCache, None]] = WeakKeyDictionary()
-"""The caches that were written last come last."""
+"""The node caches of each store, least recently written first."""
 
 
 class NodeCache:

@@ -27,7 +27,10 @@ HEAD, NODES, STAGED = b"h", b"n", b"s"
 
 
 class Head(msgspec.Struct, array_like=True, frozen=True):
-    """`RootDocument.erased` for the stored nodes, and whether the newest seal has their root."""
+    """The header row of a stored index tree.
+
+    `erased` is `RootDocument.erased` for the stored nodes. `is_published`: the newest seal has their root.
+    """
 
     erased: int = 0
     is_published: bool = False
@@ -83,7 +86,10 @@ class StoredTree:
         return self.is_published and not self._staged_rows
 
     def change(self, batch: Batch, seq: int, changes: Changes, erased: int) -> None:
-        """Take all changes of block `seq`, or a part of the build. `erased` is a difference."""
+        """Apply all changes of block `seq`, or one part of the index build, to the tree.
+
+        `erased` is the change in the number of erased documents.
+        """
         self._take(changes, erased)
         if not self.is_published:
             self._flush(batch)

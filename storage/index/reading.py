@@ -90,7 +90,7 @@ def reaches(table: TableState, index: Index, seq: int) -> bool:
 
 
 class HeldIndex(NamedTuple):
-    """An index, with the parts that a rebuild replaces."""
+    """An index pinned for a read, with its layout and survey, which a rebuild would replace."""
 
     table: TableState
     source: Index

@@ -1,8 +1,9 @@
-"""The entries that have left an index, with which it can show any earlier block.
+"""Removed index entries ("departures"), for reading an index as of an earlier block.
 
-They are found in the journal, so they also cover blocks before the index or its log. They are only in this
-node's memory, shared by all statements, and have no effect on apply. New documents, and revisions that keep
-the indexed values, take no room.
+An entry is removed when its document is deleted or gets other indexed values. Removed entries are found in
+the journal, so they also cover blocks before the index or its log. They are only in this node's memory,
+shared by all statements, and have no effect on apply. New documents, and revisions that keep the indexed
+values, take no room.
 """
 
 from __future__ import annotations
@@ -23,14 +24,20 @@ from storage.index.survey import Survey
 from storage.ledger_state import LedgerState, TableState, stored_block
 
 DEPARTURES_SIZE_BYTES_MAX = 32 << 20
-"""Memory for the departures of all indexes, about 90,000. One index may take all of it."""
+"""Memory limit of the cache of removed index entries: about 90,000 entries.
+
+All indexes share the limit, and one index may use all of it.
+"""
 
 _DEPARTURE_SIZE_BYTES = 320
-"""Memory for a departure, without its values and key."""
+"""Memory overhead of one cached entry, without its values and document key."""
 
 _REPLACED_COST = 5
 _LEAVES_PER_COST = 32
-"""Costs are in documents that a scan reads in the same time. A block costs one, and its leaves these."""
+"""Reading a block costs 1, plus 1 per this many leaves.
+
+Each replaced document adds `_REPLACED_COST`. The unit is the time in which a scan reads one document.
+"""
 
 _LEAF_MAX = (1 << 32) - 1
 
@@ -52,14 +59,14 @@ class RemovedEntries:
         self._seqs: dict[str, list[int]] = {}
         """By document: the blocks in which its entries left, ascending."""
         self._places: list[tuple[bytes, str, int]] = []
-        """The place of each entry, its document and its block, in order."""
+        """(encoded values + document key, document key, block of removal), sorted."""
 
     @property
     def is_full(self) -> bool:
         return self.size_bytes >= DEPARTURES_SIZE_BYTES_MAX
 
     def covers(self, table: TableState, seq: int) -> bool:
-        """Whether it has all departures after block `seq`."""
+        """Whether all entries that were removed after block `seq` are loaded."""
         return self.first_seq <= seq and table.last_seq <= self.last_seq
 
     def next_seq(self, key: str, seq: int) -> int | None:
@@ -77,9 +84,10 @@ class RemovedEntries:
                 yield place, key
 
     def extend(self, disk: Disk, table: TableState, index: Index, seq: int, cost_max: int) -> int:
-        """Read blocks until it covers those after `seq`, is full, or has spent `cost_max`. Returns the cost.
+        """Load the entries removed after block `seq` from the journal. Returns the cost.
 
-        The index's survey notes the replaced documents, so that it covers the same blocks.
+        Stops early once the cache is full or `cost_max` is spent. The index's survey notes the replaced
+        documents, so that it covers the same blocks.
         """
         cursor, cost = disk.cursor(keys.end_of(table.revisions_prefix)), 0
         while cost < cost_max and not self.is_full and not self.covers(table, seq):
@@ -93,7 +101,7 @@ class RemovedEntries:
         return cost
 
     def _read(self, disk: Disk, cursor: Cursor, table: TableState, index: Index, seq: int) -> int:
-        """Add the departures of block `seq`. Returns the cost."""
+        """Load the entries that block `seq` removed from the index. Returns the cost."""
         ends = stored_block(disk, table.ledger.number, seq).leaf_ends
         own = b',"table":"%b","version":' % table.id.encode()
         later = [each for each in ends if not each.endswith(b":0}") and own in each]
@@ -121,11 +129,14 @@ def _values(cursor: Cursor, index: Index, stem: bytes, seq: int) -> bytes | None
 
 
 _KEPT: Final = WeakKeyDictionary[Survey, RemovedEntries]()
-"""By the survey of their index, which ends when that is dropped or rebuilt. The last used comes last."""
+"""The cached removed entries of each index, least recently used first.
+
+The weak key is the index's survey, which is discarded when the index is dropped or rebuilt.
+"""
 
 
 def departures_of(state: LedgerState, table: TableState, index: Index, seq: int) -> RemovedEntries:
-    """The departures to extend for a view of block `seq`."""
+    """An index's cached or new `RemovedEntries`, to `extend` for a read as of block `seq`."""
     write_once_seq = table.entry.write_once_seq
     is_appended = table.revisions == table.documents or (write_once_seq is not None and write_once_seq <= seq)
     if is_appended or table.last_seq <= seq:
@@ -141,7 +152,7 @@ def departures_of(state: LedgerState, table: TableState, index: Index, seq: int)
 
 
 def _is_outdated(kept: RemovedEntries, table: TableState, seq: int) -> bool:
-    """Whether it is better to begin again than to add the newest blocks."""
+    """Whether discarding the cache `kept` is better than extending it to the newest block."""
     if kept.is_full:
         return kept.first_seq <= seq and kept.last_seq < table.last_seq
     return seq - kept.last_seq > kept.last_seq - kept.first_seq

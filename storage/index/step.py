@@ -92,7 +92,7 @@ class IndexStep:
         self._batch = batch
         self._cursor: Cursor | None = None
         self._holders: dict[bytes, str] = {}
-        """For unique indexes: which document has given values, empty for none. By the prefix of their key."""
+        """For unique indexes: maps prefix + values to the key of their document; "" if free."""
         self._emptied: set[bytes] = set()
         """Prefixes of the indexes whose stored entries this step has deleted."""
         self._logs: dict[tuple[int, int], _Log] = {}

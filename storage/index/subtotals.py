@@ -21,11 +21,14 @@ Addend = tuple[bytes, int, int]
 """The encoded values of a group, and a part of its count and of its sum in units."""
 
 _DOCUMENTS_PER_CHANGE = 16
-"""With more changes than this share of a table, a scan is about as quick."""
+"""With more than one change per this many documents, a table scan is about as quick."""
 
 
 class Opened(NamedTuple):
-    """A node. `whole` has by digit the group of each child that lies within the range and one group."""
+    """A node of the index tree that was read to compute the totals of groups.
+
+    `whole` maps a child's hex digit to its group, if the child lies wholly within the range and one group.
+    """
 
     path: str
     node: Node
@@ -80,7 +83,7 @@ class Subtotals:
         self._changes_total = held.table.index_log.changes_total
         self._is_changed = held.table.last_seq > min(view.seq, self._at_seal.seq)
         self._changes: list[Addend] | None = None
-        """By key in the tree, what the view has more or less than the seal. None if that is not known."""
+        """The view's differences from the sealed tree, as (key, count, sum); None if unknown."""
         self._is_compared = False
 
     @classmethod
@@ -118,7 +121,10 @@ class Subtotals:
                 yield [(key[: scalars_size_bytes(key, fields)], count, units)]
 
     def _compared(self) -> Generator[list[Addend], None, list[Addend] | None]:
-        """Return the value of `_changes`. Yields nothing but pauses."""
+        """Compute `_changes`, the view's differences from the sealed tree, and return them.
+
+        Yields empty lists, so that the caller can pause.
+        """
         provable, seen, changes = self._held.source.provable, set[str](), list[Addend]()
         changes_max = max(limits.INDEX_TOTAL_CHANGES_MAX, self._held.table.documents // _DOCUMENTS_PER_CHANGE)
         for row in self._logged():

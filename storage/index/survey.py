@@ -25,7 +25,7 @@ _NANOSECONDS = "." + "0" * 9
 
 
 class SurveyedDocument(Protocol):
-    """A document."""
+    """What a survey asks of a document: the spelling of field names, and Ion numbers."""
 
     has_other_case: bool
 
@@ -35,18 +35,18 @@ class SurveyedDocument(Protocol):
 
 
 class Survey:
-    """The contents of each field of an index."""
+    """Records which kinds of values occur in each field of an index."""
 
     __slots__ = ("__weakref__", "_shapes", "after", "contents", "since_seq")
 
     def __init__(self, fields: int) -> None:
         self.contents = (Contents(),) * fields
         self.after: str | None = ""
-        """The key up to which it has seen the stored documents; None for all."""
+        """The key up to which stored documents were surveyed; None once all were."""
         self.since_seq = 0
-        """Views of earlier blocks may have documents that it cannot see."""
+        """The oldest block covered. Earlier views may have documents that were not surveyed."""
         self._shapes: set[tuple[int, str]] = set()
-        """Shapes of times that it has seen, with the places of their fields."""
+        """The formats of time strings seen so far, as (position of the field, format)."""
 
     def copy(self) -> Survey:
         found = Survey(0)
@@ -78,7 +78,10 @@ class Survey:
     def note_columns(
         self, alike: SurveyedDocument, paths: Sequence[tuple[str, ...]], columns: Sequence[Sequence[Any]]
     ) -> None:
-        """Note many documents, given as the values of each field. They spell names and types as `alike`."""
+        """Survey many documents, given as one list of values for each field.
+
+        The documents must spell names and types as the document `alike` does.
+        """
         for place, column in enumerate(columns):
             before = [None] * place
             for value in column:

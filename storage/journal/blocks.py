@@ -195,7 +195,7 @@ class Journal:
 
     @property
     def departure(self) -> Departure | None:
-        """The tree that the target of a committed move continues."""
+        """The journal's size and root when the ledger moved to another cluster, or None."""
         move = self._state.row.move
         if move is None or move.state == "paused":
             return None

@@ -89,7 +89,7 @@ class CheckpointRows:
         return _in_order(number, size, self._disk.scan(prefix, keys.end_of(prefix)))
 
     def cosigned(self, number: int, from_size: int) -> Iterator[tuple[int, list[Cosignature]]]:
-        """The sizes with cosignatures from `from_size` on, smallest first, and these as `cosignatures` does.
+        """Yield (size, cosignatures by name) of cosigned checkpoints from `from_size` upwards.
 
         Reads only as much as is iterated over.
         """

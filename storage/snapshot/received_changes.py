@@ -97,7 +97,10 @@ class _Changes:
         return known
 
     def _take_first_answers(self, own: LedgerState) -> None:
-        """Commands without a block change these rows too, so all of them are compared."""
+        """Check and copy the snapshot's changes to a ledger's idempotency records.
+
+        Commands without a block change these rows too, so all rows are compared.
+        """
         prefix, report = keys.of_ledger(b"I", own.number), Refusal()
         for key, row in differing_rows(self._copy, self._sent, *under(prefix)):
             if row is not None:

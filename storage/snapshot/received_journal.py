@@ -39,7 +39,7 @@ def check_shared_rows(received: Engine, ledgers: Container[str]) -> None:
 
 
 def check_index_roots(received: Engine, found: LedgerState, progress: Progress) -> None:
-    """Rebuild the roots of provable indexes, as `check_whole` does too. Raises as that."""
+    """Recompute and check the roots of provable indexes. Raises as `check_whole`, which includes this."""
     check_trees(received, Refusal(), progress, found.name, found.row, list(found.tables.values()))
 
 

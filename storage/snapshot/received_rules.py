@@ -104,7 +104,10 @@ def check_rules_kept(
 
 
 def _check_next_ledger(store: Store, received: Engine, living: int) -> None:
-    """Check that ledgers account for the numbers used since: the last one would stop every node."""
+    """Check that the snapshot's ledger counter rose by at most its live and deleted ledgers.
+
+    A forged counter at its maximum would stop every node.
+    """
     own, found = (int.from_bytes(each.get(keys.NEXT_LEDGER) or b"\1") for each in (store.engine, received))
     deleted = received.scan(keys.DROPPED_LEDGERS, keys.end_of(keys.DROPPED_LEDGERS))
     if found - own > living + sum(len(ids) for _, ids in deleted) // rows.LEDGER_ID_SIZE_BYTES:

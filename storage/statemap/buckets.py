@@ -38,9 +38,10 @@ from storage.statemap.tree import LEVEL_MAX, NUMBERS_END, StateTree, end_of, fir
 
 
 class _Seal(NamedTuple):
-    """A seal, and the nodes whose stored buckets it has outdated.
+    """A seal, and the nodes whose buckets it made dirty.
 
-    Those have what the blocks below `size` made. `age` is `WriteBack.age` before the seal.
+    The stored copies of those buckets reflect the blocks below `size`. `age` is `WriteBack.age` before the
+    seal.
     """
 
     size: int
@@ -156,7 +157,7 @@ class StateBuckets:
         return keys.state_bucket(self._number, first_of(node))
 
     def outdate(self, changed: Iterable[int]) -> None:
-        """Notes the stored hashes of buckets that are about to change, before the tree does."""
+        """Marks buckets as dirty, and records their stored hashes. Call before the tree changes."""
         kept, clean, outdated, hash_of = self.kept, self.clean, self._outdated, self._tree.hash_of
         # Sorted, because RocksDB takes rows faster in order; reversed, because they are popped from the end.
         nodes = sorted((node for node in changed if node not in kept or node in clean), reverse=True)
@@ -169,9 +170,9 @@ class StateBuckets:
             self._write_back.sealed(self)
 
     def divided(self, node: int, into: Iterable[int]) -> None:
-        """Notes that a changed bucket has split into others.
+        """Notes that the dirty bucket of `node` has split into the buckets `into`.
 
-        If the disk has nothing of it, those need not be written together.
+        If the disk has no rows of the old bucket, the new buckets need not be written in one batch.
         """
         outdated = self._outdated.get(node)
         if outdated is not None and outdated.hash == EMPTY:
@@ -254,7 +255,10 @@ class StateBuckets:
         return list(dict.fromkeys(homes))
 
     def oldest_is_written(self, batch: Batch) -> bool:
-        """Whether nothing is left of the oldest seal; if so, stores up to where the map is written."""
+        """Whether all buckets that the oldest seal made dirty are written back.
+
+        If so, forgets that seal, and puts into `batch` the journal size up to which the map is written.
+        """
         if self._seals[0].nodes:
             return False
         self._seals.popleft()

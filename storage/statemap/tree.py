@@ -19,14 +19,20 @@ from stele.format.state_map import BITS_PER_LEVEL, CHILDREN, EMPTY, INNER_PREFIX
 LEVEL_MAX: Final = 10
 
 NUMBERS_END: Final = 1 << BITS_PER_LEVEL * LEVEL_MAX
-"""The numbers of depth 20 are below this."""
+"""The number of node positions at depth 20, the tree's bottom level in memory: 2^20.
+
+A key's position, its "number of depth 20", is the first 20 bits of its hash.
+"""
 
 SHIFTS: Final = [BITS_PER_LEVEL * (LEVEL_MAX - level) for level in range(LEVEL_MAX + 1)]
-"""By level: the shift from a number of depth 20 to the number of the node above it."""
+"""`number >> SHIFTS[level]` is the ancestor at `level` of a node at depth 20."""
 
 NODES: Final = [1 << BITS_PER_LEVEL * level for level in range(LEVEL_MAX + 1)]
-"""By level: node number 0, with its level in the same integer. So nodes of all levels fit in one dictionary.
-Their first numbers of depth 20 would be multiples of 4, 16 or 64, which collide in its hash table."""
+"""A marker bit for each level: `NODES[level] | number` is a node's unique id.
+
+So nodes of all levels fit in one dictionary. A node's first position at depth 20 would be a poor key:
+multiples of 4, 16 or 64 collide in the hash table.
+"""
 
 _PAGE_GROUPS = 64
 _PAGE_NODES = CHILDREN * _PAGE_GROUPS
@@ -61,17 +67,17 @@ def level_of(node: int) -> int:
 
 
 def first_of(node: int) -> int:
-    """The first number of depth 20 that a node covers."""
+    """The first 20-bit prefix of the key hashes under a node."""
     return node << SHIFTS[level_of(node)] ^ NUMBERS_END
 
 
 def end_of(node: int) -> int:
-    """The number of depth 20 after the last one that a node covers."""
+    """The exclusive end of the 20-bit prefixes of the key hashes under a node."""
     return first_of(node) + (1 << SHIFTS[level_of(node)])
 
 
 class StateTree:
-    """Nodes by level and number; a node that was never set has no rows.
+    """The hashes of a state map's Merkle tree, by level and number. Unset nodes are empty.
 
     `inner[level][number]` is true of an inner node. The last level in `inner` has no inner nodes yet.
     """
@@ -181,7 +187,7 @@ class StateTree:
         return self.node(level, node ^ NODES[level])
 
     def bucket_over(self, number: int) -> int:
-        """The node that is a bucket and covers a number of depth 20."""
+        """The node id of the bucket for key hashes whose first 20 bits are `number`."""
         inner, level = self.inner, 0
         while inner[level][number >> SHIFTS[level]]:
             level += 1
