@@ -53,7 +53,11 @@ class SignedTimestampAnswer(msgspec.Struct, frozen=True):
 
 
 class TimestampsAnswer(msgspec.Struct, frozen=True):
-    """All timestamps of the checkpoints in the page. `timestamps` has those that earlier versions made."""
+    """The RFC 3161 timestamps of one page of checkpoints.
+
+    Those in `signed` cover a checkpoint with its signatures. Those in `timestamps` were made by earlier
+    versions of Stele, and cover only the checkpoint's text.
+    """
 
     timestamps: list[TimestampAnswer]
     signed: list[SignedTimestampAnswer]
