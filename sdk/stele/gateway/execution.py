@@ -215,9 +215,11 @@ class Executor:
                     yield part
 
     async def begin_write(self, command: str, *, is_whole: bool = False) -> None:
-        """Check that the transaction may write, and get the results that must not see the write.
+        """Prepare for a write: refuse it if read-only, and buffer the rows of open queries.
 
-        `is_whole`: the write is all of the transaction, and has one part.
+        Queries that were opened before the write must not see its changes. `is_whole` means that the write is
+        the transaction's only statement and is not split into parts, so the transaction's time need not be
+        fixed.
         """
         if self._settings["transaction_read_only"] == "on":
             raise Refusal("25006", f"cannot execute {command} in a read-only transaction")

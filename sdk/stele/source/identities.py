@@ -140,7 +140,10 @@ def _resembles(table: Definition, other: Followed) -> bool:
 
 
 def _with_shared_rows(catalogue: Catalogue, entries: Entries, before: Entries) -> Entries:
-    """Propagate exclusions from parents to inheriting tables, and from new partitions to their root."""
+    """Propagate exclusions from parents to inheriting tables, and from new partitions to their root.
+
+    The root also records the former ledger tables of those partitions as its relatives.
+    """
     result = dict(entries)
     present = {each.oid: name for name, each in entries.items()}
     former = {oid: name for name, each in before.items() for oid in each.former_oids}

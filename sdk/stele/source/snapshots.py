@@ -57,7 +57,7 @@ class Snapshot:
         self._present = present
 
     def table(self, entry: Followed) -> Table:
-        """An entry's table in this snapshot. Raises Unread if its shape differs from the entry's."""
+        """An entry's table in this snapshot. Raises Unread if it is gone, or a change needs a reconcile."""
         if entry.oid in self.catalogue.tables and entry.shape is not None:
             table = self.catalogue.table(entry)
             if between(entry.shape, self.catalogue.shape(table)) is None:

@@ -37,10 +37,11 @@ class BlockTimes:
         return ready
 
     def rest(self) -> list[bytes]:
-        """The lines that were held back.
+        """Flush the buffered import lines of one millisecond, with adjusted block times.
 
-        Their times are spread evenly, because the server adds blocks between them that create tables. Blocks
-        after the last one with revisions may be later: no read can tell.
+        The last block with revisions keeps the time. Earlier blocks are spread evenly over up to one
+        millisecond before it, because the server inserts blocks that create tables between them. Later blocks
+        have no revisions, so no read is affected if the server gives them later times.
         """
         waiting, self._waiting = self._waiting, []
         count = max(

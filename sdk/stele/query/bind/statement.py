@@ -95,7 +95,11 @@ class _StatementBinder:
     def _from(
         self, node: tree.Source | tree.Join, scope: Scope, lateral: Scope
     ) -> tuple[tree.Source | tree.Join, list[Variable]]:
-        """Bind FROM, and return its variables too. `lateral` is the scope for LATERAL sources."""
+        """Bind FROM, and return its variables too.
+
+        `lateral` is the scope for LATERAL sources. In that scope, the fields of earlier sources need no
+        prefix.
+        """
         if isinstance(node, tree.Source):
             return self._source(node, lateral if node.is_lateral else scope)
         left, lefts = self._from(node.left, scope, lateral)
