@@ -21,7 +21,10 @@ class Role(enum.IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """One server of the cluster. `host` and `port` are where the others dial it; `http` as in Member."""
+    """A server of the cluster, as the settings list it.
+
+    Other members connect to `host` and `port`; `http` is the address for clients.
+    """
 
     id: str
     host: str
@@ -80,10 +83,10 @@ class Timing:
 
 @dataclass(frozen=True, slots=True)
 class ReadLease:
-    """Enables reads without a round (raft/reads.py), while a majority of members has it.
+    """Settings of read leases, which let a leader serve reads without asking a quorum.
 
-    `clock_drift_max_ppm` bounds how much any member's monotonic clock runs fast or slow, in parts per
-    million. Raises ValueError.
+    Leases (raft/reads.py) work only while a majority of the members has this setting. `clock_drift_max_ppm`
+    bounds how much any member's monotonic clock runs fast or slow, in parts per million. Raises ValueError.
     """
 
     clock_drift_max_ppm: int = limits.CLOCK_DRIFT_MAX_PPM

@@ -23,10 +23,11 @@ from consensus.sync_watch import SyncWatch
 
 
 class Driver:
-    """Runs the passes of one core.
+    """Runs a RaftCore on asyncio: ticks it, syncs its log and sends its messages.
 
-    `send` gets the messages of each step. `on_done` is called after each pass. `on_failed` gets the exception
-    that ended a pass, which is final. `on_sync` gets the seconds of each sync.
+    A pass is one run through the steps of `RaftCore.ready`. `send` gets the messages of each step. `on_done`
+    is called after each pass. `on_failed` gets the exception that ended a pass, which is final. `on_sync`
+    gets the seconds of each sync.
     """
 
     def __init__(
@@ -62,24 +63,24 @@ class Driver:
         return self._syncing is not None
 
     def start(self) -> None:
-        """Ticks until it is stopped."""
+        """Starts the timer that runs the Raft core at every tick, until the driver stops."""
         self._timer = self.loop.call_later(self.core.state.timing.tick_s, self.start)
         if self.is_syncing:
             self.syncs.tick()
         self.schedule()
 
     def schedule(self) -> None:
-        """Runs one pass in the next turn of the loop, however often this is called."""
+        """Schedules one run of `RaftCore.ready` on the event loop. Repeated calls are coalesced."""
         if not self._scheduled:
             self._scheduled = True
             if self._syncing is None:
                 self.loop.call_soon(self._begin)
 
     def submit(self, act: Callable[[RaftCore], None], size_bytes: int = 0) -> bool:
-        """Calls `act`, which must not raise, now or after the current sync, in order.
+        """Calls `act` on the Raft core now, or queues the call until the log is synced.
 
-        A pass follows. Returns False, and drops `act`, when `size_bytes` is not 0 and the queue is full;
-        calls of size 0 are never dropped.
+        Calls keep their order and must not raise. A run of `RaftCore.ready` follows. Returns False, and drops
+        `act`, when the queue is full; calls whose `size_bytes` is 0 are never dropped.
         """
         if self._syncing is None and not self._waiting:
             act(self.core)

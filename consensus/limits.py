@@ -42,7 +42,10 @@ LOG_CACHE_SIZE_BYTES_MAX = 32 << 20
 """Newest entries, which are cached in memory; older ones are read from disk."""
 
 FINGERPRINT_ENTRIES_MAX = 16
-"""Entries of Raft's own that are skipped to find one that tells two histories apart."""
+"""The most no-op and membership entries to skip when choosing a log's fingerprint.
+
+The fingerprint is the checksum of a regular entry, which reveals whether two logs have diverged.
+"""
 
 LOG_SCAN_ENTRIES_MAX = 4_096
 """Records read from disk in one scan while a follower is far behind."""
@@ -59,14 +62,16 @@ LOG_RETAINED_SIZE_BYTES_MAX = 256 << 20
 """Default size of the log kept for members that lag or are down. Members that need more get a snapshot."""
 
 LOG_PINNED_FACTOR = 8
-"""On a disk that is short of space, the log grows to at most this many times that size while a member
-catches up."""
+"""Limits the log kept for a member that catches up, when disk space is short.
+
+The limit is this factor times the log's normal retained size.
+"""
 
 ERASURE_WAIT_S = 3_600.0
 """Default time for which a requested compaction waits for an absent member."""
 
 COMPACTION_REQUESTS_MAX = 64
-"""Requests that wait for an absent member are merged into about this many."""
+"""Log compaction requests that wait for an absent member are merged into about this many."""
 
 CATCH_UP_STALLED_S = 600.0
 """The log is kept for a member that catches up until it has made no progress for this long."""
@@ -97,7 +102,10 @@ SNAPSHOT_PACE_FACTOR = 8
 
 CATCH_UP_LAG_SIZE_BYTES_MAX = 4 << 20
 CATCH_UP_LAG_SIZE_BYTES_MIN = 1 << 20
-"""A follower that lags by more than MAX when probed is rate-limited until its lag falls to MIN."""
+"""The lag at which the leader stops rate-limiting a follower that catches up.
+
+Rate limiting begins when a probe finds a lag above CATCH_UP_LAG_SIZE_BYTES_MAX.
+"""
 
 SNAPSHOT_CHUNK_SIZE_BYTES = 256 << 10
 SNAPSHOT_CHUNKS_IN_FLIGHT_MAX = 16

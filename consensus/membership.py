@@ -116,7 +116,7 @@ class Membership(Struct, frozen=True, array_like=True, forbid_unknown_fields=Tru
         return {each.id: each for each in self.members}
 
     def __getitem__(self, member_id: str) -> Member:
-        """Raises MembershipRefused (member-unknown)."""
+        """The member with this id. Raises MembershipRefused (member-unknown)."""
         found = self.get(member_id)
         if found is None:
             raise MembershipRefused("member-unknown", f"{member_id!r} is not a member of this cluster")
@@ -191,7 +191,7 @@ class Membership(Struct, frozen=True, array_like=True, forbid_unknown_fields=Tru
         return self._replacing(msgspec.structs.replace(member, standby=True))
 
     def check_not_standby(self, member_id: str) -> None:
-        """Raises MembershipRefused (member-is-standby)."""
+        """Raises MembershipRefused (member-is-standby) if the member is a standby."""
         if member_id in self.standby_ids:
             raise MembershipRefused(
                 "member-is-standby",
@@ -239,7 +239,7 @@ class Membership(Struct, frozen=True, array_like=True, forbid_unknown_fields=Tru
         )
 
     def without_vote(self, member_id: str) -> Membership:
-        """Takes the vote of a server that forgot its promises, until it has caught up."""
+        """Demotes a voter that has lost acknowledged state to a learner, until it has caught up."""
         member = self[member_id]
         self._check_not_last_voter(member)
         return self._replacing(msgspec.structs.replace(member, voter=False, returning=True))

@@ -25,7 +25,7 @@ def encode(entry: MembershipEntry) -> bytes:
 
 
 def decode(body: bytes) -> MembershipEntry:
-    """Raises MembershipInvalid."""
+    """Decodes a stored membership and its log index. Raises MembershipInvalid."""
     if len(body) < _INDEX.size:
         raise MembershipInvalid("a membership that is too short")
     return MembershipEntry(_INDEX.unpack_from(body)[0], membership.decode(body[_INDEX.size :]))
@@ -38,7 +38,10 @@ class MembershipHistory:
         self._entries: list[MembershipEntry] = []
 
     def append(self, entry: MembershipEntry) -> None:
-        """Adds an entry, unless it is known: a log may begin with the entry of its base."""
+        """Adds a membership entry, unless its index is already covered.
+
+        The log's first entry may repeat the membership that is stored for the log's beginning.
+        """
         if not self._entries or self._entries[-1].index < entry.index:
             self._entries.append(entry)
 

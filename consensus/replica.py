@@ -172,7 +172,10 @@ class Replica:
             await self._driver.close()
 
     async def suspend(self) -> None:
-        """As `stop`, which must follow, but keeps the connections for `report_installing`."""
+        """Stops taking part in Raft, but keeps the connections to the other members open.
+
+        `report_installing` uses them while a snapshot is installed. Call `stop` afterwards.
+        """
         self._stop_core()
         self._tell_leadership()
         if self._driver is not None:
@@ -372,7 +375,7 @@ class Replica:
         await self._commit(lambda core, future: core.changes.remove(member_id, future))
 
     def status(self) -> ReplicaStatus:
-        """Raises ReplicaStopped before `start`."""
+        """This member's role, term, leader and membership. Raises ReplicaStopped before `start`."""
         status, leader = self._started().status(), self._later_leader
         if leader is None:
             return status
@@ -392,7 +395,10 @@ class Replica:
             self._preview(self._driver, peer_id, message)
 
     def _preview(self, driver: Driver, peer_id: str, message: Message) -> None:
-        """Learns from a message that waits for a sync. Raft's state does not change."""
+        """Inspects a message that is queued behind a log sync, without changing Raft's state.
+
+        Times the acknowledgements of followers, and detects a newly elected leader.
+        """
         state = driver.core.state
         if isinstance(message, AppendResponse):
             driver.syncs.answered(peer_id, message)
@@ -445,7 +451,10 @@ class Replica:
         self._submit(lambda core: core.peer_lost(peer_id))
 
     def left_behind(self, error: LeftBehind) -> None:
-        """Stop, unless this member's cluster is running: then the recovery was a mistake."""
+        """Stops this member because a disaster recovery has formed a new cluster without it.
+
+        Does nothing if this member's own cluster is running: then the recovery was a mistake.
+        """
         if not self._had_leader:
             self._die(error)
 
@@ -466,7 +475,7 @@ class Replica:
         return self._driver
 
     def _commit(self, request: _Request) -> asyncio.Future[object]:
-        """As `_ask`, for a request that appends an entry."""
+        """Submits a request that appends a log entry, and tracks its future as a pending proposal."""
         future = self._ask(request)
         self._proposed.add(future)
         future.add_done_callback(self._proposed.discard)
@@ -493,7 +502,10 @@ class Replica:
             self._tell_leadership()
 
     def _tell_membership(self, core: RaftCore) -> None:
-        """Runs after sending, so that a removed member still learns of its removal."""
+        """Passes a changed membership to the transport, the core and the callbacks.
+
+        Runs after sending, so that a removed member still learns of its removal.
+        """
         state = core.state
         known = () if state.departed else state.known_memberships
         cluster_id = self._cluster_id_of(state)
@@ -523,7 +535,7 @@ class Replica:
                 callback(leads)
 
     def _halt(self) -> None:
-        """Nothing is sent, applied or promised from here on."""
+        """Stops the Raft core and closes all connections at once."""
         self._stop_core()
         self._transport.abort()
 

@@ -70,7 +70,7 @@ class SyncWatch:
             self._acknowledged_s.setdefault(peer_id, self._state.clock() - self._began_at)
 
     def ended(self, took_s: float) -> None:
-        """A sync has ended, on the thread or on the event loop."""
+        """Record the duration of a finished log sync, and warn if the sync had stalled."""
         self._on_sync(took_s)
         if took_s >= STALLED_S:
             logger.warning("a sync of the log took %.1f s", took_s)

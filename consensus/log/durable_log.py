@@ -109,9 +109,10 @@ class DurableLog:
         return record.checksum_of(self._record_at(index))
 
     def fingerprint(self, last: int) -> tuple[int, int]:
-        """Index and checksum of the newest regular entry up to `last`, if one is near. Raises LogCorrupt.
+        """Index and checksum of an entry up to `last`, to detect diverged logs.
 
-        Raft's own entries can be equal in different histories.
+        Prefers the newest regular entry, if one is near: no-op and membership entries can be equal in
+        different histories. Raises LogCorrupt.
         """
         index, found = last, self._record_at(last)
         lowest = max(self.first_index, last - limits.FINGERPRINT_ENTRIES_MAX)

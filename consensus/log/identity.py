@@ -17,10 +17,11 @@ _BODY = struct.Struct(f">{INCARNATION_SIZE_BYTES}sQ")
 
 
 class Identity:
-    """Incarnation and promise. When `staged`, the log writes them with its next batch.
+    """A disk's random id (`incarnation`), and the node's promise not to vote.
 
-    `incarnation` (membership.py) is empty until one is drawn, and then never changes. `promise_us` survives a
-    restart, because leases that rely on it may (raft/reads.py).
+    `incarnation` (membership.py) is empty until it is generated, and then never changes. For `promise_us`
+    after hearing a leader, the node elects nobody. The promise survives a restart, because read leases that
+    rely on it may (raft/reads.py). When `staged`, the log writes both with its next batch.
     """
 
     def __init__(self) -> None:
@@ -29,7 +30,7 @@ class Identity:
         self.staged = False
 
     def draw(self, random_bytes: Callable[[int], bytes]) -> None:
-        """Draws an incarnation, if the disk has none."""
+        """Generates the disk's random id (its incarnation), if it has none."""
         if not self.incarnation:
             self.incarnation = random_bytes(INCARNATION_SIZE_BYTES)
             self.staged = True
@@ -44,7 +45,7 @@ class Identity:
         return _BODY.pack(self.incarnation, self.promise_us)
 
     def load(self, body: bytes) -> None:
-        """Raises LogCorrupt."""
+        """Loads `incarnation` and `promise_us` from their stored row. Raises LogCorrupt."""
         if len(body) != _BODY.size:
             raise LogCorrupt("the row of the log's incarnation has a wrong size")
         self.incarnation, self.promise_us = _BODY.unpack(body)

@@ -47,7 +47,7 @@ class Budget:
         self._rate_bytes_s = rate_bytes_s
 
     def open(self) -> bool:
-        """Whether anything may be spent now."""
+        """Whether the rate limit allows sending more to lagging members now."""
         now = self._clock()
         filled = self._left_bytes + (now - self._filled_at) * self._rate_bytes_s
         self._left_bytes = min(filled, self._rate_bytes_s * _BURST_S)
@@ -55,7 +55,7 @@ class Budget:
         return self._left_bytes > 0
 
     def spend(self, size_bytes: int) -> None:
-        """Charges entries, which the receiver has to apply."""
+        """Charges sent log entries to the rate limit, in full: the receiver has to apply them."""
         self._left_bytes -= size_bytes
 
     def spend_on_files(self, size_bytes: int) -> None:

@@ -86,16 +86,17 @@ class Compaction:
         return index > self._log.first_index and self._log.sizes.before(index) >= step_size_bytes
 
     def _outgrown_before(self) -> int:
-        """Where the log must begin to keep its size; members that catch up may need more."""
+        """The first log index to keep under the size limit; lower if a member is catching up."""
         sizes, pinned = self._log.sizes, self._state.pinned_index or self._log.last_index
         if self.is_space_short:
             pinned = max(pinned, sizes.first_within(limits.LOG_PINNED_FACTOR * self._retained_size_bytes))
         return min(sizes.first_within(self._retained_size_bytes), pinned)
 
     def _unwanted_before(self) -> int:
-        """Where the log may begin after a `request`; 0 without one.
+        """The first log index to keep after a requested compaction; 0 if none is pending.
 
-        Members that answer or catch up keep their entries also after the wait; others then get a snapshot.
+        Entries that responsive or catching-up members need are kept even after `erasure_wait_s`. Other
+        members then get a snapshot.
         """
         if self._unwanted_index < self._log.first_index:
             self._requests.clear()

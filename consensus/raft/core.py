@@ -112,10 +112,11 @@ class RaftCore:
         self._resume()
 
     def _resume(self) -> None:
-        """Applied entries are never applied again; they were committed (thesis section 3.8).
+        """Restores the applied index and the commit index at a start.
 
-        So was the membership of a disaster recovery, as soon as its only voter had it on disk. The former
-        members are therefore not contacted.
+        Applied entries were committed, and are never applied again (thesis section 3.8). The membership of a
+        disaster recovery was committed as soon as its only voter had it on disk, so the former members are
+        not contacted.
 
         The state machine records only regular entries, so the log must tell which later membership is
         committed. Otherwise a voter whose removal was interrupted might not know that it may campaign.
@@ -298,16 +299,16 @@ class RaftCore:
 
     @property
     def written_size_bytes(self) -> int:
-        """Size of the write that awaits its sync, in step 1."""
+        """Size of the log write that the driver must sync after the first step of `ready`."""
         return self._log.written_size_bytes
 
     def synced(self) -> None:
-        """The driver has synced the log store in step 1."""
+        """Marks the last log write as durable. The driver calls this after syncing, in step 1 of `ready`."""
         self._log.synced()
 
     @property
     def has_ready(self) -> bool:
-        """Whether another pass has something to do at once."""
+        """Whether `ready` has work now: log changes to write, or committed entries to apply."""
         state = self.state
         may_apply = state.last_applied < state.commit_index and state.backlog is not Backlog.STALLING
         return may_apply or self._log.staged

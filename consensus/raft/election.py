@@ -183,7 +183,7 @@ class Election:
                 self._state.outbox.put(voter.id, request)
 
     def ask_again(self) -> None:
-        """Repeat the request with the next tick."""
+        """Makes the next tick resend the current campaign's vote or pre-vote requests."""
         if self._ballot is not None:
             self._ballot.asked_at = -math.inf
 

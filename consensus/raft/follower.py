@@ -20,7 +20,10 @@ from consensus.state_machine import Backlog
 
 
 class Answer(NamedTuple):
-    """The part of an AppendResponse that the log decides; fields as there."""
+    """Whether a follower's log accepted an Append, and where it matches or conflicts.
+
+    The fields are copied into the AppendResponse.
+    """
 
     accepted: bool
     log_index: int
@@ -35,9 +38,10 @@ class Follower:
         self._intake = intake
 
     def on_append(self, sender_id: str, message: Append, terms: list[int]) -> None:
-        """Handles Append. The commit index follows what it proved, and never falls (F1).
+        """Appends the leader's entries if the logs match, and queues the response.
 
-        The driver sends the answer only after it has synced the log.
+        The commit index advances only over entries known to match, and never falls (F1). The driver sends the
+        answer only after it has synced the log.
         """
         state = self._state
         if message.term < state.term:

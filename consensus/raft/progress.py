@@ -22,7 +22,10 @@ from consensus.raft.snapshot_streams import SnapshotStream
 
 @dataclass(slots=True)
 class Progress:
-    """0 <= match_index < next_index. Entries between the two are in flight."""
+    """The leader's replication state for one follower.
+
+    0 <= match_index < next_index. Entries between the two are in flight.
+    """
 
     next_index: int
     match_index: int = 0
@@ -114,7 +117,10 @@ class Progress:
         self.forgotten = self.forgotten or read_round > self.matched_round
 
     def in_doubt(self, read_round: int) -> bool:
-        """Whether only a later round can tell a late refusal from lost entries."""
+        """Whether it is still unclear if the follower has lost entries that it acknowledged.
+
+        Its refusal may only have arrived late. A message of a round after `read_round` will tell.
+        """
         return self.denied and read_round <= self.matched_round
 
     def begin_snapshot(self, now: float) -> None:

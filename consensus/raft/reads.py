@@ -103,7 +103,10 @@ class Reads:
         return self._has_quorum(each for each in progress if progress[each].promised_round >= read_round)
 
     def _has_quorum(self, peer_ids: Iterable[str]) -> bool:
-        """A follower that has lost entries does not count: it may also have forgotten a later leader."""
+        """Whether this leader and `peer_ids` are a majority of the voters.
+
+        A follower that has lost entries does not count: it may also have forgotten a later leader.
+        """
         intact = (each for each in peer_ids if not self._replication.progress[each].forgotten)
         return self._state.membership.has_quorum({self._state.node_id, *intact})
 

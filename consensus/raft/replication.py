@@ -346,9 +346,10 @@ class Replication:
             progress.stream.answered(message)
 
     def on_installing(self, sender_id: str, message: Installing) -> None:
-        """Keeps the place of a follower that installs a snapshot, which a former leader may have sent.
+        """Keeps the log entries that a follower will need after installing its snapshot.
 
-        The follower cannot vote or acknowledge meanwhile, so it stays silent for the quorum.
+        A former leader may have sent the snapshot. The follower cannot vote or acknowledge meanwhile, so it
+        does not count towards the quorum.
         """
         progress = self.progress.get(sender_id)
         if progress is None or progress.match_index >= message.index or progress.installing == message:

@@ -39,7 +39,7 @@ class Snapshot(Struct, frozen=True, array_like=True, forbid_unknown_fields=True)
 
 
 class Taken(Struct, frozen=True):
-    """What a source knows of the snapshot it has; fields as in Snapshot."""
+    """A finished snapshot's SHA-256, its size, and the index of its last log entry."""
 
     digest: bytes
     size_bytes: int

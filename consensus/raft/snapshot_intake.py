@@ -54,10 +54,11 @@ class SnapshotIntake:
         self._failure: str | None = None
 
     def take(self, sender_id: str, message: InstallSnapshot) -> Kept | None:
-        """Queue a chunk, or a question without data. None when `advance` will give the answer.
+        """Queue a snapshot chunk, or a probe that asks how many bytes are stored.
 
-        While the sink is busy, a question is answered from memory, so that a slow disk does not look like a
-        dead node. A chunk beyond the leader's window is dropped, and sent again.
+        Returns None when `advance` will give the answer. While the sink is busy, a probe is answered from
+        memory, so that a slow disk does not look like a dead node. A chunk beyond the leader's window is
+        dropped, and sent again.
         """
         if self._sink is None:
             return NOTHING

@@ -41,7 +41,7 @@ class SnapshotStream:
         self.probing, self.probe_out = True, False
 
     def answered(self, message: SnapshotResponse) -> None:
-        """Handles an answer about `digest`."""
+        """Updates the offsets from a follower's response; returns to probing if it refused a chunk."""
         self.furthest = max(self.furthest, message.offset)
         if not message.accepted:
             if not self.probing:

@@ -21,7 +21,10 @@ class StartWait:
         self.arrived(state.node_id)
 
     def arrived(self, member_id: str) -> None:
-        """Begins the wait again, once for each voter: a flapping link must not prevent elections."""
+        """Restarts the election's wait for all voters, because a voter has started or connected.
+
+        Each voter restarts the wait only once: a flapping link must not prevent elections.
+        """
         state = self._state
         if state.leads or not state.timing.start_wait_s:
             return

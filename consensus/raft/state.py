@@ -80,12 +80,12 @@ class State:
         return self.log.term_at(self.commit_index) == self.term
 
     def check_running(self) -> None:
-        """Raises ReplicaStopped."""
+        """Raises ReplicaStopped if this member has stopped."""
         if self.stopped:
             raise ReplicaStopped("this node has stopped")
 
     def check_leads(self) -> None:
-        """Raises ReplicaStopped, and NotLeader."""
+        """Raises ReplicaStopped if this member has stopped, or NotLeader if it does not lead."""
         self.check_running()
         if not self.leads:
             raise NotLeader(self.leader_id)

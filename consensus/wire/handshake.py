@@ -27,10 +27,11 @@ STANDBY_VERSION = 13
 """Members of older versions refuse a membership that has a standby."""
 
 RecoveryProof: TypeAlias = Callable[[str, str], bytes]
-"""Proves to a member that a recovery gave it up: called with the ids of the recovered member and of that one.
+"""Computes the proof that a disaster recovery has excluded a member.
 
-Only members of their cluster can compute it; empty while this one cannot. Without it, anyone with a member's
-certificate could stop the other members.
+The arguments are the ids of the recovered member and of the excluded member. Only members of their cluster
+can compute the proof; it is empty while this node cannot. Without it, anyone with a member's certificate
+could stop the other members.
 """
 
 ClusterId: TypeAlias = Annotated[str, Meta(max_length=limits.CLUSTER_ID_LENGTH_MAX)]
@@ -48,9 +49,10 @@ class KnownMembership(NamedTuple):
     cluster_id: str = ""
 
     def is_news_to(self, own: KnownMembership) -> bool:
-        """Whether a member that knows `own` has to learn this one.
+        """Whether this membership supersedes `own`.
 
-        Members of a cluster that was given up in a disaster recovery have nothing to say to the new one.
+        A membership of a cluster that a disaster recovery has replaced never supersedes that of the new
+        cluster.
         """
         return self.membership_index > own.membership_index and own.recovered_at in (0, self.recovered_at)
 
@@ -117,7 +119,7 @@ _decoder: msgspec.msgpack.Decoder[Handshake] = msgspec.msgpack.Decoder(Handshake
 
 
 def decode(body: bytes | memoryview) -> Handshake:
-    """Raises MalformedMessage."""
+    """Decodes the body of a handshake frame. Raises MalformedMessage."""
     try:
         return _decoder.decode(body)
     except msgspec.MsgspecError as error:

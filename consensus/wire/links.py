@@ -91,7 +91,10 @@ class Inbound(asyncio.Protocol):
                 self._refuse(error)
 
     def _certified_member(self, transport: asyncio.BaseTransport) -> str:
-        """Raises IdentityRefused when the certificate is not for another member of this cluster."""
+        """The member URI in the peer's TLS certificate.
+
+        Raises IdentityRefused when the certificate is not for another member of this cluster.
+        """
         uri = certified_uri(transport)
         own_uri = member_uri(self._config.cluster, self._config.node_id)
         if not uri.startswith(member_uri(self._config.cluster, "")) or uri == own_uri:
@@ -234,7 +237,10 @@ class Outbound(asyncio.Protocol):
             self._fail(error)
 
     def _take_answer(self, answer: Handshake) -> None:
-        """Raises MalformedMessage, IdentityRefused, LeftBehind and ClusterDiffers."""
+        """Checks the peer's handshake response, and completes `welcomed` with the agreed version.
+
+        Raises MalformedMessage, IdentityRefused, LeftBehind and ClusterDiffers.
+        """
         if isinstance(answer, Hello) or answer.sender != self._hello.target or self.welcomed.done():
             raise MalformedMessage("its response is not that of a cluster member")
         if isinstance(answer, GivenUp):

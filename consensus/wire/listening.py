@@ -20,7 +20,7 @@ _NO_NEW_CONNECTIONS = b"".join(
         (0x06, 0, 0, 0xFFFFFFFF),  # Accept it.
     )
 )
-"""A socket filter of the kernel (Documentation/networking/filter.rst)."""
+"""A BPF socket filter that drops TCP SYN packets (Linux's Documentation/networking/filter.rst)."""
 
 
 async def listen(host: str, port: int, backlog: int) -> list[socket.socket]:

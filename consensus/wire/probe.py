@@ -21,7 +21,10 @@ from consensus.wire.tls import member_uri
 
 _CONNECT_TIMEOUT_S = 3.0
 _NEWEST_INDEX = (1 << 63) - 1
-"""Members answer a server that knows a newer membership, even one that they have removed."""
+"""The membership index that a probe claims to know: the highest possible.
+
+Members answer a server that knows a newer membership, even one that they have removed.
+"""
 
 
 class Presence(enum.Enum):

@@ -41,7 +41,10 @@ def certified_uri(transport: asyncio.BaseTransport) -> str:
 
 
 def _only_member_uri(certificate: Mapping[str, Any]) -> str:
-    """From a certificate as ssl.SSLSocket.getpeercert gives it."""
+    """The member URI in a certificate from `ssl.SSLSocket.getpeercert`.
+
+    Raises IdentityRefused unless there is exactly one.
+    """
     names = certificate.get("subjectAltName", ())
     uris = [value for kind, value in names if kind == "URI" and value.startswith(_PREFIX)]
     if len(uris) != 1:

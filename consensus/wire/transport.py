@@ -193,7 +193,7 @@ class TcpTransport:
             peer_link.abort()
 
     async def stop(self) -> None:
-        """Like `abort`, but waits until everything is closed."""
+        """Closes every connection at once, and waits until all are closed."""
         self.abort()
         tasks = [*self._dialling.values(), *self._accepting, *self._handshakes.values()]
         await asyncio.gather(*tasks, return_exceptions=True)
