@@ -21,7 +21,7 @@ _LIVE = rows.OP_NUMBERS["put"]
 
 
 class StoredFile(NamedTuple):
-    """An upload, which may be committed, with the blocks of its record and its manifest."""
+    """An attachment's upload: the block that began it, and the block that committed it, if any."""
 
     keys: FileKeys
     begun_seq: int
@@ -66,7 +66,7 @@ class StoredFiles:
         return self._files(f"{RECORDS_PREFIX}{owner_part(table_number, key)}.")
 
     def all_files(self, after: str = "") -> Iterator[StoredFile]:
-        """As `files_of`, for all documents. `after` is the key of a record."""
+        """The uploads of all documents, erased ones too, after the upload record with the key `after`."""
         return self._files(RECORDS_PREFIX, after)
 
     def part(self, key: str) -> rows.RevisionRow | None:
@@ -152,7 +152,7 @@ class StoredFiles:
                 yield each.keys if erased_by is not None and erased_by <= seq else None
 
     def cleared_at(self, file: FileKeys) -> int | None:
-        """When the last part of a file left this node's files, in microseconds; None until then."""
+        """When an erased attachment was purged from this node's disk, in microseconds; None until then."""
         if self.parts_left(file):
             return None
         if any(self._table.number in each.keys for each in self._state.erasures.summaries):

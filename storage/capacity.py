@@ -62,7 +62,7 @@ def table_refusal(state: LedgerState, entry: TableEntry, seq: int, legacy: Legac
 
 
 def hold_refusal(holds: Sequence[Hold]) -> Refused | None:
-    """The refusal of the last of a table's holds, if it takes more than its share.
+    """Refuses the new hold, the last of `holds`, if it exceeds a limit on size or count.
 
     Some places are reserved for holds on the whole table, and each principal gets only a few of them. A
     single account could otherwise use up all holds, and then erase what others want to keep.

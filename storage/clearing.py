@@ -75,7 +75,7 @@ class PendingIndex(NamedTuple):
 
     @property
     def raft_index(self) -> int:
-        """The Raft log holds nothing of indexes."""
+        """Always 0: the Raft log has no index data, so it need not be compacted for a dropped index."""
         return 0
 
 
@@ -84,7 +84,10 @@ Pending = PendingErasure | PendingSummary | PendingDeletion | PendingIndex
 
 @dataclass(slots=True)
 class _Pass:
-    """What one pass rewrites. The thread that rewrites finds the ranges of `stems` and `entries`."""
+    """The key ranges that one round of compactions rewrites to purge erased data.
+
+    The rewriting thread turns `stems` and `entries` into further ranges.
+    """
 
     ranges: set[Range] = field(default_factory=set)
     stems: defaultdict[int, set[bytes]] = field(default_factory=lambda: defaultdict(set))
@@ -211,7 +214,7 @@ class Clearing:
         return ranges
 
     def _add_indexes(self, work: _Pass, state: LedgerState, number: int, pending: list[Pending]) -> None:
-        """Add the rows of the indexes of table `number` that can have what is pending for it."""
+        """Add to `work` the index rows of table `number` that may still hold erased or dropped data."""
         work.ranges.add(under(keys.index_changes_of_table(state.number, number)))  # Its size is bounded.
         for dropped in (each for each in state.dropped_indexes if each[0] == number):
             work.ranges.update(erased_ranges.of_index(state.number, *dropped))

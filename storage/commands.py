@@ -76,7 +76,7 @@ class CreateLedger(msgspec.Struct, array_like=True, frozen=True, tag="create-led
 
 
 class SetLedger(msgspec.Struct, array_like=True, frozen=True, tag="set-ledger"):
-    """Settings that are None stay as they are; a quota of 0 is none."""
+    """Change a ledger's deletion protection or quota. None keeps a setting; a quota of 0 is no limit."""
 
     ledger: str
     deletion_protection: bool | None
@@ -271,7 +271,10 @@ class PlaceHoldById(PlaceHold, array_like=True, frozen=True, tag="place-hold-by-
 
 
 class ReleaseHold(msgspec.Struct, array_like=True, frozen=True, tag="release-hold"):
-    """`signatures` as in `stele.format.hold.check_release`."""
+    """Release a hold on a table, so that the hold no longer prevents erasure.
+
+    `signatures` are pairs of an Ed25519 public key and its signature (`stele.format.hold.check_release`).
+    """
 
     ledger: str
     table: str
@@ -308,11 +311,12 @@ class SetApprovals(msgspec.Struct, array_like=True, frozen=True, tag="set-approv
 
 
 class ChangeApprovals(SetApprovals, array_like=True, frozen=True, tag="change-approvals"):
-    """As `SetApprovals`. To add a rule for another operation also needs the approvals of all present rules.
+    """Set a table's approval rules, with stricter checks than `SetApprovals`.
 
-    `replaced`: only if block `replaced` set the present rules, or 0 if the table never had any. Logs of
-    earlier versions have `SetApprovals`. Replicas of these versions stop at this command. They would accept
-    such a rule without approvals, and then differ.
+    Adding a rule for another operation also needs the approvals of all present rules. `replaced`: only if
+    block `replaced` set the present rules, or 0 if the table never had any. Logs of earlier versions have
+    `SetApprovals`. Replicas of these versions stop at this command. They would accept such a rule without
+    approvals, and then differ.
     """
 
     replaced: int | None = None
@@ -431,7 +435,10 @@ class RequestApproval(msgspec.Struct, array_like=True, frozen=True, tag="request
 
 
 class RequestApprovalOnce(RequestApproval, array_like=True, frozen=True, tag="request-approval-once"):
-    """As `RequestApproval`. The signatures are valid only until the request ends, and only in this copy."""
+    """Keep a command until its approvers have signed it, with signatures that cannot be reused.
+
+    They are valid only until the request ends, and only in this copy of the ledger.
+    """
 
 
 class SignApproval(msgspec.Struct, array_like=True, frozen=True, tag="sign-approval"):
@@ -664,7 +671,10 @@ def join_group(encoded: Sequence[bytes], at: int) -> bytes:
 
 
 def decode_group(payload: bytes) -> Group:
-    """Raises `msgspec.ValidationError` or `msgspec.DecodeError` on anything that is not a group."""
+    """Decodes the payload of a Raft entry into its group of commands.
+
+    Raises `msgspec.ValidationError` or `msgspec.DecodeError` on anything that is not a group.
+    """
     if payload and payload[0] == _ARRAY32:
         return _decode_undated(payload)
     return _decoder.decode(payload)

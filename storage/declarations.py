@@ -55,7 +55,11 @@ class Declarations(NamedTuple):
         ]
 
     def common(self, end_seq: int, today_seq: int) -> Declaration | None:
-        """Today's fields that had no other type up to `end_seq`, wide enough for all their revisions."""
+        """One declaration that fits all of a table's revisions up to block `end_seq`.
+
+        It has the fields declared at block `today_seq`, widened to admit their other declarations. Fields
+        that had an incompatible type are left out.
+        """
         today = self.at(today_seq)
         if today is None:
             return None
@@ -97,7 +101,10 @@ def _widened(field: Field | None, other: Field | None) -> Field | None:
 
 
 def _widened_mirror(field: Field, other: Field) -> Field | None:
-    """As `_widened`, for a column that was mirrored with one type, or with compatible ones."""
+    """A field that admits the values of two declarations of a mirrored PostgreSQL column.
+
+    None if their types are incompatible.
+    """
     found = _widened(replace(field, default=""), other)
     if found is None or other.mirrors in ("", field.mirrors):
         return found and replace(found, default=field.default)

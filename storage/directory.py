@@ -57,8 +57,11 @@ KEPT = "kept-"
 _TIME_FORMAT = "%Y%m%dT%H%M%SZ"
 
 TAG = "LOCK.synced"
-"""An empty file in each database that has had a mark. Copies of the folder have it; backups and snapshots,
-which earlier releases put in place without resetting the mark, do not."""
+"""The name of an empty file that shows that a database has had a sync mark (sync_mark.py).
+
+Copies of the folder have the file. Backups and snapshots, which earlier releases put in place without
+resetting the mark, do not.
+"""
 
 COPIES = (CHECKPOINT, BACKUP, RECEIVED, COMPLETING, NEXT, FORMER)
 
@@ -66,7 +69,7 @@ Step = Callable[[str], None]
 
 
 def nothing(_step: str) -> None:
-    """Called before each step; tests stop the process there."""
+    """The default hook before each step of a database swap. Tests pass one that stops the process."""
 
 
 def sync_directory(path: Path) -> None:

@@ -60,7 +60,7 @@ class Disk(Rows, Protocol):
     """Read and write access. Every method raises `StorageFailed` when the disk fails."""
 
     def walk(self, start: bytes, end: bytes, /) -> Iterator[tuple[bytes, bytes]]:
-        """As `scan`, and faster. It may also show later writes."""
+        """Rows with start <= key < end, in key order. Faster than `scan`, but may show later writes."""
         ...
 
     def cursor(self, end: bytes, /) -> Cursor:

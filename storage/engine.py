@@ -204,7 +204,7 @@ class Engine:
         return self.frozen().scan(start, end)
 
     def walk(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """As `scan`, in half the time. It may also show later writes."""
+        """Rows with start <= key < end, in key order. Twice as fast as `scan`, but may show later writes."""
         row: Any = None
         for row in self._database.items(from_key=start):
             if row[0] >= end:
@@ -338,7 +338,10 @@ class Engine:
         self.write(batch)
 
     def _replace_manifest(self) -> list[Path]:
-        """Flushes a change without effect, and returns the former MANIFEST, which names the old files."""
+        """Makes RocksDB start a new MANIFEST, by flushing a no-op write.
+
+        Returns the former MANIFEST, which still names the files from before the compaction.
+        """
         former = list(self._path.glob("MANIFEST-*"))
         batch = Batch()
         batch.delete(_UNUSED_KEY)
@@ -385,7 +388,11 @@ class Engine:
     def _not_rewritten(
         self, old_files: list[Path], ranges: Sequence[tuple[bytes, bytes]]
     ) -> list[tuple[str, tuple[bytes, bytes]]]:
-        """The names of old files that are still in use, each with its part of a range."""
+        """Finds the table files that a compaction of the key `ranges` has failed to replace.
+
+        `old_files` existed before the compaction. Returns (file name, overlapping key range) for each overlap
+        of a range with such a file that RocksDB still uses.
+        """
         old = {path.name for path in old_files}
         return [
             (name, (max(start, file["start_key"]), min(end, file["end_key"] + b"\0")))
@@ -516,7 +523,10 @@ def _check_log_exists(path: Path) -> None:
 
 
 def _check_end(rows: RdictIter) -> None:
-    """An iterator that hits a bad block just ends; only its status says that it did not reach the end."""
+    """Raises StorageFailed if a RocksDB iterator ended because of an error.
+
+    An iterator that hits a bad block just ends; only its status says that it did not reach the end.
+    """
     try:
         rows.status()
     except Exception as error:
@@ -610,7 +620,10 @@ class RaftRows:
         self.mark: SyncMark | None = None
 
     def keep_mark(self, data_dir: Path) -> None:
-        """Records each sync in the mark of a data directory from now on. Also raises OSError."""
+        """Syncs, and from now on records each sync's position in the file `synced` of `data_dir`.
+
+        Raises StorageFailed and OSError.
+        """
         position = self.position()
         self.sync()
         self.mark = SyncMark(data_dir, position)

@@ -71,7 +71,7 @@ def _up_to(disk: Rows, ledger: int, table: int, seq: int) -> _Spans:
 
 
 class ErasedTally:
-    """Additions to the counts of one ledger."""
+    """Collects increments to a ledger's stored counts of erased contents."""
 
     def __init__(self, ledger: int) -> None:
         self._ledger = ledger
@@ -82,11 +82,11 @@ class ErasedTally:
         return len(self._added)
 
     def begin(self, table: int, seq: int) -> None:
-        """A put of block `seq` is erased."""
+        """Count an erased put that became its document's current revision in block `seq`."""
         self._add(table, _Spans(1, 0, seq))
 
     def end(self, table: int, seq: int) -> None:
-        """A revision of block `seq` follows an erased put."""
+        """Count an erased put that a newer revision replaced in block `seq`."""
         self._add(table, _Spans(0, 1, seq))
 
     def add_span(self, key: bytes, next_key: bytes | None) -> None:
@@ -103,7 +103,7 @@ class ErasedTally:
         self._newer_key = key
 
     def encoded(self) -> Iterator[tuple[bytes, bytes]]:
-        """The rows of a ledger that has only these additions."""
+        """The collected counts as (key, value) rows, without adding the counts already stored."""
         return ((key, _ROW.pack(*spans)) for key, spans in self._added.items())
 
     def flush(self, disk: Rows, batch: Batch) -> None:

@@ -72,7 +72,7 @@ class IndexPlaces(NamedTuple):
         return [self.prefix] if self.tree_prefix is None else [self.prefix, self.tree_prefix]
 
     def ranges(self, key: str, values: list[object]) -> Iterator[Range]:
-        """The rows that a document with these values has had."""
+        """The key ranges of this index's entries and tree nodes that may hold a document's `values`."""
         for layout in self.layouts:
             try:
                 encoded = encode(layout.typed(values), limits.INDEX_VALUES_SIZE_BYTES_MAX)
@@ -87,14 +87,19 @@ class IndexPlaces(NamedTuple):
 
 
 def of_all_requests(number: int) -> list[Range]:
-    """Requests that waited for approvals, and idempotency keys, whose rows have digests of requests."""
+    """The key ranges of ledger `number`'s approval requests and idempotency records.
+
+    Idempotency records are included because they have digests of requests.
+    """
     return [under(keys.of_ledger(b"A", number)), under(keys.of_ledger(b"I", number))]
 
 
 def of_requests(disk: Disk, number: int, stems: Iterable[bytes]) -> list[Range]:
-    """As `of_all_requests`, with only the idempotency keys of these documents' erased revisions.
+    """The key ranges of request data to purge after an erasure in ledger `number`.
 
-    If there are many keys, it is all of the ledger's, because each range costs the files around it.
+    They cover all approval requests, and the idempotency records of the erased revisions under the key
+    prefixes `stems`. If there are many such records, all of the ledger's are covered, because each range
+    costs a rewrite of the files around it.
     """
     found: set[bytes] = set()
     seen: set[int] = set()

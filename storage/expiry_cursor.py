@@ -19,7 +19,7 @@ _ENDLESS_SEQ = 1 << 62
 
 
 class Wait(NamedTuple):
-    """What the documents of a stretch wait for, besides their expiry.
+    """Why the erasure of the documents in a journal range must wait, besides their expiry date.
 
     `value` is the id of a "hold", or the "age" in microseconds at which a retention ends. Documents whose
     erasure was "refused" wait for the next run of expiry, and are then "retried".
@@ -35,7 +35,10 @@ _RETRIED: Final = Wait("retried")
 
 
 class Place(NamedTuple):
-    """A leaf of the journal. `older` is the suffix of a revision of its document: newer ones are erased."""
+    """A position of the expiry search in the journal: a block, and a revision in it.
+
+    `older` is a row key suffix at which to resume in that document's history; newer revisions are erased.
+    """
 
     seq: int
     leaf_index: int = 0
@@ -51,7 +54,10 @@ class Stretch(msgspec.Struct, array_like=True):
 
 
 class ExpiryCursor(msgspec.Struct, array_like=True):
-    """The stretches of one table, at most one for each `Wait`."""
+    """The journal ranges that remain to be searched for one table's expired documents.
+
+    There is at most one range for each reason to wait (`Wait`).
+    """
 
     ledger_id: bytes
     table_id: str
@@ -71,14 +77,14 @@ class ExpiryCursor(msgspec.Struct, array_like=True):
             known.start, known.last_seq = min(known.start, start), max(known.last_seq, last_seq)
 
     def retry(self) -> None:
-        """End the wait of refused documents."""
+        """Make the search revisit the documents whose erasure was refused."""
         for each in [each for each in self.stretches if each.wait == REFUSED]:
             self.stretches.remove(each)
             self.add(_RETRIED, each.start, each.last_seq)
 
 
 def load_cursors(disk: Disk) -> list[ExpiryCursor]:
-    """Raises InvariantBroken if the row is damaged."""
+    """Read the saved positions of the expiry search. Raises InvariantBroken if their row is damaged."""
     row = disk.get(keys.EXPIRY_CURSORS)
     try:
         return [] if row is None else msgspec.msgpack.decode(row, type=list[ExpiryCursor])
@@ -87,7 +93,10 @@ def load_cursors(disk: Disk) -> list[ExpiryCursor]:
 
 
 def save_cursors(disk: Disk, cursors: list[ExpiryCursor]) -> None:
-    """Write the row if it has changed. A power cut that loses an earlier erasure loses this write, too."""
+    """Save the positions of the expiry search, if they have changed.
+
+    A power cut that loses an earlier erasure loses this write, too.
+    """
     row = rows.encode(cursors) if cursors else None
     if row != disk.get(keys.EXPIRY_CURSORS):
         batch = disk.batch()

@@ -40,10 +40,10 @@ class Expired(NamedTuple):
 
 
 class Found(NamedTuple):
-    """The result of one step.
+    """The expired documents that one bounded step of the search has found.
 
-    `oldest_due_us` is when the first of the expired documents that the cursor knows became erasable, if
-    there is any. Unless the step `is_complete`, it has ended at its bound, and there may be more.
+    `oldest_due_us` is when the first of the expired documents that the cursor knows became erasable, if there
+    is any. Unless the step `is_complete`, it has ended at its bound, and there may be more.
     """
 
     documents: list[Expired]
@@ -103,7 +103,10 @@ class SearchStep:
         return any(hold.id == stretch.wait.value for table in holding for hold in table.entry.holds)
 
     def _expired(self, stretch: Stretch, refused: Container[Expired]) -> Iterator[tuple[Expired, int]]:
-        """A stretch's erasable documents, each with the time since when. Moves the stretch to the first."""
+        """Yield the expired documents in a journal range, each with the time it became erasable.
+
+        Advances the start of `stretch` to the first of them.
+        """
         age_us = max(self._age_us, stretch.wait.value if stretch.wait.kind == "age" else 0)
         end_seq, is_moving = min(stretch.last_seq + 1, self._state.size), True
         for place, encoded, at_us in self._leaves(stretch.start, end_seq):
@@ -159,7 +162,7 @@ class SearchStep:
             self._rows_left -= 1 + len(row) // _ROW_SIZE_BYTES
 
     def _dated_us(self, seq: int, at_us: int) -> int:
-        """The time of a block, as `Journal.seq_at` counts it."""
+        """A block's time `at_us`, capped at the time of the next clock correction, as in `Journal.seq_at`."""
         later = (corrected_us for corrected, corrected_us in self._state.corrections if corrected > seq)
         return min(at_us, next(later, at_us))
 

@@ -46,7 +46,7 @@ def is_locked(error: Exception) -> bool:
 
 
 def opening_failure(path: Path, error: Exception) -> StorageFailed:
-    """Like `failure`, for a database in `path` that does not open."""
+    """The typed error for a database that does not open. Names the damaged file, if it is known."""
     found = failure(f"cannot open {path}", error)
     # A missing file that other files name is damage, too.
     damaged = isinstance(found, StoreDamaged) or (found.errno == errno.ENOENT and found.file is not None)
@@ -62,7 +62,7 @@ def opening_failure(path: Path, error: Exception) -> StorageFailed:
 
 
 def _errno_in(text: str) -> int | None:
-    """The error number of the last such message in it: earlier ones may be names of files."""
+    """The errno of the last OS error message in `text`. Earlier matches may be file names."""
     places = {text.rfind(message): number for message, number in _ERRNO_OF.items()}
     last = max(places)
     return places[last] if last >= 0 else None

@@ -16,7 +16,10 @@ from storage.outcomes import Refused
 FORMAT_5 = b"stele-store-5"
 FORMAT_6 = b"stele-store-6"
 HALF_PACKED_FORMAT = b"stele-store-converting"
-"""Rows before `_RESUME_AT` are converted. No other version opens such a store."""
+"""The format marker of a store whose conversion is unfinished.
+
+Rows before `_RESUME_AT` are converted. No other version opens such a store.
+"""
 
 UNPACKED_FORMATS = FORMAT_5, FORMAT_6, HALF_PACKED_FORMAT
 
@@ -99,7 +102,7 @@ def _block(_engine: Engine, key: bytes, row: bytes) -> _Changes:
 
 
 def _current(_engine: Engine, key: bytes, row: bytes) -> _Changes:
-    """Drop the leaf's hash."""
+    """Convert a document's newest-revision pointer to format 7: drop its leaf hash."""
     yield key, row[:_CURRENT_SIZE_BYTES]
 
 
@@ -131,17 +134,20 @@ def _first_answer(_engine: Engine, key: bytes, row: bytes) -> _Changes:
 
 
 def _journal_end(_engine: Engine, key: bytes, row: bytes) -> _Changes:
-    """Add the checksum, `closed_at` and `corrections`."""
+    """Convert a `JournalEnd` row to format 7: add the checksum, `closed_at` and `corrections`."""
     yield key, rows.with_checksum(rows.encode([*_decode_fields(row), 0, ()]))
 
 
 def _ledger(_engine: Engine, key: bytes, row: bytes) -> _Changes:
-    """Add the optional fields, as a replica does that applies the entry after its upgrade."""
+    """Encode a ledger's row again with its optional fields, as an upgraded replica would write it."""
     yield key, rows.encode(rows.decode_ledger(row))
 
 
 def _line_run(_engine: Engine, key: bytes, row: bytes) -> _Changes:
-    """Shorten the key's hash. A converted row, which the scan may meet again, stays as it is."""
+    """Convert a row of committed bulk load lines: shorten the idempotency hash in its key.
+
+    A converted row, which the scan may meet again, stays as it is.
+    """
     yield key, None
     yield key[:_SHORT_KEY_SIZE_BYTES] + key[-rows.U64.size :], row
 

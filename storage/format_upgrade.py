@@ -111,7 +111,10 @@ def has_previous_format(path: Path) -> bool:
 
 
 def upgrade_closed(path: Path) -> None:
-    """Like `upgrade`, for the closed database in `path`. Writes nothing if it has another format."""
+    """Convert the closed database in `path` to the current format.
+
+    Writes nothing unless its format is one of PREVIOUS_FORMATS.
+    """
     if has_previous_format(path):
         engine = Engine(path)
         try:

@@ -129,7 +129,7 @@ def current_of_stem(stem: bytes) -> bytes:
 
 
 def revision_suffix(seq: int, leaf_index: int) -> bytes:
-    """What follows `key 00`: newest block first, and within a block the last leaf first."""
+    """The end of a revision's row key. It sorts the newest block first, and in a block the last leaf."""
     return _revision_place.pack(_U64_MAX - seq, _U32_MAX - leaf_index)
 
 
@@ -143,7 +143,7 @@ def place_of(suffix: bytes) -> tuple[int, int]:
 
 
 def table_and_seq_of(key: bytes) -> tuple[int, int]:
-    """(table, seq) in a key of kind D."""
+    """(table number, block number) in the row key of a revision."""
     return int.from_bytes(key[_SIZE_AT : _SIZE_AT + 8]), place_of(key[-REVISION_SUFFIX_SIZE_BYTES:])[0]
 
 
@@ -152,7 +152,7 @@ def transaction(number: int, tx: bytes) -> bytes:
 
 
 def request_hash(idempotency_key: str) -> bytes:
-    """The first half of an idempotency key's SHA-256, which replaces the key in kinds I and N."""
+    """The first half of an idempotency key's SHA-256, which stands for it in row keys (kinds I and N)."""
     return sha256(idempotency_key.encode()).digest()[:_REQUEST_HASH_SIZE_BYTES]
 
 
@@ -165,7 +165,7 @@ def line_run(number: int, key_hash: bytes, first_line: int) -> bytes:
 
 
 def first_line_of(key: bytes) -> int:
-    """The line in a key of kind N."""
+    """The first line number in the row key of a run of committed bulk load lines."""
     return int.from_bytes(key[-8:], "big")
 
 
@@ -182,7 +182,7 @@ def checkpoint(number: int, size: int) -> bytes:
 
 
 def size_of(key: bytes) -> int:
-    """The size in a key of kind K, Q or V."""
+    """The journal size in the row key of a checkpoint or cosignature (kinds K, Q and V)."""
     return int.from_bytes(key[_SIZE_AT:_COSIGNER_AT], "big")
 
 
@@ -200,7 +200,7 @@ def contradiction(number: int, size: int, key_id: bytes, name: str) -> bytes:
 
 
 def cosigner_of(key: bytes) -> tuple[bytes, str]:
-    """(key id, name) in a key of kind Q or V."""
+    """The cosigner's (key id, name) in the row key of a cosignature (kinds Q and V)."""
     key_id_and_name = key[_COSIGNER_AT:]
     return key_id_and_name[:_KEY_ID_SIZE_BYTES], key_id_and_name[_KEY_ID_SIZE_BYTES:].decode()
 
@@ -289,7 +289,10 @@ def index_progress(number: int, table: int, index: int) -> bytes:
 
 
 def index_of(key: bytes) -> tuple[int, int, int]:
-    """(ledger, table, index) in a key of kind O or an `index_entries`; in kind H a block comes last."""
+    """The (ledger, table, index) numbers in an index's progress key or entry prefix.
+
+    For a key of the index change log, the last number is a block.
+    """
     _, ledger, table, index = struct.unpack(">cIQQ", key)
     return ledger, table, index
 

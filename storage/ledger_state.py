@@ -119,7 +119,7 @@ class TableState:
         return Table(self.id, self.entry)
 
     def take(self, entry: TableEntry) -> None:
-        """Take the table's next entry. New indexes are not built yet."""
+        """Update the table and its indexes from a catalogue entry. New indexes are not built yet."""
         self.entry = entry
         known = {each.number: each for each in self.indexes.values()}
         self.indexes = {
@@ -275,7 +275,10 @@ class LedgerState:
         return self.tables[entry.name]
 
     def note_indexes(self) -> None:
-        """Call when a table's indexes have changed. An import may leave them to its end."""
+        """Recompute which indexes writes must maintain. Call when a table's indexes have changed.
+
+        An import maintains none until its end, unless it has `indexes_ahead`.
+        """
         are_kept = self.phase == "live" or self.row.indexes_ahead
         for table in self.tables.values():
             found = table.indexes.values() if are_kept else ()

@@ -84,14 +84,20 @@ class Legacy:
         self.keeps_ledgers_after_any_block = version < LAST_WRITE_VERSION
         """Erasures and seals postpone the deletion of a ledger with a retention, too."""
         self.position_keeps_context = version < SOURCE_CONTEXT_VERSION
-        """The position of a source counts as content of its block."""
+        """Whether a PostgreSQL source's saved replication position counts as a transaction's content.
+
+        If so, the position keeps the transaction's context from being erased with the other contents.
+        """
         self.waived_in_imports = Waiver.UNRECORDED_RELEASE
         for waiver, refused_from in _IMPORTED_BEFORE.items():
             if version < refused_from:
                 self.waived_in_imports |= waiver
 
     def refusal_of_twin(self, command: Command) -> Refused | None:
-        """The refusal of a replaced command, which a compromised leader could otherwise choose."""
+        """Refuses an obsolete command type once the log requires its stricter replacement.
+
+        A compromised leader could otherwise choose the laxer command.
+        """
         wanted = command.wanted if isinstance(command, RequestApproval) else command
         if self.accepts_twins or not (type(command) in _TWINS or type(wanted) in _TWINS):
             return None
@@ -99,7 +105,7 @@ class Legacy:
         return Refused("rule-refused", detail)
 
     def nonce(self, prefix: str, rest: str = "") -> str:
-        """The nonce of a request, or its beginning, in the form of this version."""
+        """An approval request's nonce, `prefix + rest`, shortened as older protocol versions require."""
         if self.version >= LONG_NONCE_VERSION:
             return prefix + rest
         short = "" if self.has_unmarked_requests else prefix[1 : 1 + _SHORT_NONCE_PREFIX_LENGTH]
@@ -119,12 +125,18 @@ legacy_at = cache(Legacy)
 
 
 def legacy_of_missed(received_version: int, own_version: int = 0) -> Legacy:
-    """The behaviour for a snapshot's blocks, which may have been imported before the shared rules applied."""
+    """The protocol behaviour against which to check the new blocks of a received snapshot.
+
+    They may have been imported before SHARED_RULES_VERSION, unless `own_version` has reached that version.
+    """
     return legacy_at(max(own_version, min(received_version, SHARED_RULES_VERSION - 1)))
 
 
 def is_twin(command: Command) -> bool:
-    """Whether a command was replaced. Such a release records no signatures, and a request has no nonce."""
+    """Whether the command has an obsolete type that a stricter subclass has replaced.
+
+    The obsolete hold release records no signatures, and the obsolete approval request has no nonce.
+    """
     return type(command) in _TWINS
 
 

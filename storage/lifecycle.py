@@ -43,7 +43,10 @@ PERMITTED: dict[Phase, set[type]] = {
     "replaying": {*_ALWAYS, ReplayedTransaction, CreateTable, DropTable, CreateIndex, Seal},
     "live": set(get_args(Command)),
 }
-"""`Import` and `Replay` can be repeated in any phase, so the table lists what they append."""
+"""The command types that a ledger accepts in each phase.
+
+`Import` and `Replay` can be repeated in any phase, so the table lists what they append.
+"""
 
 MOVE_STEPS = {("live", "paused"), ("paused", "live"), ("paused", "committed"), ("committed", "moved")}
 

@@ -77,7 +77,10 @@ TIME_AHEAD_US = 60_000_000
 can be corrected. A smaller difference passes by waiting."""
 
 TIME_CORRECTIONS_MAX = 32
-"""Corrections of one ledger's time that each of its seals can name in 4 KiB of header."""
+"""How often a ledger's time can be set back after a wrong clock had put it ahead.
+
+Every seal block lists these corrections, and its header must fit in 4 KiB.
+"""
 
 IMPORTED_TIME_US_MAX = 220_000_000_000_000_000
 """The latest time of an imported block, in the year 8941. Later times, up to the end of the longest
@@ -118,10 +121,16 @@ INDEX_STAGED_CHANGES_MAX = 32_768
 
 INDEX_NODES_CACHED_SIZE_BYTES_MAX = 32 << 20
 INDEX_TREES_CACHED_MAX = 32
-"""Nodes of provable indexes in memory, and the indexes that they belong to, in all ledgers of a node."""
+"""The most provable indexes whose tree nodes are cached, over all ledgers of a node.
+
+INDEX_NODES_CACHED_SIZE_BYTES_MAX limits the memory of these caches together.
+"""
 
 INDEX_TOTAL_CHANGES_MAX = 4_096
-"""Changes of a table since a view's block that a total reverts. Beyond that, queries read the documents."""
+"""The most changes to undo when computing an index's count and sum as of an earlier block.
+
+Beyond that, queries read the documents.
+"""
 
 INDEX_CHANGES_KEPT = 32_768
 """Changes of documents, at least, for which a table's indexes can show the past. At most twice as many are
@@ -190,8 +199,10 @@ SEAL_KEYS = 4_096
 """Revised keys at which the leader proposes a seal, whatever its interval."""
 
 SEAL_SLICE_KEYS = 96
-"""Revised keys at which they are staged for the next seal, ahead of it. It is below the smaller chunks of a
-bulk load, so that this work does not pile up."""
+"""Once this many keys have changed, their state map update is prepared ahead of the next seal.
+
+The number is below the smaller chunks of a bulk load, so that this work does not pile up.
+"""
 
 SEAL_STAGED_ROWS_MAX = 4 * SEAL_KEYS
 """Staged rows beyond which nothing more is staged, because no seal seems to come."""

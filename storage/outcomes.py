@@ -122,7 +122,10 @@ KEY_OF_UNKNOWN_REQUEST = Refused(
     "a write with this idempotency key was committed, and may be this one. The two cannot be compared, "
     "because its content is erased or was imported: check before you send it with another key",
 )
-"""A write with the key was committed, and it may have been this one."""
+"""The refusal of a reused idempotency key whose first request was erased or imported.
+
+The two requests cannot be compared, so the committed write may have been this one.
+"""
 
 
 class Violated(Refused, array_like=True, frozen=True, tag="violated"):

@@ -176,7 +176,7 @@ encode_table_use = _TABLE_USE.pack
 
 
 def decode_table_use(row: bytes) -> TableUse:
-    """Raises struct.error."""
+    """Decodes a table's usage counts. Raises struct.error."""
     return TableUse._make(_TABLE_USE.unpack(row))
 
 
@@ -226,7 +226,7 @@ class LedgerRow(msgspec.Struct, array_like=True, frozen=True):
 
     @property
     def takes_erasures(self) -> bool:
-        """False during a move."""
+        """Whether the ledger accepts erasures: not while it is moving to another cluster."""
         return self.move is None or self.has_moved
 
 
@@ -473,7 +473,7 @@ def encode_line_run(run: LineRun) -> bytes:
 
 
 def decode_line_run(first_line: int, row: bytes) -> LineRun:
-    """Raises struct.error."""
+    """Decodes a run of committed bulk load lines; `first_line` is from its key. Raises struct.error."""
     return LineRun(first_line, *_LINE_RUN.unpack(row))
 
 
@@ -490,7 +490,7 @@ def with_checksum(body: bytes) -> bytes:
 
 
 def decode_journal_end(row: bytes) -> JournalEnd:
-    """Raises msgspec.MsgspecError."""
+    """Verifies the row's checksum and decodes it. Raises msgspec.MsgspecError."""
     return _decode_journal_end(checked_journal_end(row))
 
 

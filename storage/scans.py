@@ -101,7 +101,10 @@ def live_documents(
     size_bytes_max: int,
     make: Make[_T],
 ) -> tuple[list[_T], str | None]:
-    """As View.scan, for the table whose rows begin with `base`."""
+    """A page of a table's live documents as of block `seq`, in key order (`View.scan`).
+
+    `base` is the table's row key prefix. Also returns the next page's `after`, None on the last page.
+    """
     if _CONTROL.search(prefix):
         return [], None  # Keys have no control characters, which separate the parts of a row's key.
     end = keys.end_of(base + prefix.encode())
@@ -144,7 +147,10 @@ def live_documents(
 def live_documents_backwards(
     disk: Disk, base: bytes, seq: int, *, prefix: str, before: str, limit: int, size_bytes_max: int
 ) -> tuple[list[Revision], str | None]:
-    """As View.scan_backwards, for the table whose rows begin with `base`."""
+    """A page of a table's live documents as of block `seq`, in descending key order.
+
+    `base` is the table's row key prefix. Also returns the next page's `before`, None on the last page.
+    """
     if _CONTROL.search(prefix):
         return [], None
     start = base + prefix.encode()
@@ -184,7 +190,10 @@ def revisions_between(
     limit: int,
     size_bytes_max: int,
 ) -> tuple[list[Revision], RevisionPlace | None]:
-    """As View.revisions, for the table whose rows begin with `base`."""
+    """A page of the revisions that were current at some block from `since` to `seq`.
+
+    `base` is the table's row key prefix. Also returns the next page's `after`, None on the last page.
+    """
     newest_place, key_at = keys.revision_suffix(seq, LEAF_MAX), len(base)
     end = keys.end_of(base if key is None else base + key.encode() + b"\0")
     start = base if key is None else base + key.encode() + b"\0"

@@ -62,11 +62,11 @@ class LedgerInfo(NamedTuple):
     quota_size_bytes: int = 0
     importing: bool = False
     replayed: int | None = None
-    """As in `LedgerState`."""
+    """Number of the next transaction to replay from another database's journal; None if none was replayed."""
     copy_id: str | None = None
-    """As in `rows.LedgerRow`."""
+    """Distinguishes an imported or recovered ledger from other copies with the same ledger id."""
     corrections: tuple[tuple[int, int], ...] = ()
-    """As in `LedgerState`."""
+    """The blocks that set the ledger's time back, as (seq, new time), ascending."""
     move: Move | None = None
 
 
@@ -266,11 +266,14 @@ class Store:
         return View(self.engine, state, seq) if state is not None and 0 <= seq < state.size else None
 
     def sealed_index(self, ledger: str, table: str, index: str) -> SealedIndex | None:
-        """As `storage.index.sealed.sealed_index`. Raises LedgerUnknown."""
+        """A provable index as of the newest seal, for proofs. Raises LedgerUnknown.
+
+        None if that seal has no root of the index, or the index was dropped since.
+        """
         return sealed_index(self.engine, self._state(ledger), table, index)
 
     def usage(self, ledger: str) -> LedgerUsage:
-        """Raises LedgerUnknown."""
+        """A ledger's size and quota, and the usage of each table. Raises LedgerUnknown."""
         state = self._state(ledger)
         return LedgerUsage(
             state.size - 1,
@@ -416,7 +419,7 @@ class Store:
         return None if table is None else StoredFiles(self.engine, state, table)
 
     def ledgers_with_files(self) -> list[StoredFiles]:
-        """The files of all ledgers that take erasures."""
+        """The attachments of each ledger that has any, except ledgers being imported or moved."""
         live = (
             name
             for name, state in self.machine.ledgers.items()
@@ -449,7 +452,7 @@ class Store:
         return answer.seq is not None and len(answer.request_digest) == HASH_SIZE_BYTES
 
     def journal(self, ledger: str) -> Journal:
-        """Raises `LedgerUnknown`."""
+        """A reader of the ledger's blocks and Merkle proofs. Raises `LedgerUnknown`."""
         return Journal(self.engine, self._state(ledger))
 
     def forgotten_size(self, ledger: str) -> int:

@@ -97,7 +97,7 @@ class Uncleared(Mapping[int, rows.ErasureRow]):
         self._size_bytes += size_bytes
 
     def values_of(self, seq: int) -> list[ErasedValues] | None:
-        """What `note_values` has remembered of an erasure; None if that is unknown."""
+        """The indexed values that block `seq` erased; None if they were not kept in memory."""
         return self._values[seq][0] if seq in self._values else None
 
     def discard(self, seq: int) -> None:

@@ -102,7 +102,10 @@ class TableInfo(NamedTuple):
 
 
 class SchemaStamp(NamedTuple):
-    """Two views with the same `catalogue` and equal `marks` have the same tables, indexes and surveys."""
+    """A value that tells whether a cached schema is still valid for a view.
+
+    Two views with the same `catalogue` and equal `marks` have the same tables, indexes and surveys.
+    """
 
     catalogue: TableState
     marks: list[object]
@@ -181,7 +184,7 @@ class View:
         )
 
     def use_of(self, name: str, created_seq: int) -> tuple[int, int]:
-        """`last_seq` and `documents` of a table, as in `TableInfo`."""
+        """The newest block that touched a table, and its number of documents, both as of now."""
         now = self._state.tables.get(name)
         return (created_seq, 0) if now is None or now.number != created_seq else (now.last_seq, now.documents)
 
@@ -354,16 +357,17 @@ class View:
         return ready
 
     def hold_again(self, indexes: Mapping[tuple[str, str], HeldIndex]) -> None:
-        """Hold the `held_indexes` of a view with an equal `schema_stamp`."""
+        """Pin the indexes that another view has pinned. Both must have an equal `schema_stamp`."""
         self.held_indexes = indexes
         if indexes and self._frozen is None:
             self._frozen = self._disk.frozen()
 
     def hold_former_index(self, later: View, table: str, index: str, cost_max: int) -> int | bool:
-        """Work towards holding an index that `later` holds, however old this view's block is.
+        """Load more of an index's history, so that this older view can read the index.
 
-        Returns True once it is held, and False if it cannot show the block. Otherwise returns the cost of
-        this call, about `cost_max` documents of a scan, and the caller may call again. Raises as `get`.
+        The newer view `later` must have pinned (held) the index. Returns True once it is held, and False if
+        it cannot show the block. Otherwise returns the cost of this call, about `cost_max` documents of a
+        scan, and the caller may call again. Raises as `get`.
         """
         now, wanted = self._indexed(table), later._index(table, index)
         known = None if now is None else now.indexes.get(index)
@@ -390,9 +394,9 @@ class View:
         return self._index(table, index).layout
 
     def index_survey(self, table: str, index: str, documents: int = 0) -> Survey | None:
-        """The survey of an index, after showing it up to so many further documents.
+        """Which kinds of values occur in an index's fields, after scanning up to `documents` more.
 
-        None if it cannot cover the view's block. Raises as `index_range`.
+        None if this survey cannot cover the view's block. Raises as `index_range`.
         """
         as_of = self._index(table, index)
         survey = as_of.survey

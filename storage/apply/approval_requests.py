@@ -66,7 +66,7 @@ ApprovalCommand = RequestApproval | SignApproval | EndApproval
 def change_request(
     state: LedgerState, transition: Transition, command: ApprovalCommand, index: int
 ) -> Wanted | LedgerChanged | Refused:
-    """Applies a command about a request. Returns the wanted command once all have signed.
+    """Creates, signs or ends an approval request. Returns its command once all have signed.
 
     The caller applies that command, and passes its outcome to `end_request`. `index` is that of the Raft
     entry.
@@ -147,7 +147,10 @@ def _limit_refusal(state: LedgerState, by: str) -> Refused | None:
 
 
 def is_outdated(state: LedgerState, transition: Transition, request: Pending) -> bool:
-    """Whether a request is void (as `_void`), without reading its document."""
+    """Whether an approval request's table, document version or base rules were replaced.
+
+    Agrees with `_void`, but does not read the request's document.
+    """
     table = state.tables[request.table]
     if table.id != request.table_id:
         return True
@@ -166,7 +169,7 @@ def _stated(
     expires_at: int,
     nonce: str | None,
 ) -> ApprovalRequest | Refused:
-    """The request, with the statement that its approvers sign."""
+    """Builds the approval request for `wanted`, with the statement that its approvers sign."""
     ledger, expires, version = state.row.id.hex(), format_time(expires_at), 0
     if isinstance(wanted, SetApprovals):
         try:

@@ -58,9 +58,9 @@ def correct_time(state: LedgerState, transition: Transition, command: CorrectTim
 
 
 def keep_longer(state: LedgerState, transition: Transition, at: int) -> None:
-    """Keeps a ledger as long as before, although a correction sets its time back to `at`.
+    """Keeps a ledger's retention from ending earlier when its time is set back to `at`.
 
-    A compromised leader may set it back to 1971, also before the ledger gets a retention.
+    A compromised leader may set the time back to 1971, also before the ledger gets a retention.
     """
     if transition.legacy.correction_prolongs_days:
         transition.change_row(state, keep_days=prolonged_days(state.row.keep_days, state.last_at, at))

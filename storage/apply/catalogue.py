@@ -127,7 +127,10 @@ def _change(
 
 
 def _concealed(entry: TableEntry, command: PlaceHold | ConcealHold, seq: int) -> tuple[TableEntry, bytes]:
-    """The entry with a stand-in for the hold that block `seq` places, and the opening of that hold."""
+    """Hides the terms of the hold that block `seq` places, if the command has a salt for them.
+
+    Returns the catalogue entry with the concealed hold, and the encoded terms and salt that reveal it.
+    """
     *present, placed = entry.holds
     if placed.id != seq or not command.terms_salt:
         return entry, b""
@@ -146,7 +149,10 @@ def _create_roots(state: LedgerState, transition: Transition, cause: CreateProva
 def _next_entry(
     state: LedgerState, transition: Transition, table: TableState | None, command: CatalogueChange
 ) -> TableEntry | Refused | LedgerChanged:
-    """The entry that a command asks for, which the rules may yet forbid. Raises InvalidSignedWrite."""
+    """Builds the table's catalogue entry after a command. Raises InvalidSignedWrite.
+
+    The caller must still check the entry against the table's rules.
+    """
     if isinstance(command, CreateTable):
         # Holds on former tables with this name pass to the new one.
         entry = TableEntry(command.table, "active", holds=() if table is None else table.entry.holds)
@@ -268,7 +274,10 @@ def _with_hold(
 
 
 def _with_copy(entry: TableEntry, command: ConcealHold, seq: int) -> TableEntry | Refused:
-    """The entry with a copy of a plain hold or, once it has the copy, without the original."""
+    """The catalogue entry after the next of the two steps that conceal an existing hold.
+
+    The first step adds a copy of the hold, which the caller conceals. The second removes the original.
+    """
     hold = next((each for each in entry.holds if each.id == command.hold), None)
     if hold is None or is_concealed(hold):
         return Refused("hold-unknown", f"table {entry.name!r} has no plain hold {command.hold}")
@@ -301,7 +310,7 @@ def _write(
     begun: Progress,
     opening: bytes,
 ) -> Outcome:
-    """Commits a checked entry, and begins or ends indexes as it says."""
+    """Commits a checked catalogue entry as a block, and creates or drops indexes to match."""
     before = state.tables.get(entry.name)
     indexes = [] if before is None else list(before.indexes.values())
     declared = None if before is None else before.entry.declaration
@@ -329,7 +338,7 @@ def _write(
 
 
 def end_indexes(state: LedgerState, transition: Transition, table: TableState, before: list[Index]) -> None:
-    """Ends the indexes that the table's new entry lacks."""
+    """Drops the indexes in `before` that the table's new catalogue entry lacks."""
     for index in before:
         if table.indexes.get(index.definition.name) is not index:
             # Its bytes leave the files later (storage/clearing.py).

@@ -94,7 +94,7 @@ class Changes:
         self._first = first
         """The first block of the current entry."""
         self._before = _Runs()
-        """Keys of the blocks before that one, newest first."""
+        """The document keys changed by each block before the current Raft entry, newest first."""
         self._since = _Runs()
         self._left = limits.CONDITION_CHANGES_MAX
 

@@ -12,7 +12,7 @@ from storage.disk import Disk
 
 
 class CurrentRows:
-    """Rows as stored after the last entry.
+    """Caches the rows that point to documents' newest revisions, as of the last Raft entry.
 
     There are two generations. When the younger one is full, the older one is evicted, so a row stays while
     `limits.RECENT_CURRENT_ROWS` others come.
@@ -37,7 +37,10 @@ class CurrentRows:
         return row
 
     def written(self, again: dict[bytes, bytes]) -> None:
-        """The entry was written; `again` has its rows of documents that existed before."""
+        """Updates the cache after a Raft entry is written.
+
+        `again` has the entry's rows of documents that existed before.
+        """
         self._read.clear()
         if len(self._young) >= limits.RECENT_CURRENT_ROWS:
             self._old, self._young = self._young, {}

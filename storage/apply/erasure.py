@@ -75,7 +75,10 @@ def erase(state: LedgerState, transition: Transition, command: Erase, index: int
 def _erase_context(
     state: LedgerState, transition: Transition, cause: Erase, index: int, key: str, row: Row
 ) -> None:
-    """Commits the erasure of a context, in a block whose id follows from that of its cause."""
+    """Erases a transaction's context in a new block, as a result of the erasure `cause`.
+
+    The block's transaction id is derived from the id of `cause`.
+    """
     table = state.tables[CONTEXTS_TABLE]
     tx = hashlib.sha256(cause.tx + key.encode()).digest()[: len(cause.tx)]
     command = Erase(

@@ -28,7 +28,10 @@ def index_ahead(state: LedgerState, transition: Transition) -> None:
 
 
 def take_entry(state: LedgerState, transition: Transition, seq: int, entry: TableEntry) -> None:
-    """Take an imported entry of a table. Indexes that are built ahead begin, end and change with it."""
+    """Apply an imported catalogue entry to its table.
+
+    If indexes are built during the import, also create, drop or rebuild them to match.
+    """
     before = state.tables.get(entry.name)
     indexes = [] if before is None else list(before.indexes.values())
     declared = None if before is None else before.entry.declaration

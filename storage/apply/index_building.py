@@ -124,7 +124,7 @@ def _add(
 def _next_documents(
     transition: Transition, table: TableState, after: str, part: _Part
 ) -> tuple[list[tuple[str, bytes, bytes]], str | None]:
-    """The live documents of one command, each with the key and the row of its revision.
+    """The next live documents to index, each as (key, revision's row key, revision's row).
 
     Also returns the key after which the next command begins, None at the end of the table.
     """

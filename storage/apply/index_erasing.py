@@ -67,10 +67,11 @@ def _first(transition: Transition, written: list[bytes], start: bytes, end: byte
 
 
 def _forget(transition: Transition, table: TableState, key: str, seq: int, *, before: bool) -> None:
-    """Erases a document's entries before, or after, block `seq` from the log.
+    """Erases a document's indexed values from block `seq` of the index change log.
 
-    Erased deletions are treated like contents, although they have nothing to hide: an exception would change
-    the outcomes of entries that earlier versions wrote.
+    `before` selects the values from before the block; otherwise those after it are erased. Erased deletions
+    are treated like contents, although they have nothing to hide: an exception would change the outcomes of
+    entries that earlier versions wrote.
     """
     row = transition.indexes.logged(table, seq)
     if row is None:

@@ -134,7 +134,10 @@ def _changes_of_table(
 def forbidden_lines(
     state: LedgerState, transition: Transition, operations: Sequence[Operation]
 ) -> dict[int, Refused]:
-    """Operations that violate an index, by their positions, if each is a write of its own."""
+    """The refusals of bulk load lines that violate an index, by position in `operations`.
+
+    Each line is checked as a separate write.
+    """
     found: dict[int, Refused] = {}
     holders: dict[bytes, str] = {}
     held: dict[tuple[str, str], list[bytes]] = {}
@@ -185,7 +188,10 @@ def _line_refusal(
 def _new_entry(
     table: TableState, index: Index, key: str, document: Document
 ) -> tuple[list[Any], bytes, int] | Refused:
-    """The values, their encoding and the amount of a document that obeys its table's declaration."""
+    """A document's index entry as (values, encoded values, amount to sum), or a refusal.
+
+    The document must obey its table's declaration.
+    """
     values = index.values_of(document)
     try:
         if index.provable is None:

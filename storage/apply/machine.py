@@ -169,7 +169,10 @@ class LedgerMachine:
         return protection_of(state, Transition(self.disk, self._current_rows, 0), table_id)
 
     def line_runs(self, state: LedgerState, key_hash: bytes, first: int, end: int) -> list[rows.LineRun]:
-        """As `Transition.line_runs`. Call between entries."""
+        """A bulk load's committed line ranges that overlap `first` to `end` (exclusive).
+
+        `key_hash` is the hash of the load's idempotency key. Call between Raft entries.
+        """
         return Transition(self.disk, self._current_rows, 0).line_runs(state, key_hash, first, end)
 
     def open_requests(self, state: LedgerState) -> list[bytes]:
@@ -214,9 +217,10 @@ class LedgerMachine:
             self._ahead_of_disk = False
 
     def finish(self) -> None:
-        """Writes all that the next start would otherwise have to work out. Only a start may follow.
+        """Saves the state maps at shutdown, so that the next start need not rebuild them.
 
-        Does nothing after a failed step, as `write_back`. Raises StorageFailed.
+        Apply nothing afterwards. Does nothing after a failed Raft entry, when memory may be ahead of the
+        disk. Raises StorageFailed.
         """
         self.write_back()
         if not self._ahead_of_disk:

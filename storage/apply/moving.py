@@ -37,7 +37,10 @@ def move_ledger(state: LedgerState, transition: Transition, command: MoveLedger)
 
 
 def move_refusal(state: LedgerState, transition: Transition, command: Command, move: Move) -> Refused | None:
-    """The refusal of a command because of a move. Records the end of the shared journal before it grows."""
+    """Refuses a command that a ledger cannot accept during or after a move to another cluster.
+
+    Before a moved ledger appends its first block, records the journal size that both clusters share.
+    """
     if type(command) in PERMITTED_IN_MOVE[move.state] or _is_repeated(state, transition, command):
         return None
     may_grow = state.row.has_moved and not transition.legacy.freezes_moved_ledgers
@@ -52,7 +55,7 @@ def move_refusal(state: LedgerState, transition: Transition, command: Command, m
 
 
 def stopped_by(ledger: str, move: Move) -> Refused:
-    """The refusal of a request that belongs to the target of a move."""
+    """The refusal that tells a client that the ledger is moving, or has moved, to another cluster."""
     if move.state == "moved":
         detail = f"ledger {ledger!r} is read-only here: it has moved to cluster {move.target}, so use that"
         return Refused("ledger-read-only", detail)
@@ -65,7 +68,7 @@ def stopped_by(ledger: str, move: Move) -> Refused:
 
 
 def _is_repeated(state: LedgerState, transition: Transition, command: Command) -> bool:
-    """Whether the command only asks for the first answer to its idempotency key."""
+    """Whether the command is a retry: its idempotency key already has a stored outcome."""
     if not isinstance(command, Transact | Erase) or command.idempotency_key is None:
         return False
     if isinstance(command, Transact) and command.stream is not None:

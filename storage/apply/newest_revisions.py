@@ -14,7 +14,7 @@ from storage.ledger_state import TableState
 
 _STEM_END = -keys.REVISION_SUFFIX_SIZE_BYTES
 _SKIPPED_SIZE_BYTES_MAX = 2_048
-"""Older revisions of a document that are read rather than skipped with a seek."""
+"""Up to this size, a scan reads through a document's older revisions instead of seeking past them."""
 
 
 def newest_revisions(transition: Transition, table: TableState, after: str) -> Iterator[tuple[bytes, bytes]]:

@@ -45,12 +45,12 @@ def load_ledgers(disk: Disk, write_back: WriteBack) -> dict[str, LedgerState]:
 
 
 def load_without_maps(disk: Disk) -> dict[str, LedgerState]:
-    """Every ledger with an empty state map, for a caller that computes the maps. Raises as above."""
+    """Load every ledger with an empty state map, which the caller computes. Raises InvariantBroken."""
     return _for_each_ledger(disk, lambda name, row: _load(disk, name, row, None))
 
 
 def load_journals(disk: Disk) -> dict[str, tuple[int, JournalTree]]:
-    """The number and the journal of every ledger, without the work of its state map. Raises as above."""
+    """Load each ledger's number and journal tree, but no state map. Raises InvariantBroken."""
     return _for_each_ledger(disk, lambda name, row: (row.number, _load_journal(disk, name, row.number)[0]))
 
 
@@ -114,7 +114,10 @@ def _load(disk: Disk, name: str, row: rows.LedgerRow, write_back: WriteBack | No
 
 
 def _check_sealed_root(name: str, tree: JournalTree, sealed: rows.Sealed | None) -> None:
-    """Finds an altered tile by its wrong root, before this node cosigns that."""
+    """Raises InvariantBroken if the journal's Merkle root differs from the sealed root.
+
+    This detects an altered tile before the node cosigns a wrong root.
+    """
     found = b"" if sealed is None else tree.root(sealed.size)
     if sealed is not None and found != sealed.root:
         raise InvariantBroken(

@@ -67,7 +67,7 @@ def _facts(state: LedgerState, transition: Transition, going: Container[bytes] =
 def check_imported_erasure(
     state: LedgerState, transition: Transition, table_id: str, key: str, written_us: int | None, at_us: int
 ) -> None:
-    """As `contents_kept`, for the next block of an import. Raises RuleBroken."""
+    """Raises RuleBroken if a retention, hold or other rule forbids an imported erasure."""
     waived = transition.legacy.waived_in_imports
     facts = _facts(state, transition)
     facts.protection(table_id).check_not_kept(key, written_us, at_us, waived)

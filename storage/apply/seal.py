@@ -95,7 +95,7 @@ def work_ahead(state: LedgerState, keys_min: int) -> None:
 
 
 def seal_again(disk: Disk, state: LedgerState, start: int, size: int) -> None:
-    """Redoes, at a start, what seals made of the blocks from `start` to `size` (exclusive).
+    """Replays blocks `start` to `size` (exclusive) into the state map when the store opens.
 
     The last seal was at `size`. Only the newest row of each key matters.
     """

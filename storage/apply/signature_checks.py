@@ -269,7 +269,11 @@ def rules_replaced(table: TableState, command: SetApprovals) -> Refused | None:
 def changed_rules(
     state: LedgerState, transition: Transition, table: TableState, command: SetApprovals
 ) -> Approvals | Refused:
-    """The table's new rules, unless their signatures are for another occasion. Raises InvalidSignedWrite."""
+    """Builds the table's new approval rules; refuses if the Raft entry has too many signatures.
+
+    Raises InvalidSignedWrite, for example for signatures of an ended request or of another copy of the
+    ledger.
+    """
     signed, present = command.signed, table.entry.approvals
     transition.signatures_left -= 0 if signed is None else len(signed.signatures)
     if transition.signatures_left < 0:

@@ -21,8 +21,9 @@ Row = tuple[bytes, bytes]
 
 @dataclass
 class StoredFacts:
-    """A ledger before block `seq`. The rows of an import or a snapshot also show later erasures.
+    """Looks up the facts that decide whether an attachment or context may be erased.
 
+    It shows the ledger before block `seq`. The rows of an import or a snapshot also show later erasures.
     `going` has the keys of rows that count as erased already.
     """
 

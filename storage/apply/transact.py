@@ -189,7 +189,7 @@ def commit(
 
 
 def _is_restricted(state: LedgerState, table: TableState) -> bool:
-    """Whether `violations` can refuse a write to the table."""
+    """Whether writes to the table need checks of a declaration, references or write-once."""
     return restricts_revisions(table.entry) or table.name in state.references.referrers
 
 
@@ -461,7 +461,7 @@ def _range_refusal(
 def _index_refusal(
     transition: Transition, table: TableState, read_at: int, place: int, condition: Condition, name: str
 ) -> Refused | None:
-    """Like `_range_refusal`, for a range of an index."""
+    """Refuses a condition if its index range has changed after block `read_at`, or may have."""
     index = table.indexes.get(name)
     if index is None or index.progress.state != "ready":
         detail = f"index {name!r} of table {table.name!r} is not ready any more: read again without it"
@@ -537,7 +537,10 @@ def write_block(
     operations: Sequence[Operation],
     signed: Sequence[bytes] = (),
 ) -> Committed:
-    """Like `append_block`, with a given time, and information with its SHA-256."""
+    """Appends a block with the time `at` and one revision per operation.
+
+    `information` is the transaction's encoded metadata, and its SHA-256.
+    """
     seq = state.size
     versions, leaves, hashes = write_revisions(state, transition, tx, at, seq, operations, signed)
     revision_root = root_of_leaves(hashes)
@@ -566,14 +569,14 @@ def write_block(
 
 
 def _information(by: str, idempotency_key: str | None, further: bytes) -> tuple[bytes, bytes]:
-    """A transaction's information, and its hash."""
+    """A transaction's encoded metadata (writer, idempotency key, `further`), and its SHA-256."""
     information = information_bytes(by, idempotency_key, further)
     return information, hashlib.sha256(information).digest()
 
 
 @lru_cache(maxsize=limits.WRITERS_CACHED)
 def _information_of(by: str) -> tuple[bytes, bytes]:
-    """Like `_information`, cached for transactions that have only a writer."""
+    """The encoded metadata that names only the writer `by`, and its SHA-256. Cached."""
     return _information(by, None, b"")
 
 

@@ -27,7 +27,7 @@ _LINE_MAX = 1 << 63
 
 
 class Dispute(NamedTuple):
-    """A difference between an earlier seal of a seal's proposer and this replica's.
+    """A disagreement about the journal's root between this replica and a seal's proposer.
 
     For a journal of `size` blocks, the proposer's has the root `theirs`, and this replica's has `own`, None
     if it has no such seal. Unlike an outcome, it is not the same on every replica.
@@ -87,7 +87,7 @@ class Transition:
         self.check_time: Callable[[int], None] = lambda at_us: None
         """Raises if this replica's clock is far behind a time on which something irreversible relies."""
         self.earliest_at = 0
-        """This replica stops at a new block with an earlier time, unless that is imported."""
+        """The earliest time allowed for a new, non-imported block. An earlier time stops the replica."""
         self.legacy = legacy_at(0)
         self._replaced_tables: dict[tuple[int, int], rows.TableUse] = {}
         """Updated usage of dropped tables whose names were reused, by ledger and table number."""
@@ -106,7 +106,7 @@ class Transition:
         return self._erased[state.number]
 
     def changed(self, state: LedgerState) -> None:
-        """Has `finish` write the end of this ledger's journal, once for all commands."""
+        """Marks a ledger as changed, so that `finish` writes its `JournalEnd` row once for all commands."""
         self._ledgers[state.number] = state
 
     def change_row(self, state: LedgerState, **changes: object) -> None:
@@ -115,7 +115,10 @@ class Transition:
         self.put(keys.ledger_row(state.name), rows.encode(state.row))
 
     def take_entry(self, state: LedgerState, seq: int, entry: TableEntry) -> TableState:
-        """As `LedgerState.take_entry`. The ledger is kept as long as its longest retention."""
+        """Creates or changes a table from its catalogue entry in block `seq`.
+
+        Also extends the ledger's retention to the table's, if that is longer.
+        """
         if entry.keep_days > state.row.keep_days:
             self.change_row(state, keep_days=entry.keep_days)
         return state.take_entry(seq, entry)
@@ -188,7 +191,7 @@ class Transition:
             self.put(keys.table_use(ledger, number), rows.encode_table_use(*replaced))
 
     def written(self) -> None:
-        """Call once, after the batch is written."""
+        """Updates the row and index caches. Call once, after the batch is written."""
         self._stored_current.written(self.rewritten)
         if self._indexes is not None:
             self._indexes.written()
@@ -204,7 +207,7 @@ class Transition:
         return None if row is None else rows.decode_current(row)
 
     def current_row(self, table: TableState, key: bytes) -> bytes | None:
-        """Like `current`, not decoded."""
+        """The encoded pointer to a document's newest revision, by its row key; None if there is none."""
         if key > table.last_key:
             return None
         return self.current_rows.get(key) or self._stored_current.get(key)
@@ -244,7 +247,7 @@ class Transition:
         return rows.decode_revision(row).erased_by
 
     def _current(self, key: bytes) -> rows.Current | None:
-        """Like `current`, also for a dropped table."""
+        """The pointer to a document's newest revision, by its row key. Works for dropped tables too."""
         row = self.current_rows.get(key) or self._stored_current.get(key)
         return None if row is None else rows.decode_current(row)
 

@@ -85,7 +85,7 @@ class UndatedEntry:
         return _REFUSED
 
     def _was_refused(self, state: LedgerState, key: str) -> bool:
-        """Whether the key belongs to a refusal that is still in the ring."""
+        """Whether a request with this idempotency key was refused, and the refusal is still stored."""
         answer = self._transition.first_answer(state, sha256(key.encode()).digest())
         return answer is not None and (
             answer.stream_tx in self._refused

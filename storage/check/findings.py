@@ -17,13 +17,13 @@ def no_progress(_what: str, _done: int, _total: int) -> None:
 
 
 STORE_FORMAT_PLACE = "store format"
-"""The `where` of a store that this version cannot read."""
+"""The `Finding.where` label for a store whose format this version cannot read."""
 
 RAFT_LOG_PLACE = "Raft log"
-"""The `where` of damage in the Raft log, which leaves the journal intact."""
+"""The `Finding.where` label for damage in the Raft log, which leaves the journal intact."""
 
 SYNC_MARK_PLACE = "sync mark"
-"""The `where` of a store that has lost synced writes."""
+"""The `Finding.where` label for a store that has lost synced writes."""
 
 
 class Finding(NamedTuple):

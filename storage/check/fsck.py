@@ -240,7 +240,10 @@ def _check_deletions(engine: Engine, report: FsckReport, numbers: set[int]) -> N
 
 
 def _check_deleted_ids(engine: Engine, report: FsckReport) -> None:
-    """A stray byte would hide the ids that are appended later, and new ledgers could take them."""
+    """Checks that each stored list of deleted ledgers' ids consists of whole ids.
+
+    A stray byte would hide the ids that are appended later, and new ledgers could take them.
+    """
     for key, ids in engine.scan(keys.DROPPED_LEDGERS, keys.end_of(keys.DROPPED_LEDGERS)):
         if len(ids) % rows.LEDGER_ID_SIZE_BYTES:
             name = key.removeprefix(keys.DROPPED_LEDGERS).decode(errors="replace")

@@ -45,7 +45,7 @@ def check_indexes(
 
 
 def indexed_tables(engine: Engine, ledger: rows.LedgerRow) -> Iterator[TableState]:
-    """Tables with indexes, and system tables, which may have their roots."""
+    """Yields the tables with indexes, and the system tables, which may store index roots."""
     prefix = keys.current_of_table(ledger.number, CATALOGUE_NUMBER)
     for key, value in engine.scan(prefix, keys.end_of(prefix)):
         try:
@@ -199,7 +199,7 @@ def _is_dropped(progress_row: bytes) -> bool:
 def _check_strays(
     engine: Engine, report: FsckReport, name: str, number: int, known: dict[tuple[int, int], Index]
 ) -> None:
-    """Rows of indexes that no table has, and a log that cannot be read."""
+    """Reports rows of unknown indexes, and index change logs that are unreadable or orphaned."""
     where = f"ledger {name!r} indexes"
     for kind in (b"P", b"p", b"O"):
         prefix = keys.of_ledger(kind, number)

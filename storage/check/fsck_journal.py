@@ -80,7 +80,7 @@ class JournalCheck:
         self.result = CheckedJournal(JournalTree(lambda level, index: tiles[level, index]))
 
     def continue_after(self, known: CheckedJournal, state: LedgerState) -> None:
-        """Skip the blocks of `state`, whose results are `known`."""
+        """Start the check after the last block of `state`. `known` has the results up to there."""
         self.result, self.first_seq = known, state.size
         self.prev, self.last_at, self.corrections = state.head, state.last_at, state.corrections
 
@@ -218,7 +218,10 @@ class JournalCheck:
             self.report.add(where, f"it erased {wanted} revisions, but the content of {gone} is gone")
 
     def check_erased(self) -> None:
-        """Checks, at the end, that nothing else is erased, except by blocks that an import still awaits."""
+        """Reports revisions whose content is missing although no block erased it. Call last.
+
+        Erasures in blocks that an unfinished import still awaits are allowed.
+        """
         left = sum(map(len, self.result.erased.values()))
         if self.row.importing and left <= self.row.awaited:
             return  # Imported blocks may name the wrong erasure. Such an import cannot be finished.

@@ -64,7 +64,7 @@ def _check_use(engine: Engine, report: FsckReport, name: str, number: int, journ
 
 
 def check_first_answer(engine: Engine, report: FsckReport, name: str, key: bytes, value: bytes) -> None:
-    """Checks a row of kind I."""
+    """Checks an idempotency record: its encoding, and that its key made the block that it names."""
     number = keys.ledger_of(key)
     key_hash = key.removeprefix(keys.of_ledger(b"I", number))
     where = f"ledger {name!r} first answer {key_hash.hex()}"
@@ -128,7 +128,7 @@ def _check_transactions(
 
 
 def _check_ring(engine: Engine, report: FsckReport, name: str, number: int) -> None:
-    """The ring holds exactly the refusals that the end of the journal counts."""
+    """Checks the ring buffer of refused transactions against the range that `JournalEnd` records."""
     where = f"ledger {name!r} refusal ring"
     try:
         end = rows.decode_journal_end(engine.get(keys.journal_end(number)) or b"")

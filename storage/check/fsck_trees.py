@@ -41,7 +41,7 @@ DAMAGE = (
 )
 
 _Entry = tuple[bytes, int, bytes]
-"""Key, amount and tag."""
+"""An index tree entry: its key, its amount to sum, and the hash that binds it to a revision."""
 
 
 @dataclass
@@ -149,7 +149,10 @@ class TreeEntries:
 
 
 class _TreeCheck:
-    """One tree. Its nodes are as of the newest seal if that has its root, and otherwise as of now."""
+    """Checks the stored Merkle tree of one provable index against the table's documents.
+
+    The nodes are as of the newest seal if that seal has the tree's root, and otherwise as of now.
+    """
 
     def __init__(
         self,
@@ -174,7 +177,10 @@ class _TreeCheck:
         self._known_rows = 0
 
     def faults(self, roots: dict[tuple[str | None, str], bytes], known: KnownNodes | None) -> Iterator[str]:
-        """What is wrong. Removes the document of a published root from `roots`. Raises `DAMAGE`."""
+        """Yield a message for each fault in the index tree. Raises one of `DAMAGE`.
+
+        If the journal should record the tree's root, removes that root's document from `roots`.
+        """
         index, prefix = self._index, self._index.tree_prefix
         row = self._disk.get(prefix + HEAD) if index.is_kept else None
         head, self._known_rows = (Head(), 0) if row is None else (decode_head(row), 1)
@@ -209,7 +215,10 @@ class _TreeCheck:
         return sum(1 for each in ranges for _ in self._disk.scan(*each))
 
     def _read_newer(self, known: KnownNodes) -> None:
-        """As `_read_table`, without reading the documents that the nodes have."""
+        """Load the sealed index entries of the documents written since the seal, and count erased ones.
+
+        Reads only `known.newer_keys`, not the whole table.
+        """
         self._erased_now = self._erased_in_nodes = known.erased
         for key in known.newer_keys:
             op, self._changed[key] = self._entries.as_of(key, self._nodes_seq)
@@ -241,7 +250,7 @@ class _TreeCheck:
             yield f"it has {self._found} of {self._documents} documents"
 
     def _recomputed(self) -> Iterator[_Entry]:
-        """The entries of the documents that the buckets name, without those in a wrong place."""
+        """Recompute the entry of each document that the stored tree lists; skip misplaced entries."""
         last, fields = b"", len(self._provable.fields)
         for _, row in _rows_under(self._disk, self._index.tree_prefix + NODES):
             for place in node.keys if isinstance(node := node_of(row), Bucket) else ():
@@ -253,7 +262,7 @@ class _TreeCheck:
                     yield entry
 
     def _faults_of_staged(self) -> Iterator[str]:
-        """Together, the staged changes must lead from the nodes to the present documents."""
+        """Yield faults unless the stored tree plus its staged changes matches the current documents."""
         entries = {key: (amount, tag) for key, amount, tag in filter(None, self._changed.values())}
         erased = self._erased_in_nodes
         for place, row in _rows_under(self._disk, self._index.tree_prefix + STAGED):

@@ -65,7 +65,7 @@ def check_block(disk: Disk, state: LedgerState, seq: int) -> int:
 
 
 def _check_current(disk: Disk, state: LedgerState, leaf: Leaf, own: rows.Current) -> None:
-    """The current row is this revision's own or that of a later one."""
+    """Checks that a document's newest-revision pointer names the revision `own` or a later one."""
     seq = own.seq
     stored = disk.get(keys.current_of_table(state.number, table_number(leaf.table)) + leaf.key.encode())
     encoded = rows.encode_current(*own)
@@ -83,7 +83,7 @@ def _check_current(disk: Disk, state: LedgerState, leaf: Leaf, own: rows.Current
 
 
 def _check_tiles(disk: Disk, state: LedgerState, size: int) -> None:
-    """The tiles that became full when the journal had `size` blocks."""
+    """Checks the Merkle tiles that became full at `size` blocks against their parent hashes."""
     level = 0
     while size % TILE_WIDTH == 0:
         size //= TILE_WIDTH

@@ -17,9 +17,10 @@ from storage.ledger_state import LedgerState
 
 
 def tree_rows(disk: Disk, ledger_number: int) -> Iterator[bytes]:
-    """The `start` of each row of a ledger's trees. The store may change between two rows.
+    """Yield the position of each row of a ledger's index trees, for `check_tree_row_at`.
 
-    Each kind of row of a tree ends where it did when the walk reached it, so that a growing tree ends too.
+    The store may change between two rows. The walk fixes the last key of each kind of row when it reaches
+    that kind, so it ends even if a tree keeps growing.
     """
     trees = start = keys.of_ledger(b"p", ledger_number)
     while (found := disk.cursor(keys.end_of(trees)).seek(start)) is not None:

@@ -44,11 +44,13 @@ BEGUN: Final = Progress()
 RESTORING: Final = Progress(detail="it is rebuilt after an import, and writes to its table wait")
 """The first progress of an imported unique index, whose constraint must hold from the first write on."""
 REKEYING: Final = Progress(detail="it is rebuilt after ALTER TABLE, and writes to its table wait")
-"""The same for a unique index whose keys a new declaration has changed. Both are stored as markers, so
-their wording is fixed."""
+"""The initial build progress of a unique index whose keys a new declaration has changed.
+
+This text and that of RESTORING are stored as markers, so their wording is fixed.
+"""
 
 _PLAIN: Final = Document(b"{}")
-"""Stands in, for a survey, for the documents that `Layout.columns` reads.
+"""A placeholder that `Survey.note_columns` gets for documents that `Layout.columns` reads in bulk.
 
 Those documents have no field names in another letter case, and no Ion types.
 """
@@ -81,7 +83,7 @@ class Index:
         self.survey = Survey(len(self.definition.fields))
 
     def declare(self, declaration: Declaration | None) -> None:
-        """Take the table's declaration. The caller rebuilds the index if `is_rekeyed`."""
+        """Derive the key layout from a declaration. The caller rebuilds the index if `is_rekeyed`."""
         self.layout = layout_of(self.definition.fields, declaration)
         self.provable = provable_of(self.definition, declaration) if self.definition.provable else None
 
@@ -106,11 +108,14 @@ class Index:
         )
 
     def values_of(self, document: Document) -> list[Any]:
-        """The document's value of each field; None if it is null or missing. The survey notes them."""
+        """The document's value of each indexed field; None if it is null or missing.
+
+        Also records the kinds of these values in `survey`.
+        """
         return surveyed(self.survey, self.layout, document)
 
     def columns_of(self, payloads: Sequence[bytes]) -> list[list[Any]]:
-        """As `values_of`, for many documents, and faster. Each field has a list of values."""
+        """The indexed values of many documents, as one list for each field. Faster than `values_of`."""
         columns, left = self.layout.columns(payloads)
         self.survey.note_columns(_PLAIN, self.layout.paths, columns)
         for at in left:

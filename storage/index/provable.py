@@ -62,7 +62,7 @@ class StoredTree:
         self._cache = NodeCache(disk)
         self._unhashed: dict[bytes, tuple[int, bytes] | None] = {}
         self._unwritten: dict[str, bytes | None] = {"": None}
-        """Nodes in the batch of the present step."""
+        """Tree nodes, by path, that are in the pending write batch; None for a deleted node."""
         self._staged_rows: list[bytes] = []
         self.staged_changes = 0
         self.erased = 0
@@ -70,7 +70,7 @@ class StoredTree:
 
     @classmethod
     def load(cls, disk: Rows, prefix: bytes) -> StoredTree:
-        """Raises msgspec.MsgspecError."""
+        """Open the index tree under `prefix`, with its staged changes. Raises msgspec.MsgspecError."""
         tree, row = cls(disk, prefix), disk.get(prefix + HEAD)
         tree.written()
         tree.erased, tree.is_published = msgspec.structs.astuple(Head() if row is None else decode_head(row))
@@ -99,12 +99,12 @@ class StoredTree:
         batch.put(key, rows.encode(Staged(erased, entries)))
 
     def publish(self, batch: Batch) -> None:
-        """Store the nodes, for a seal that has `document`."""
+        """Put the changed nodes into `batch`, for a seal that records the tree's current root."""
         self.is_published = True
         self._flush(batch)
 
     def written(self) -> None:
-        """Call after a batch of this tree is written."""
+        """Move the pending nodes into the cache. Call after their batch is written."""
         if self._unwritten:
             self._cache.written(self._unwritten)
             self._unwritten = {}
@@ -114,7 +114,7 @@ class StoredTree:
             return RootDocument(self.erased, tree.root.hex())
 
     def total(self, low: bytes, high: bytes) -> tuple[int, int]:
-        """As `IndexTree.total`."""
+        """Count and sum of the entries with low <= key < high; an empty `high` means no bound."""
         with self._hashed() as tree:
             return tree.total(low, high)
 
@@ -179,5 +179,5 @@ class Leaves:
         return self._last[1].leaf(revision.leaf_index)
 
     def tag(self, key: str, seq: int, revision: rows.RevisionRow, created_seq: int) -> bytes:
-        """The tag of a revision in the index that block `created_seq` created."""
+        """The salted hash that binds a revision to its entry in the index of block `created_seq`."""
         return tag_of(revision.salt, leaf_hash(self.leaf(key, seq, revision)), created_seq)

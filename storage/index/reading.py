@@ -22,7 +22,7 @@ from storage.index.survey import Survey
 from storage.ledger_state import TableState
 
 Place = tuple[bytes, str]
-"""The place of an entry: its encoded values and the document's key, as they sort, and the key."""
+"""An index entry's position: (encoded values + document key, document key). Sorts in index order."""
 
 
 class IndexInfo(NamedTuple):
@@ -108,9 +108,10 @@ class IndexAsOf:
     def __init__(
         self, rows: FrozenRows, index: HeldIndex, seq: int, departures: RemovedEntries | None = None
     ) -> None:
-        """`rows` are those of the time at which `index` was held.
+        """Open an index for reading as of block `seq`.
 
-        It was ready for a view of block `seq` (`described`), or it was ready and `departures` cover `seq`.
+        `rows` must have been frozen when `index` was pinned. The index must have been ready then, and either
+        its change log (`described`) or the removed entries in `departures` must reach back to `seq`.
         """
         self._departures = departures
         table, self._index, self.layout, self.survey = index

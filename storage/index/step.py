@@ -85,7 +85,7 @@ class _Log:
 
 
 class IndexStep:
-    """Writes into the step's batch, and remembers what reads of the same step need."""
+    """Writes one Raft entry's index changes to its batch, and lets its commands read them back."""
 
     def __init__(self, disk: Disk, batch: Batch) -> None:
         self._disk = disk
@@ -109,14 +109,17 @@ class IndexStep:
         return index.tree
 
     def change_tree(self, index: Index, seq: int, changes: Changes, erased: int) -> None:
-        """As `StoredTree.change`."""
+        """Applies changes to a provable index's tree, and requests a seal if too many are staged.
+
+        `erased` is the change in the number of erased documents.
+        """
         tree = self.tree(index)
         tree.change(self._batch, seq, changes, erased)
         if tree.staged_changes > limits.INDEX_STAGED_CHANGES_MAX:
             self.seals_due.add(index.ledger)
 
     def written(self) -> None:
-        """Call once, after the batch is written."""
+        """Updates the node caches of the changed index trees. Call once, after the batch is written."""
         for tree in self._trees:
             tree.written()
 
@@ -142,7 +145,7 @@ class IndexStep:
             self._holders[start] = key
 
     def add_all(self, index: Index, entries: Iterable[tuple[bytes, str]]) -> None:
-        """As `add`, for entries that no unique constraint covers."""
+        """Adds many (encoded values, document key) entries. No unique constraint may cover them."""
         prefix, put = index.prefix, self._batch.put
         rows = {prefix + values + key.encode(): values for values, key in entries}
         # RocksDB's memtable inserts a row faster near the one before it.

@@ -36,7 +36,10 @@ class Opened(NamedTuple):
 
 
 def group_of(path: str, fields: int) -> bytes | None:
-    """The encoded first fields of all keys that begin with these hex digits; None if they may differ."""
+    """The group key shared by all index keys with the hex prefix `path`; None if they may differ.
+
+    A group key is the encoding of the first `fields` indexed values.
+    """
     start = bytes.fromhex(path[: len(path) // 2 * 2])
     try:
         size_bytes = scalars_size_bytes(start, fields)
@@ -48,9 +51,10 @@ def group_of(path: str, fields: int) -> bytes | None:
 def opened_for_groups(
     read: Read, wanted: Range, fields: int, *, descending: bool = False
 ) -> Iterator[Opened]:
-    """The nodes that a bound cuts, and those in the range whose path does not determine their group.
+    """Yield the index tree nodes that must be read to total each group in a range.
 
-    They come in pre-order. Raises TreeDamaged.
+    A group has equal values in the first `fields` fields. A node is read if it straddles a bound of the
+    range, or may span several groups within it. Nodes come in pre-order. Raises TreeDamaged.
     """
     low, high = wanted.low.hex(), wanted.high.hex()
     paths = [] if read("") is None else [""]
@@ -71,9 +75,10 @@ def opened_for_groups(
 
 
 class Subtotals:
-    """The groups of an index as of a view, from the tree of the newest seal and the changes in between.
+    """Computes counts and sums by group from a provable index, as of a view's block.
 
-    Unlike the present tree, that one stays as it is while a long answer is read.
+    It reads the newest seal's tree, and corrects for the changes between the seal and the view. Unlike the
+    current tree, the sealed tree stays as it is while a long answer is read.
     """
 
     def __init__(self, store: Store, view: View, table: str, held: HeldIndex, sealed: SealedIndex) -> None:
@@ -88,7 +93,10 @@ class Subtotals:
 
     @classmethod
     def of(cls, store: Store, view: View, table: str, index: str) -> Subtotals | None:
-        """None if the documents must be read instead. The view must hold the index."""
+        """Prepare to compute group totals from an index that the view has pinned.
+
+        Returns None if the documents must be read instead.
+        """
         store.check_identity(view.ledger, view.ledger_id)
         held, sealed = view.held_indexes.get((table, index)), store.sealed_index(view.ledger, table, index)
         if held is None or sealed is None:
@@ -100,7 +108,7 @@ class Subtotals:
         return cls(store, view, table, held._replace(table=now), sealed) if is_logged else None
 
     def addends(self, ranges: list[Range], fields: int) -> Iterator[list[Addend] | None]:
-        """The addends of the groups in disjoint ranges, a little work at a time.
+        """Yield small batches of partial totals, as (group, count, sum), for disjoint index ranges.
 
         After a None, the documents must be read instead. Raises InvariantBroken.
         """

@@ -1,4 +1,4 @@
-"""What the fields of an index contain that its keys do not hold by value.
+"""Tracks indexed values that index keys do not compare by value, such as times in strings.
 
 A survey is only in this node's memory, and has no effect on apply. It sees every document that writes add or
 replace. After a start, queries show it the stored ones. It never forgets a kind of value, and keeps no value.
@@ -56,7 +56,10 @@ class Survey:
     def note(
         self, document: SurveyedDocument, paths: Sequence[tuple[str, ...]], values: Sequence[Any]
     ) -> None:
-        """Note a document with these values in its key."""
+        """Record which special cases occur in a document's indexed `values`.
+
+        These are strings that stand for times or numbers, and field names in another letter case.
+        """
         for place, value in enumerate(values):
             kind = type(value)
             if kind is str:
@@ -101,7 +104,7 @@ class Survey:
             self._set(place, has_ion_numbers=True)
 
     def _note_time(self, place: int, text: str) -> bool:
-        """Note a text if it is a time, and return whether it is."""
+        """Return whether `text` is a timestamp; if so, record its format for index field number `place`."""
         shape = shape_of(text)
         if (place, shape) in self._shapes and _is_valid(text):
             return True
@@ -145,7 +148,7 @@ def _joined(one: TimeTexts, other: TimeTexts) -> TimeTexts:
 
 
 def _leaves(value: Any) -> Iterator[Any]:
-    """The value and all within it."""
+    """Yield a JSON value and its nested values, up to a limit for each list or object."""
     rest = [value]
     while rest:
         yield (each := rest.pop())

@@ -37,7 +37,10 @@ class _Unreadable(Exception):
 
 
 class Tombstones:
-    """Reads each file once, because table files never change. One thread at a time may use it."""
+    """Finds the indexes that have range tombstones in RocksDB's table files.
+
+    Reads each file once, because table files never change. One thread at a time may use it.
+    """
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine

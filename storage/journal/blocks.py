@@ -81,7 +81,7 @@ class Journal:
         return ((seq, self.block(seq)) for seq in seqs)
 
     def information(self, seq: int) -> bytes:
-        """As `block(seq).information`, without decoding the leaves."""
+        """The metadata JSON of block `seq`, such as its writer, read without decoding the leaves."""
         row = self._disk.get(keys.block(self._state.number, seq)) if 0 <= seq < self.size else None
         return self.block(seq).information if row is None else rows.information_of(row)
 
@@ -169,7 +169,7 @@ class Journal:
         return None if row is None else keys.place_of(row[0][len(stem) :])[0]
 
     def erased_sides(self, table_id: str, first_seq: int, last_seq: int) -> int:
-        """The number of erased contents before and after the changes of a table in some blocks."""
+        """Count a table's erased puts that a range of blocks wrote, plus those it replaced or deleted."""
         return erased_sides(self._disk, self._state.number, table_number(table_id), first_seq, last_seq)
 
     def _stored_revision(self, leaf: Leaf, seq: int, index: int) -> rows.RevisionRow:

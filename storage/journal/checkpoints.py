@@ -36,7 +36,10 @@ class Contradiction(NamedTuple):
 
 
 class CheckpointRows:
-    """Access to these rows, by ledger number (LedgerInfo.number). Raises `StorageFailed`."""
+    """Stores checkpoints, cosignatures and conflicting cosignatures. Raises `StorageFailed`.
+
+    Methods identify a ledger by its number (LedgerInfo.number).
+    """
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
@@ -84,7 +87,7 @@ class CheckpointRows:
         self._disk.write(batch)
 
     def cosignatures(self, number: int, size: int) -> list[Cosignature]:
-        """What was gathered for the checkpoint of `size`, in the order of names."""
+        """The stored cosignatures of the checkpoint of `size` blocks, sorted by cosigner name."""
         prefix = keys.cosignatures_of(number, size)
         return _in_order(number, size, self._disk.scan(prefix, keys.end_of(prefix)))
 
@@ -117,7 +120,7 @@ class CheckpointRows:
         self._disk.write(batch, sync=True)
 
     def contradictions(self, number: int, limit: int) -> list[Contradiction]:
-        """Up to `limit` of them, smallest size first."""
+        """Up to `limit` stored cosignatures over roots other than the journal's, smallest size first."""
         prefix = keys.of_ledger(b"V", number)
         found: list[Contradiction] = []
         for key, value in self._disk.scan(prefix, keys.end_of(prefix)):
@@ -138,13 +141,16 @@ class CheckpointRows:
         return None if stored is None else stored.decode()
 
     def forget_cosigner_keys(self) -> None:
-        """Deletes these keys, for data that becomes another node's, which makes its own."""
+        """Deletes the recorded verifier keys of this node, before another node takes over the data.
+
+        That node makes its own keys.
+        """
         batch = self._disk.batch()
         batch.delete(keys.COSIGNER)
         self._disk.write(batch, sync=True)
 
     def keep_cosigner_keys(self, verifier_keys: str) -> None:
-        """Stores and syncs the keys."""
+        """Stores and syncs the verifier keys that this node cosigns with."""
         batch = self._disk.batch()
         batch.put(keys.COSIGNER, verifier_keys.encode())
         self._disk.write(batch, sync=True)

@@ -59,8 +59,10 @@ class StoreSnapshots:
         self._reader: SequenceReader | None = None
 
     def make(self, cancelled: threading.Event) -> StoreSnapshot:
-        """Makes one, unless it is `cancelled` first. Raises SnapshotCancelled, DiskSpaceShort, StorageFailed
-        and OSError."""
+        """Makes a snapshot of the database, unless `cancelled` is set first.
+
+        Raises SnapshotCancelled, DiskSpaceShort, StorageFailed and OSError.
+        """
         _check_wanted(cancelled)
         applied_index = copy_database(self._engine, self._path)
         # The receiver would otherwise get this node's damage, and no intact replica might remain.
@@ -76,8 +78,10 @@ class StoreSnapshots:
         return StoreSnapshot(digest, reader.table.size_bytes, applied_index)
 
     def read(self, offset: int, size_bytes: int) -> bytes:
-        """Part of the sequence. Raises DiskSpaceShort when the files that it keeps endanger the database, and
-        OSError."""
+        """Reads `size_bytes` of the snapshot from `offset` on.
+
+        Raises DiskSpaceShort when the snapshot's files leave too little room for the database, and OSError.
+        """
         directory.check_room(self._path.parent, 0)
         if self._reader is None:
             self._reader = SequenceReader(self._path)

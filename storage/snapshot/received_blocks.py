@@ -29,7 +29,10 @@ _COUNTS_IN_MEMORY_MAX = 10_000
 
 
 class MissedBlocks:
-    """Continues the ledger `own` in `copy`, which must still have this node's rows of it."""
+    """Copies the blocks of a ledger that this node lacks from a received snapshot.
+
+    The destination is a copy of this node's database, in which the ledger's rows must still be unchanged.
+    """
 
     def __init__(self, own: LedgerState, sent: Engine, copy: Engine) -> None:
         self._own = own
@@ -44,9 +47,10 @@ class MissedBlocks:
             self._known.uses[int.from_bytes(key[len(prefix) :])] = rows.decode_table_use(row)
 
     def append(self, size: int, progress: Progress) -> CheckedJournal:
-        """Append up to `size` blocks, and return the results that their check begins with.
+        """Copy blocks from the snapshot until the journal has `size` blocks.
 
-        Raises RulesViolated, `DAMAGE`, and as `RowWriter`.
+        Returns the starting state for the check of these blocks. Raises RulesViolated, `DAMAGE`, and as
+        `RowWriter`.
         """
         own = self._own
         for seq in range(own.size, size):
@@ -89,7 +93,10 @@ class MissedBlocks:
             level += 1
 
     def _append_revision(self, seq: int, index: int, leaf: Leaf) -> None:
-        """The revision's row is erased already if a later block erases it."""
+        """Copy a revision from the snapshot, and make it its document's newest revision.
+
+        If a later block erases the revision, its row arrives already erased.
+        """
         table = table_number(leaf.table)
         stem = stem_of(self._own.number, table, leaf.key)
         op = rows.decode_revision(self._take(stem + keys.revision_suffix(seq, index))).current_op

@@ -35,7 +35,7 @@ This node signs the newest checkpoints itself, and asks its peers for their cosi
 
 
 def write_changes(store: Store, sent: Engine, copy: Engine, progress: Progress) -> dict[str, CheckedJournal]:
-    """Give `copy`, which has the rows of `store`, the changes in `sent`.
+    """Update `copy`, a copy of this node's database, with the rows of the snapshot `sent`.
 
     Returns the ledgers that continue this node's own, each with the results that its check begins with.
 
@@ -67,7 +67,10 @@ def write_changes(store: Store, sent: Engine, copy: Engine, progress: Progress) 
 
 
 class _Changes:
-    """Writes each range of keys once, because crafted files could answer a second read differently."""
+    """Copies the changed rows of a received snapshot into a copy of this node's database.
+
+    Writes each range of keys once, because crafted files could answer a second read differently.
+    """
 
     def __init__(self, own: Engine, sent: Engine, copy: Engine, progress: Progress) -> None:
         self._own = own
@@ -76,7 +79,7 @@ class _Changes:
         self._progress = progress
         self._writer = RowWriter(copy)
         self._settled: list[bytes] = [*_OWN_KINDS]
-        """The prefixes that `take_rest` leaves out."""
+        """Key prefixes that `take_rest` must not copy from the snapshot: already handled, or node-local."""
 
     def continue_ledger(self, own: LedgerState) -> CheckedJournal:
         number = own.number

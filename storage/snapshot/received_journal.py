@@ -66,9 +66,10 @@ def check_continued(
     found: LedgerState,
     progress: Progress,
 ) -> int:
-    """Check the blocks of `found` that `own` in `disk` lacks, and continue the state map and the indexes.
+    """Verify a snapshot's new blocks of a ledger, and update its state map and indexes.
 
-    `known` is from `write_changes`. Returns and raises as `check_whole`.
+    `own` is the ledger in this node's `disk`, and `found` the same ledger in `received`. `known` is from
+    `write_changes`. Returns and raises as `check_whole`.
     """
     report, name = Refusal(), found.name
     state = _ContinuedState(received, found, report)
@@ -99,7 +100,10 @@ class _ContinuedState:
         self._map = StateMap(received, found.number, self._write_back)
 
     def continue_after(self, disk: Engine, own: LedgerState) -> None:
-        """Begin with the map and the unsealed revisions of `own`, whose buckets must be written back."""
+        """Start from the state map and the unsealed revisions of this node's ledger `own`.
+
+        All buckets of that map must be on the disk.
+        """
         self._newest = own.sealed
         self._map = StateMap(self._received, own.number, self._write_back, deepcopy(own.map.tree))
         state = LedgerState(own.name, own.row, own.tree, self._map, own.head, own.last_at)

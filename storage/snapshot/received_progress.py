@@ -13,7 +13,7 @@ _REPEAT_EVERY_S = 1.0
 
 
 class RepeatedProgress:
-    """Passes reports on, and repeats the latest report during steps that have no count."""
+    """A progress callback that can repeat its latest report, to show that work continues."""
 
     def __init__(self, progress: Progress) -> None:
         self._progress = progress
@@ -31,7 +31,10 @@ class RepeatedProgress:
 
 
 class ReportingEngine(Engine):
-    """A database whose reads repeat the progress. A hung disk therefore ends the reports."""
+    """A database that repeats the latest progress report as it is read, as a sign of life.
+
+    A hung disk therefore ends the reports.
+    """
 
     def __init__(self, path: Path, progress: RepeatedProgress, *, read_only: bool = False) -> None:
         super().__init__(path, read_only=read_only)

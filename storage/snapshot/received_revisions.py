@@ -23,8 +23,9 @@ from storage.legacy import Legacy
 def check_missed_revisions(
     received: Engine, own: LedgerState | None, found: LedgerState, legacy: Legacy, progress: Progress
 ) -> None:
-    """Check the blocks of `found` that `own` lacks: all, if it is None. Raises RulesViolated.
+    """Check a snapshot's new revisions against their tables' rules. Raises RulesViolated.
 
+    `found` is the snapshot's ledger, and `own` this node's. If `own` is None, all blocks are new.
     `check_continued` must have accepted their hashes and rows.
     """
     state = LedgerState(found.name, found.row, found.tree, found.map)  # Only its tables change.

@@ -15,7 +15,7 @@ _BATCH_SIZE_BYTES = 4 << 20
 
 
 class Refusal(FsckReport):
-    """Ends a check at its first finding."""
+    """An fsck report that rejects the received snapshot at the first finding, by raising."""
 
     def add(self, where: str, what: str) -> None:
         raise unfounded(where, what)
@@ -49,7 +49,7 @@ class RowWriter:
         return self._rows[key] if key in self._rows else self._engine.get(key)
 
     def set(self, key: bytes, row: bytes | None) -> None:
-        """None deletes the row."""
+        """Buffer a write of the row, or its deletion if `row` is None. Flushes a full batch."""
         self._rows[key] = row
         self._size_bytes += len(key) + len(row or b"")
         if self._size_bytes >= _BATCH_SIZE_BYTES:

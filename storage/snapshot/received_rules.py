@@ -72,10 +72,11 @@ def check_rules_kept(
     continued: Mapping[str, CheckedJournal],
     progress: Progress,
 ) -> None:
-    """Compare the ledgers of `store` with those in `received`, which are `ledgers`.
+    """Check that a snapshot respects the retentions, holds and approval rules of this node's ledgers.
 
-    `continued` is from `write_changes`. Raises RulesViolated, BlockBackdated, and what
-    `LedgerMachine.check_time` raises if only the time could permit a loss.
+    `store` is this node's, and `ledgers` are those of the snapshot `received`. `continued` is from
+    `write_changes`. Raises RulesViolated, BlockBackdated, and what `LedgerMachine.check_time` raises if only
+    the time could permit a loss.
     """
     required = _required_version(received)
     if required < store.required_version:

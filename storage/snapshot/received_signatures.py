@@ -33,9 +33,10 @@ from storage.snapshot.received_tables import TableChange, changes_of
 def check_signatures(
     received: Engine, own: LedgerState | None, found: LedgerState, required_version: int
 ) -> None:
-    """Check the blocks of `found` that `own` lacks: all, if it is None. Raises RulesViolated.
+    """Check the signatures in a snapshot's new blocks. Raises RulesViolated.
 
-    The log has required `required_version` before them, which must be at least MARKED_REQUEST_VERSION.
+    `found` is the snapshot's ledger, and `own` this node's. If `own` is None, all blocks are new. The log has
+    required `required_version` before them, which must be at least MARKED_REQUEST_VERSION.
     """
     signatures = _Signatures(own, found, required_version)
     # The log accepts the nonce of a waiting request.
@@ -84,7 +85,11 @@ class _Signatures:
             self._check_writes(writes, parse_header(block.header).at_us)
 
     def check_change(self, name: str, change: TableChange) -> None:
-        """Check what received_tables.py leaves out, and note the table's new rules."""
+        """Check that a signed hold release or rule change is meant for this copy of the ledger.
+
+        Also checks the approvers' names, and remembers the table's new rules. received_tables.py checks the
+        rest.
+        """
         table, entry = make_table_id(name, change.number), change.entry
         if entry.released_by and entry.released_in != self._copy_id:
             raise InvalidSignedWrite("they release a hold in another copy of the ledger")

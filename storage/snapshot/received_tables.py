@@ -56,9 +56,9 @@ def check_table_numbers(received: Engine, found: LedgerState) -> None:
 
 
 def check_tables(received: Engine, own: LedgerState | None, found: LedgerState, waived: Waiver) -> None:
-    """Check the changes that lead from the tables of `own` to those of `found`. Raises RulesViolated.
+    """Check a snapshot's new catalogue changes against the tables' rules. Raises RulesViolated.
 
-    `own` is None if this node lacks the ledger.
+    `found` is the snapshot's ledger. `own` is this node's, or None if this node lacks the ledger.
     """
     known = {} if own is None else own.tables
     for name in sorted({*known, *found.tables} - {CATALOGUE_TABLE}):

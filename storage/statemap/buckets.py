@@ -82,7 +82,7 @@ class WriteBack:
         self._with_clean.pop(buckets, None)
 
     def write(self, disk: Disk) -> None:
-        """Writes back a share of the excess, if there is any. Call between entries."""
+        """Writes back some dirty buckets if they are too many or too old. Call between Raft entries."""
         self._let_go(self.count - limits.STATE_BUCKETS_KEPT_MAX)
         too_much = self._too_much()
         if too_much > 0:
@@ -90,7 +90,10 @@ class WriteBack:
             self._let_go(self.count - limits.STATE_BUCKETS_KEPT_MAX)
 
     def write_excess(self, disk: Disk) -> None:
-        """Writes back all of the excess, for a caller that no client waits for. Call between seals."""
+        """Writes back dirty buckets until they are neither too many nor too old.
+
+        For a caller that no client waits for. Call between seals.
+        """
         while self._too_much() > 0:
             self.write(disk)
 
@@ -198,7 +201,7 @@ class StateBuckets:
         self._size = size
 
     def loaded(self, size: int) -> None:
-        """The disk has the map as of a journal of `size` blocks, or newer."""
+        """Records that the stored state map reflects at least the first `size` blocks."""
         self._size = size
 
     def drop(self) -> None:
@@ -307,7 +310,10 @@ def stored_hash(bucket: bytes) -> bytes:
 
 
 def _subtree_hash(rows: bytes, depth: int) -> bytes:
-    """Like `node_hash`. Raises IndexError for rows out of order, which the hash may not show."""
+    """The Merkle hash of the subtree at `depth` that holds these packed rows.
+
+    Unlike `node_hash`, raises IndexError for rows out of order, which the hash may not show.
+    """
     if is_bucket(rows):
         return bucket_hash(rows, depth)
     digits = rows[depth >> 3 :: ROW_SIZE_BYTES]

@@ -68,7 +68,7 @@ class StateMap:
     """The map of ledger `number` as of its newest seal, and what is staged for the next one."""
 
     def __init__(self, disk: Rows, number: int, write_back: WriteBack, tree: StateTree | None = None) -> None:
-        """`tree` is that of the newest seal, if it is known."""
+        """Opens the state map of ledger `number`. `tree` is its tree at the newest seal, if known."""
         self._disk = disk
         self._number = number
         self.tree = tree or StateTree()

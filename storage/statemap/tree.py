@@ -182,7 +182,7 @@ class StateTree:
         return EMPTY if page is None else bytes(page[_NODES[number % _PAGE_NODES]])
 
     def hash_of(self, node: int) -> bytes:
-        """Like `node`, for a level and number in one integer."""
+        """The hash of a node, given its id `NODES[level] | number`."""
         level = level_of(node)
         return self.node(level, node ^ NODES[level])
 
