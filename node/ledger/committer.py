@@ -38,7 +38,7 @@ from storage.outcomes import Outcome
 
 PENDING_SIZE_BYTES_MAX = 64 << 20
 ENTRY_SIZE_BYTES_MAX = 7 << 20
-"""The commands of one Raft entry; consensus accepts 8 MiB."""
+"""The largest total size of the commands in one Raft entry. Consensus accepts 8 MiB."""
 
 GROUP_COMMANDS_MAX = 1_024
 GROUP_SIZE_BYTES_MAX = 384 << 10
@@ -59,8 +59,10 @@ _EXPECTED_SHARE = 0.97
 clients do not wait for answers."""
 
 _STREAMED_SIZE_BYTES_MAX = 2 * GROUP_SIZE_BYTES_MAX
-"""Commands of bulk streams that may wait: enough for the next entries. Further ones wait in their stream, so
-that hundreds of streams take turns."""
+"""The most bytes of bulk streams in the commit queue: enough for the next Raft entries.
+
+Further commands wait in their stream, so that hundreds of streams take turns.
+"""
 
 _CLOCK_POLL_S = 0.01
 """How often a new leader checks whether it knows enough clocks."""
@@ -118,7 +120,7 @@ class Proposer(Protocol):
 
 
 class Submitter(Protocol):
-    """The method of a committer for commands of the node itself."""
+    """Queues the node's own commands ahead of those of clients."""
 
     def submit_ahead(self, command: Command) -> asyncio.Future[Outcome]: ...
 
@@ -164,7 +166,7 @@ class _Pending:
         key: str | None,
     ) -> None:
         self.command: Command | None = None
-        """Kept while it waits for a lock."""
+        """The command, kept during a wait for a table lock so that it can be converted again."""
         self.link: Link | None = None
         """The command's position in a chain of ordered writes (series.py)."""
         self.documents = 1
@@ -298,7 +300,7 @@ class Committer:
         return encoded
 
     def submit_ahead(self, command: Command) -> asyncio.Future[Outcome]:
-        """As `submit`, but ahead of all other commands, and even when the queue is full.
+        """Queue a command ahead of all others, even if the queue is full.
 
         For the few commands that must not wait behind a bulk load. The caller bounds their number.
         """
@@ -312,7 +314,7 @@ class Committer:
         after: asyncio.Future[Outcome] | None = None,
         check: Callable[[], None] = lambda: None,
     ) -> asyncio.Future[Outcome]:
-        """As `submit`, for commands of streams: waits instead of raising Overloaded.
+        """Queue a command of a bulk stream, waiting for room instead of raising Overloaded.
 
         Commands of other clients go first. `after` is the future of the stream's previous command: if that
         failed, this one raises StreamInterrupted. `check` is called after the wait, and may raise as well.
@@ -349,7 +351,9 @@ class Committer:
     async def commit_step(
         self, command: Command, *, is_small: bool = False, check: Callable[[], None] = lambda: None
     ) -> Outcome:
-        """Commit a step of background work in its turn. Small steps need no turn, and share entries.
+        """Commit a command of background work, paced so that clients' writes go first.
+
+        Small commands skip the pause between steps, and can share a Raft entry.
 
         `check` is called after the wait. Raises as `submit_patiently` and its future do.
         """
@@ -407,7 +411,10 @@ class Committer:
             self._schedule()
 
     def _release(self, item: _Pending) -> None:
-        """Queue a command that has waited for a lock, under which its table may have been declared."""
+        """Convert and queue a command that has waited for a table lock.
+
+        The table may have been declared during the wait.
+        """
         command, item.command = item.command, None
         self._pending_size_bytes -= len(item.encoded)
         try:

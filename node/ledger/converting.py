@@ -12,15 +12,20 @@ from storage.commands import Command, Operation, RequestApproval, Transact
 from storage.store import Store
 
 DECLARED_VALUES_MAX = 300_000
-"""Values in the documents that one command writes to declared tables, counted by their commas. Every replica
-checks each of them without a pause."""
+"""The most JSON values that one command may write to declared tables, counted by commas.
+
+Every replica checks all of these values without a pause.
+"""
 
 TOO_MANY_VALUES = f"a transaction may write {DECLARED_VALUES_MAX} values to declared tables: split it"
 
 
 @dataclass
 class Converting:
-    """The last step before a command is queued, so that it follows the newest declaration."""
+    """Converts a command's documents to the stored form that their tables declare.
+
+    This is the last step before the command is queued, so that it uses the newest declaration.
+    """
 
     store: Store
 

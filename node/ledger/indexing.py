@@ -19,13 +19,16 @@ from storage.commands import BuildIndex
 from storage.store import Store
 
 COMMANDS_PER_ENTRY = 2
-"""For an index that is neither unique nor provable. Clients' writes wait for an entry: a few milliseconds."""
+"""Build commands in one Raft entry, for an index that is neither unique nor provable.
+
+Clients' writes wait for such an entry, which takes a few milliseconds.
+"""
 
 _log = structlog.get_logger("node.indexing")
 
 
 class Log(Protocol):
-    """The property of a replica that is used here."""
+    """The part of a replica's interface that index builds use."""
 
     @property
     def is_leader(self) -> bool: ...

@@ -22,17 +22,22 @@ from storage.commands import Command, Transact
 from storage.engine import Engine
 
 RECENT_S = 1.0
-"""Background work yields for this long after a single write."""
+"""How long background work is throttled after a client's non-bulk write."""
 
 YIELDING_DIVISOR = 4
-"""Its commands and batches are then this many times smaller."""
+"""The factor by which batches of background work shrink while clients write."""
 
 YIELDING_DOCUMENTS_MAX = 128
-"""An entry then has at most so many documents of streams, but at least one command."""
+"""The most documents of bulk streams in a Raft entry while other clients write.
+
+An entry can always take one command, however many documents that command has.
+"""
 
 TURN_SHARE = 2 / 3
+"""The share of the time in which background work runs while clients write."""
+
 PAUSE_S_MAX = 0.05
-"""While yielding, steps run for TURN_SHARE of the time, with pauses of at most PAUSE_S_MAX."""
+"""The longest pause between two steps of background work while clients write."""
 
 LEVEL_ZERO_FILES_RAISED = 24
 LEVEL_ZERO_FILES_HIGH = 30
@@ -41,7 +46,7 @@ LEVEL_ZERO_FILES_STALLING = 34
 
 BACKLOG_POLL_S = 0.05
 BACKLOG_WAIT_S_MAX = 5.0
-"""A step of background work goes on after this long, so that its client does not give up."""
+"""The longest that background work waits for compactions, so that its client does not time out."""
 
 
 def backlog_of(engine: Engine) -> Backlog:
@@ -65,12 +70,12 @@ class Pacing:
         self._turn = asyncio.Lock()
 
     def note_single(self, command: Command) -> None:
-        """Record a command that is not part of a stream."""
+        """Throttle background work for RECENT_S if this non-bulk command is a client's transaction."""
         if isinstance(command, Transact) and command.ledger not in OWN_LEDGERS:
             self._yielding_until_s = self._clock() + RECENT_S
 
     def note_streamed(self) -> None:
-        """Record a command of a stream."""
+        """Record that a bulk stream is active, for the next RECENT_S."""
         self._streaming_until_s = self._clock() + RECENT_S
 
     @property
@@ -90,7 +95,10 @@ class Pacing:
         return max(1, full // YIELDING_DIVISOR) if self.is_yielding else full
 
     def seal_keys(self, full: int) -> int:
-        """The changed keys at which to seal. Writes also wait for the seals of a load."""
+        """The number of changed keys that triggers a seal; normally `full`.
+
+        It is lower while a bulk load competes with other writes, because those writes wait for its seals.
+        """
         return self.portion(full) if self._clock() < self._streaming_until_s else full
 
     async def wait_for_stores(self) -> None:
@@ -101,7 +109,10 @@ class Pacing:
 
     @asynccontextmanager
     async def turn(self) -> AsyncIterator[None]:
-        """Enclose the commit of a step. While yielding, steps run one at a time, with a pause after each."""
+        """A context manager that paces one commit of background work.
+
+        While clients write, such commits run one at a time, with a pause after each.
+        """
         if not self.is_yielding:
             yield
             return

@@ -54,7 +54,7 @@ class Clock(Protocol):
 
 
 class Past:
-    """Closes ledgers up to the times that readers request.
+    """Makes reads as of a time repeatable, by ensuring that all new blocks get later times.
 
     Belongs to one event loop.
     """
@@ -94,7 +94,7 @@ class Past:
         return [str(TimeAhead(name)) for name in ledgers if self._store.journal(name).is_ahead(latest)]
 
     def _latest(self) -> int:
-        """Times after this are considered wrong.
+        """The latest plausible time of a ledger, in microseconds. Later times imply a wrong clock.
 
         The margin is half of the one for corrections, so that clocks that differ a little agree on which
         times are wrong.
@@ -126,7 +126,7 @@ class Past:
             now_us = self._clock.now_us()
 
     async def _close(self, ledger: str) -> None:
-        """Close the ledger up to now, for all waiting readers."""
+        """Commit a CloseTime, so that new blocks are dated after now. Waiting readers share it."""
         closing = self._submitter.submit_ahead(CloseTime(ledger, self._clock.now_us()))
         self._closing[ledger] = closing
         closing.add_done_callback(lambda done: self._closed(ledger, done))

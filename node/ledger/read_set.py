@@ -58,7 +58,7 @@ class ReadSet:
     def __init__(self, entries_max: int = CONDITIONS_PER_TRANSACTION_MAX) -> None:
         self._entries_max = entries_max
         self._reads: dict[tuple[str, str | None], _Reads] = {}
-        """By table and index; None for the documents themselves."""
+        """The keys and ranges read, by (table, index). The index is None for reads by document key."""
 
     @property
     def size_bytes(self) -> int:

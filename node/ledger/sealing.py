@@ -31,7 +31,7 @@ SEAL_TIMEOUT_S = 5.0
 _log = structlog.get_logger("node.sealing")
 
 SEAL_AHEAD_PAUSE_S = 0.001
-"""The pause after an entry before hashing ahead of a seal, which lets answers go first."""
+"""The delay before precomputing the next seal's hashes, so that responses are sent first."""
 
 SEALED_BY = BY_CLUSTER
 """The principal of seals, which no client requests."""
@@ -119,7 +119,7 @@ class Sealing:
         return sealed is not None and sealed.size > seq
 
     def _applied(self) -> None:
-        """Check the ledgers that an entry has changed."""
+        """Schedule hashing and, on the leader, seals for the ledgers that a Raft entry has changed."""
         if self._stopped:
             return
         self._plan_ahead()

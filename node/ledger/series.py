@@ -17,7 +17,10 @@ from storage.outcomes import Outcome, Refused
 
 
 class Link:
-    """One write of a series. It may begin once its predecessor is queued for commit, or has ended."""
+    """One write in a chain of writes that must commit in order.
+
+    The write may begin once its predecessor is queued for commit, or has ended.
+    """
 
     __slots__ = ("_has_passed", "_previous", "_update", "after", "is_broken", "outcome")
 
@@ -33,7 +36,7 @@ class Link:
         """Whether this write or an earlier one must be repeated, so that later ones must not commit."""
 
     async def wait(self) -> None:
-        """Wait until this write may begin, unless `is_broken` is then set."""
+        """Wait until the previous write is queued or has ended. The caller must then check `is_broken`."""
         if (previous := self._previous) is not None:
             await previous._has_passed.wait()
             self.is_broken = previous.is_broken
@@ -71,7 +74,7 @@ class Link:
             link = link._previous
 
     async def skip(self) -> None:
-        """Pass the turn on, for a write that was refused before it began."""
+        """Skip a refused write: wait for the previous write, then let the next write begin."""
         await self.wait()
         self.release()
 

@@ -22,10 +22,10 @@ from storage.view import View
 
 SESSIONS_MAX = 1_000
 SESSIONS_PER_PRINCIPAL_MAX = 500
-"""Open interactive transactions. Without access control, all clients are one principal."""
+"""The most open transactions of one principal. Without access control, all clients are one principal."""
 
 SESSIONS_SIZE_BYTES_MAX = 64 << 20
-"""The writes and read sets of all open transactions."""
+"""The memory limit for the writes and read sets of all open transactions."""
 
 SESSION_IDLE_TIMEOUT_S = 60.0
 """An open transaction expires after this time without a request."""
@@ -84,7 +84,7 @@ class Sessions:
 
     def __init__(self, replica: Replica) -> None:
         self._open: OrderedDict[bytes, Session] = OrderedDict()
-        """In the order of their last use."""
+        """The open sessions by transaction id, in the order of their last use."""
         self._expired: dict[bytes, None] = {}
         self.turns = Turns()
         self._size_bytes = 0
@@ -147,14 +147,14 @@ class Sessions:
             self.end_turns(session.transaction)
 
     def end_turns(self, transaction: Transaction) -> None:
-        """End the turns of a transaction, which takes no further ones."""
+        """Remove a transaction permanently from the queues for contended documents."""
         waiter, transaction.waiter = transaction.waiter, None
         if waiter is not None:
             waiter.wait_left_s = 0
             self.turns.release(waiter)
 
     def end_own(self, tx: bytes, ledger: str, principal: str) -> None:
-        """As `end`, if the transaction belongs to this ledger.
+        """End the principal's transaction, if it is open on this ledger.
 
         Raises SessionUnknown if it belongs to another principal.
         """

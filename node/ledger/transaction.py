@@ -113,17 +113,23 @@ class Transaction:
         self._view = view
         self._reads = ReadSet()
         self._writes: dict[str, dict[str, bytes | None]] = {}
-        """By table and key; None deletes a document of the snapshot."""
+        """The buffered writes, by table and key. None deletes a document of the snapshot."""
         self._table_ids: dict[str, str] = {}
         """Ids of the tables that it writes; empty for one that it creates."""
         self._declarations: dict[str, Declaration | None] = {}
         self._write_once: set[str] = set()
         self._replaced: tuple[str, str, bytes] | None = None
-        """A replaced write to a write-once table. The commit has both writes, and is refused."""
+        """(table, key, document) of a write to a write-once table that this transaction overwrote.
+
+        The commit includes both writes, and so is refused.
+        """
         self._created: set[str] = set()
         self._statements: list[tuple[str, bytes]] = []
         self._were_erased: dict[str, tuple[tuple[int, int], dict[str, bool]]] = {}
-        """By table, a cache of which written keys are erased in the snapshot, for one block and count."""
+        """By table, a cache of which written keys are erased in the snapshot.
+
+        Each entry is valid for one pair of `read_seq` and count of erased documents.
+        """
         self._operations = 0
         self._size_bytes = 0
 
@@ -181,7 +187,10 @@ class Transaction:
         return None if found is None else Document(key, found.payload, found)
 
     def erased(self, table: str) -> int:
-        """As `View.erased`, without documents that the transaction rewrote. Not added to the read set."""
+        """Count a table's erased documents, except those that this transaction rewrote.
+
+        The count is not added to the read set.
+        """
         count, written = self._view.erased(table), self._writes.get(table)
         if not (count and written):
             return count
@@ -234,7 +243,7 @@ class Transaction:
     def contents(
         self, table: str, prefix: str, after: str, limit: int, size_bytes_max: int, *, remembers: bool = True
     ) -> tuple[list[Content], str | None]:
-        """Like `scan`, but only keys and payloads."""
+        """Read a page of (key, payload) pairs, and the key to continue after. Arguments as in `scan`."""
         if table in self._created or table in self._writes:
             page = self.scan(table, prefix, after, limit, size_bytes_max, remembers=remembers)
             return [(each.key, each.payload) for each in page.documents], page.after
@@ -271,7 +280,7 @@ class Transaction:
         limit: int,
         size_bytes_max: int = SCAN_SIZE_BYTES_MAX,
     ) -> IndexedPage:
-        """As View.index_range, with the transaction's writes.
+        """Read a page of documents in an index range, including the transaction's own writes.
 
         Adds the range up to the last document of the page to the read set.
         """
@@ -353,7 +362,7 @@ class Transaction:
         return found.erased_by <= self.read_seq
 
     def with_writes(self, table: str, index: str, survey: Survey) -> Survey:
-        """A copy of an index's survey that has also seen the transaction's writes."""
+        """Copy `survey`, the kinds of values in an index, and add the values that this transaction writes."""
         found, layout = survey.copy(), self._view.index_layout(table, index)
         for payload in filter(None, self._writes.get(table, {}).values()):
             surveyed(found, layout, Members(payload))
@@ -498,7 +507,7 @@ class Transaction:
         return found if found is not None and found.op == "put" and found.erased_by is None else None
 
     def _open_table(self, table: str) -> str:
-        """Note the declaration of a table that is written, and return its id."""
+        """Cache the declaration of a table that is written, and return the table's id."""
         found = self._view.table(table)
         if found is None:
             raise TableUnknown(table)

@@ -14,32 +14,41 @@ from contextlib import asynccontextmanager, suppress
 from storage.commands import Condition, Transact
 
 TURN_S_MAX = 0.2
-"""How long a transaction keeps its turn before it commits: the delay that a stalled client causes."""
+"""How long a transaction may keep others from a contended document before it commits.
+
+This bounds the delay that a stalled client causes.
+"""
 
 TURN_WAIT_S_MAX = 5.0
-"""How long a transaction waits for turns in total. It then continues without them."""
+"""The total time that a transaction queues for contended documents. It then stops queueing."""
 
 CONTENDED_S = 1.0
-"""A subject stays contended for this long after a conflict, or after a transaction had to wait for it."""
+"""How long a document or range counts as contended after a conflict, or after a wait for it."""
 
 CONTENDED_SUBJECTS_MAX = 10_000
 
 FOUND_ENTRIES_MAX = 64
-"""Up to this size of its read set, a transaction also takes turns for documents that it finds by an index."""
+"""The largest read set with which a transaction also queues for documents found by an index."""
 
 Subject = tuple[str, Condition]
 """What transactions queue for: a ledger's name, and a document or range that they read."""
 
 
 class Waiter:
-    """A transaction's state in the queues. Blind writes (`shares`) can hold a turn together."""
+    """A transaction's state in the queues for contended documents and ranges.
+
+    Blind writes set `shares`, and can access a document at the same time.
+    """
 
     __slots__ = ("awaited", "held", "is_committing", "shares", "wait_left_s")
 
     def __init__(self, *, shares: bool = False) -> None:
         self.shares = shares
         self.is_committing = False
-        """Its turns no longer expire, because only the cluster can delay it."""
+        """Whether the transaction is committing.
+
+        Its access to contended documents then does not time out, because only the cluster can delay it.
+        """
         self.wait_left_s = TURN_WAIT_S_MAX
         self.held: dict[_Queue, asyncio.TimerHandle] = {}
         self.awaited: tuple[_Queue, asyncio.Future[None]] | None = None
@@ -58,7 +67,7 @@ class _Queue:
 
 
 class Turns:
-    """The queues of all ledgers. Belongs to one event loop."""
+    """Queues in which transactions wait for contended documents and ranges. Belongs to one event loop."""
 
     def __init__(self) -> None:
         self._queues: dict[Subject, _Queue] = {}
@@ -69,7 +78,7 @@ class Turns:
         return bool(self._queues)
 
     def note_conflict(self, command: Transact, condition: int | None) -> None:
-        """Make the subject of a failed condition contended."""
+        """Mark the document or range of a failed commit condition as contended."""
         if condition is None or command.conditions[condition].kind != "unchanged":
             return
         subject, loop = (command.ledger, command.conditions[condition]), asyncio.get_running_loop()
@@ -78,7 +87,7 @@ class Turns:
             self._sweep = self._sweep or loop.call_later(CONTENDED_S, self._forget)
 
     def needed(self, waiter: Waiter, ledger: str, reads: Iterable[Condition]) -> Subject | None:
-        """The first of these reads for which the waiter must wait its turn."""
+        """The first contended document or range in `reads` for which the waiter must queue, if any."""
         for each in reads if waiter.wait_left_s > 0 else ():
             queue = self._queues.get((ledger, each))
             if queue is not None and queue not in waiter.held:
@@ -86,7 +95,10 @@ class Turns:
         return None
 
     async def take(self, waiter: Waiter, subject: Subject) -> None:
-        """Wait for a turn. Gives up at the waiter's limit, and where waiting would be a deadlock."""
+        """Queue for access to a contended document or range.
+
+        Returns without access when the waiter's time is used up, or if waiting would deadlock.
+        """
         queue, loop = self._queues.get(subject), asyncio.get_running_loop()
         if queue is None or queue in waiter.held:
             return
@@ -109,14 +121,17 @@ class Turns:
             self._stop_waiting(waiter)
 
     def release(self, waiter: Waiter) -> None:
-        """End all turns of a waiter, and its wait."""
+        """Release the contended documents and ranges that a waiter holds, and end its wait."""
         self._stop_waiting(waiter)
         for queue in [*waiter.held]:
             self._end_turn(queue, waiter)
 
     @asynccontextmanager
     async def shared(self, commands: Sequence[Transact]) -> AsyncIterator[None]:
-        """Hold shared turns for blind writes, which would otherwise starve transactions that read first."""
+        """Queue blind writes for shared access to the contended documents that they write.
+
+        Without queueing, blind writes would starve transactions that read first.
+        """
         waiter = Waiter(shares=True)
         try:
             for command in commands if self._queues else ():
@@ -149,7 +164,7 @@ class Turns:
             self._admit(queue)
 
     def _admit(self, queue: _Queue) -> None:
-        """Begin the next turn. All waiters that share get it together."""
+        """Grant a free document or range to its first waiter. Blind writes are all admitted together."""
         if queue.holders or not queue.waiting:
             return
         first = queue.waiting[0]

@@ -56,7 +56,10 @@ class ResultDigest:
     """Hashes a result, and keeps it in `held` if there is one."""
 
     def __init__(self, held: HeldResult | None, *, has_columns_line: bool) -> None:
-        """`has_columns_line`: the first piece begins with the columns of PostgreSQL's dialect."""
+        """Start hashing a query's result, and buffer the result in `held` if that is given.
+
+        With `has_columns_line`, the result begins with a line of columns, as in PostgreSQL's dialect.
+        """
         self._held = held
         self._awaits_columns = has_columns_line
         self._size_bytes = 0

@@ -62,7 +62,10 @@ class Owner:
 
     @classmethod
     def of(cls, store: Store, view: View, table: str, key: str) -> Owner:
-        """The owner for a document. `table` is a name or an id. Raises TableUnknown."""
+        """Identify a document for access to its attachments.
+
+        `table` is a name or an id. Raises TableUnknown.
+        """
         view.check_table(table)
         if not is_table_id(table):
             info = view.table(table)

@@ -20,11 +20,11 @@ PRINCIPALS_CACHED = 16_384
 
 REVISIONS_AT_ONCE = 100
 INFORMATION_SIZE_BYTES_MAX = 8 << 20
-"""The information of blocks in the proofs of one response."""
+"""The most bytes of block metadata in the author proofs of one response."""
 
 
 class Proved(NamedTuple):
-    """A reader who wants proofs. `may_audit`: it may see the blocks of the whole ledger."""
+    """Requests proofs of authors. `may_audit`: the reader may see the blocks of the whole ledger."""
 
     may_audit: bool
 
@@ -63,7 +63,7 @@ class Authors:
         self._information_left_bytes = INFORMATION_SIZE_BYTES_MAX
 
     def members(self, revision: Revision) -> bytes:
-        """As `author_members`."""
+        """Encode a revision's principal and context as JSON members, each after a comma."""
         principal = self._principals.get(revision.seq)
         if principal is None:
             if len(self._principals) >= PRINCIPALS_CACHED:
@@ -75,7 +75,10 @@ class Authors:
         return author_members(principal, context.payload, context.erased_by)
 
     async def listed(self, revisions: Sequence[Revision], reads: Reads, proved: Proved | None) -> list[bytes]:
-        """The `members` of many revisions, in several steps; `proved` adds the member `author_proof`."""
+        """Encode the principal and context of each revision as JSON members, in batches.
+
+        With `proved`, each revision also gets the member `author_proof`.
+        """
         found: list[bytes] = []
         for first in range(0, len(revisions), REVISIONS_AT_ONCE):
             part = revisions[first : first + REVISIONS_AT_ONCE]

@@ -1,4 +1,4 @@
-"""Notes the contents of blocks for the log of reads."""
+"""Records in the read log which documents a read of journal blocks discloses."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ def note_blocks(
     *,
     key: str | None = None,
 ) -> None:
-    """Note the revisions with contents that the principal may read, or those of some tables or of one key."""
+    """Record for the read log the revisions in blocks `span` whose contents the principal may read.
+
+    `table_ids` and `key` restrict this to some tables, or to one key.
+    """
     if not notes.log.covers_part_of(ledger):
         return
 

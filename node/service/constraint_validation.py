@@ -66,7 +66,7 @@ class _Holders:
         self.count = 0
 
     def add(self, values: object, key: str) -> list[str]:
-        """Note a document. Returns the others that may have had these values."""
+        """Add a document's indexed values; return the keys of other documents with the same hash."""
         rest, number = divmod(hash(values), _HOLDER_BUCKETS)
         # Keys have no control characters.
         bucket, mark, own = self._buckets[number], b"\n%x\t" % rest, key.encode()
@@ -78,7 +78,10 @@ class _Holders:
 
 
 class Validation:
-    """Reads a table once, and then the blocks that were written meanwhile."""
+    """Checks a table's documents against a new declaration, in steps.
+
+    It scans the table once, and then the blocks that were written meanwhile.
+    """
 
     def __init__(
         self,
@@ -88,13 +91,16 @@ class Validation:
         wanted: Declaration | None,
         dropped: View | None = None,
     ) -> None:
-        """`dropped`: for a dropped table, the last view that has it. Only its references are checked."""
+        """Prepare to check a change of the table's declaration from `before` to `wanted`.
+
+        For a dropped table, `dropped` is the last view that has the table. Only its references are checked.
+        """
         self._table = table
         self._wanted = wanted
         unproven = _unproven(before, wanted or Declaration())
         self._entry = TableEntry(table, "active", declaration=unproven)
         self.targets = new_targets(before, wanted)
-        """The newly referenced tables, which can still lose keys."""
+        """The newly referenced tables, whose documents can still be deleted during the check."""
         self.restarts = 0
         self._dropped = dropped
         self._rules = rules_of(unproven)

@@ -65,7 +65,11 @@ TABLES_SIZE_BYTES_MAX = 512 << 10
 
 
 class Question(NamedTuple):
-    """A query of block `read_seq` under the checkpoint of `size` blocks, which `as_of` may have selected."""
+    """A query for each replica to run and sign.
+
+    It reads block `read_seq` under the checkpoint of `size` blocks. `as_of` is the time, if any, that
+    selected the block.
+    """
 
     ask: StatementRequest
     size: int
@@ -108,7 +112,10 @@ class _Refusal(errors.Problem, frozen=True):
 
 @dataclass
 class _CoveredReads(StatementReads):
-    """Reads only the first `size` blocks. `reached` refuses a time that is not past."""
+    """A query's reads, restricted to the `size` blocks that its checkpoint covers.
+
+    The callback `reached` raises an error for a time that is not in the past.
+    """
 
     size: int = 0
     reached: Callable[[int], Awaitable[None]] | None = None
@@ -177,7 +184,7 @@ class CosignedAnswers:
     results: HeldResults = field(default_factory=HeldResults, init=False)
 
     async def sign(self, sender: Sender, reading: Reading, question: Question) -> AnswerSignatures:
-        """Answer another node's question. Raises Problem, and what reading raises."""
+        """Run a query for another node, and sign the result. Raises Problem, and what reading raises."""
 
         async def reached(time_us: int) -> None:
             # Only the leader can make a time final. The claim has the checkpoint's time instead.
@@ -197,9 +204,10 @@ class CosignedAnswers:
         ask_replica: AskReplica,
         held: HeldResult,
     ) -> list[bytes]:
-        """The pieces of the answer, signed by `quorum`, or else by a majority.
+        """Run a query on the replicas, and return the cosigned answer as chunks of bytes.
 
-        `held` accounts for their memory. Raises Problem, and what reading raises.
+        The signers meet `quorum`, or are a majority if it is None. `held` accounts for the chunks' memory.
+        Raises Problem, and what reading raises.
         """
         ledger = reading.ledger
 

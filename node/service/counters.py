@@ -31,10 +31,13 @@ from storage.view import Revision, View
 
 RANGE_COUNT_MIN = 32
 RANGE_COUNT_MAX = 65_536
-"""Numbers that are reserved beyond the need. Each range has twice as many as the one before."""
+"""The most serial numbers reserved in advance. Each reservation is twice the previous one."""
 
 RANGE_SHARE_MAX = 1_024
-"""A range has at most one in so many of a column's numbers, because a failover loses its rest."""
+"""A reservation takes at most 1/RANGE_SHARE_MAX of a serial column's possible values.
+
+A failover loses the unused numbers of a reservation.
+"""
 
 RANGES_KEPT = 4_096
 
@@ -73,7 +76,10 @@ class Counters:
         return name
 
     async def take(self, transaction: Transaction, table: str, column: str, count: int) -> Sequence[int]:
-        """Numbers for a statement; too few if the column has no more. A replay gets those of its block."""
+        """Allocate `count` values of a serial column; fewer if the column runs out.
+
+        A replay of a committed transaction gets the values that it committed.
+        """
         repeated = self._repeated(transaction, table, column)
         found = [repeated.pop() for _ in range(min(count, len(repeated)))]
         if len(found) < count:
@@ -96,7 +102,7 @@ class Counters:
             return taken
 
     async def restart(self, view: View, table: str, column: str, number: int) -> None:
-        """Continue a counter at a number, unless that or a later one may have been given."""
+        """Set the next value of a serial column. Raises Problem if the counter would go back."""
         key, identity = _counter(view, table, column)
         held = self._range(view, key)
         async with held.lock:

@@ -30,10 +30,13 @@ from storage.outcomes import Committed, Outcome, Refused
 from storage.view import TableInfo, View
 
 CHECK_TIMEOUT_S = 20.0
-"""How long one request checks documents. The same request continues the check."""
+"""How long one request may validate a table's documents against a new declaration.
+
+Repeating the request resumes the validation.
+"""
 
 VALIDATIONS_KEPT_MAX = 2
-"""Unfinished checks that a leader remembers."""
+"""The most unfinished validations of tables that a leader keeps for resuming."""
 
 Alter = Callable[[Declaration | None], Declaration | None]
 """Makes the new declaration from the current one. Raises QueryError and Problem."""
@@ -56,10 +59,10 @@ class Declaring:
         write_once: bool | None,
         tested: Declaration | None = None,
     ) -> int:
-        """Change a table, and return a block that shows it. `write_once` None: as it is.
+        """Change a table's declaration; return the number of a block as of which it applies.
 
-        The existing documents must obey `tested` instead, if it is given. Raises Problem, and what reading
-        and committing raise.
+        If `write_once` is None, that setting is kept. Existing documents are checked against `tested` if it
+        is given, else against the new declaration. Raises Problem, and what reading and committing raise.
         """
         require(sender.principal, "define", ledger, table)
         await self.writer.reads.strong()

@@ -36,7 +36,7 @@ from storage.rows import StoredBlock
 TURN_COST_MAX = 4_000
 ACT_COST = 20
 SKIPPED_BYTES_PER_COST = 1_024
-"""Costs that bound one step of a search. One unit is a skipped block, or this many bytes of leaves."""
+"""Scanning this many bytes of leaves costs one unit of a search's budget, as does skipping a block."""
 
 _FILES = ATTACHMENTS_TABLE.encode()
 _TABLES_OF_ACTS = "|".join(map(re.escape, (CATALOGUE, ATTACHMENTS_TABLE, SOURCE_TABLE)))
@@ -53,7 +53,9 @@ class _Found(NamedTuple):
 
 @dataclass
 class JournalActs:
-    """A search for the acts on a `table` or `key`, or `by` an author.
+    """Searches the journal for events that `changes()` omits, such as erasures and schema changes.
+
+    `table`, `key` and the author `by` filter the events.
 
     With `audit` on the ledger, a principal sees what its blocks show. A reader of single tables sees their
     files and erasures, as in their lists of files and histories.
@@ -97,7 +99,10 @@ class JournalActs:
         return found
 
     def turn(self, seqs: range) -> tuple[list[Act], range]:
-        """Search blocks until TURN_COST_MAX is spent. Return the acts, and the remaining blocks."""
+        """Search one batch of blocks for events such as erasures and schema changes.
+
+        Stops at the work limit TURN_COST_MAX. Returns the events, and the blocks not yet searched.
+        """
         acts, cost = list[Act](), 0
         shows_writes = self._may_audit and not self._may_read(self.table)
         for count, (seq, block) in enumerate(self.journal.blocks(seqs)):

@@ -32,11 +32,16 @@ from storage.rows import RevisionRow, StoredBlock
 from storage.view import Revision, TableInfo, View
 
 PAGE_COST_MAX = 4_000
+"""The work limit for one page of `changes()`. Decoding one leaf costs 1."""
+
 BLOCK_COST = 10
-"""Costs that bound a page, in decoded leaves. Reading a block or its author costs BLOCK_COST."""
+"""The cost of reading a block or its author, where decoding one leaf costs 1."""
 
 LAG_US_MAX = 60_000_000
-"""Warn if a change was recorded in the period, but committed outside it and over this long apart."""
+"""The delay between PostgreSQL's commit and the ledger's block above which `changes()` warns.
+
+The warning is about changes that were recorded in the queried period, but committed outside it.
+"""
 
 PARTS_MAX = 1_024
 """How many later blocks of a split PostgreSQL transaction are searched for its claimed user."""
@@ -48,7 +53,7 @@ SKIPPED_BYTES_PER_COST = 1_024
 """Searching so many bytes of leaves takes about as long as decoding one leaf."""
 
 SOUGHT_DOCUMENTS_MAX = 64
-"""For more documents, a seek for each costs more than reading the next block."""
+"""The most documents whose changes are looked up by key. For more, scanning the blocks is cheaper."""
 
 
 class Extent(NamedTuple):
@@ -90,7 +95,7 @@ def is_listed(name: str) -> bool:
 
 
 class JournalChanges:
-    """The changes in one extent, for one statement."""
+    """Reads the rows of `changes()` from a range of blocks, for one statement."""
 
     def __init__(
         self,
@@ -100,7 +105,7 @@ class JournalChanges:
         tables: Iterable[TableInfo],
         may_read: Callable[[str], bool],
     ) -> None:
-        """`tables` are all that users have had up to `view`."""
+        """Prepare to list changes. `tables` has every user table that has existed up to `view`."""
         self.view, self.extent = view, extent
         self.tables = {each.id: each.name for each in tables if is_listed(each.name) and may_read(each.name)}
         """The names of the listed tables, by their ids."""
@@ -111,14 +116,14 @@ class JournalChanges:
         """The last block read, cached because a large block spans many pages."""
         self._cost = 0
         self._claims: dict[object, str | None] = {}
-        """By its xid, the user of the last transaction that has several blocks."""
+        """Caches the claimed user of the last PostgreSQL transaction that spans blocks, by its xid."""
         self.asked_tables: set[str] | None = set()
-        """The tables that the walks have named; None means all."""
+        """The tables whose changes the statement has requested; None means all."""
         self._left_out: dict[int, int] = {}
-        """By block, the number of changes that their commit time takes out of the period."""
+        """By block, the number of changes omitted because they committed outside the queried period."""
 
     def omissions(self) -> list[str]:
-        """The warnings about what the walks so far have left out."""
+        """Warnings about changes that the pages read so far have omitted."""
         found = []
         # Only the grants count, so that the warning does not tell whether other tables exist.
         if not all(map(self._may_read, ["*"] if self.asked_tables is None else self.asked_tables)):
@@ -133,7 +138,10 @@ class JournalChanges:
         return found
 
     def page(self, wanted: WalkChanges) -> Page:
-        """The page from the place `after` on. It may be short or empty without being the last one."""
+        """Read the page of changes at the cursor `wanted.after`.
+
+        A short or empty page may not be the last.
+        """
         walk, used = wanted.walk, wanted.columns
         rows_max = min(wanted.rows, limits.QUERY_PAGE_ROWS)
         found: list[tuple[str, bytes]] = []
@@ -188,7 +196,10 @@ class JournalChanges:
                 yield seq, ordinal, shown[ordinal]
 
     def _blocks(self, walk: Walk, first_seq: int, last_seq: int) -> Iterator[int]:
-        """The blocks that may have changes of the walk. Those of a few documents need no search."""
+        """Yield the numbers of the blocks that may match the filters in `walk`.
+
+        If `walk` names few documents, their blocks are looked up by key instead of by a scan.
+        """
         tables = {table: name for table, name in self.tables.items() if _is_among(name, walk.tables)}
         # A table that was never written says nothing of earlier tables with its name.
         written = [self.view.table_use(name).last_seq or last_seq for name in tables.values()]
@@ -212,7 +223,10 @@ class JournalChanges:
             seq += step
 
     def _filtered(self, seqs: range, walk: Walk, table_ids: Iterable[str]) -> Iterator[int]:
-        """The blocks that may have the tables and authors of a walk, and the block that ends the turn."""
+        """Yield the numbers of the blocks that may match the table and author filters in `walk`.
+
+        Once the page's budget is spent, the next block is yielded unfiltered, so that the page can end.
+        """
         has_table = re.compile("|".join(map(re.escape, table_ids)).encode() if walk.tables else b"").search
         contexts = CONTEXTS_TABLE.encode()
         for seq, block in self._journal.blocks(seqs):
@@ -275,7 +289,7 @@ class JournalChanges:
         return replace(found, context=msgspec.json.encode(context))
 
     def _later_claim(self, seq: int, xid: object) -> str | None:
-        """The user whom a later block of the same transaction of PostgreSQL claims."""
+        """Search the later blocks of PostgreSQL's transaction `xid` for the user named in their context."""
         if not isinstance(xid, int):
             return None
         if xid not in self._claims:

@@ -44,7 +44,10 @@ from storage.store import Store
 from storage.view import Revision, View
 
 PROVED_LEAVES_AT_ONCE_MAX = 4_096
-"""Revisions hashed in one step of the event loop to prove a history: all those of each block it is in."""
+"""The most leaves hashed in one step of the event loop to prove a document's history.
+
+The proof needs all leaves of each block that has a revision of the document.
+"""
 
 PROVED_TABLES_MAX = 64
 PROVED_LEDGERS_MAX = 64
@@ -64,7 +67,7 @@ Stored = TypeVar("Stored")
 
 
 def _as(kind: type[Stored], stored: bytes) -> Stored:
-    """Stored JSON in place of the decoded value; msgspec encodes both in the same way."""
+    """Wrap stored JSON as type `kind` without decoding it. msgspec encodes both in the same way."""
     return cast(Stored, msgspec.Raw(stored))
 
 
@@ -118,7 +121,7 @@ class PlacedLeaves:
         return self._placed[journal.ledger_id, revision.seq, revision.leaf_index]
 
     def under(self, journal: Journal, revision: Revision, size: int) -> PlacedLeaf:
-        """As `get`, with the path to the checkpoint of `size` blocks."""
+        """A revision's leaf, with its inclusion path to the checkpoint of `size` blocks."""
         found, path = self.get(journal, revision), _joined(journal.inclusion(revision.seq, size))
         return PlacedLeaf(found.leaf, msgspec.structs.replace(found.place, path=path))
 
@@ -144,7 +147,7 @@ class PlacedLeaves:
         return left[placed:]
 
     async def place_all(self, store: Store, ledger: str, revisions: Sequence[Revision], reads: Reads) -> None:
-        """As `place`, for all revisions, in several steps.
+        """Cache the inclusion paths of the revisions, yielding to other tasks between batches.
 
         Raises LedgerUnknown, LedgerReplaced and Overloaded.
         """
@@ -267,7 +270,7 @@ class Proofs:
         return limits.COSIGNATURES_TIMEOUT_S if possible else 0.0
 
     def _may_be_met(self, ledger: str, demand: Demand, sealed: Sealed) -> bool:
-        """Whether keys that still sign can meet a demand. Raises LedgerUnknown."""
+        """Whether the keys that still sign can provide the requested cosignatures. Raises LedgerUnknown."""
         return demand.quorum is None or demand.quorum.is_met_by(self._signing_ids(ledger, sealed))
 
     def _signing_ids(self, ledger: str, sealed: Sealed) -> frozenset[bytes]:
@@ -312,7 +315,7 @@ class Proofs:
 
 
 def _slice_s(until_s: float) -> float:
-    """How long to wait before checking whether waiting makes sense."""
+    """The next wait for cosignatures: until `until_s`, but at most PROOF_COSIGNATURES_TIMEOUT_S."""
     return max(min(PROOF_COSIGNATURES_TIMEOUT_S, until_s - asyncio.get_running_loop().time()), 0.0)
 
 
@@ -432,7 +435,7 @@ class Prover:
         return BlockProof("", self._path(seq))
 
     def _readable(self, view: View, table: str, key: str, entry: _MakesEntry) -> Entry:
-        """The entry, or an empty one if the table is dropped or unknown in the view."""
+        """Build a key's proof entry with `entry`; empty if the table is dropped or unknown in the view."""
         if table == CATALOGUE_TABLE:
             return entry(CATALOGUE_ID, table, key)
         info = view.table(table)

@@ -26,7 +26,7 @@ class QueryLimits:
         return f"the node's setting {'strict_query_limits' if self.is_strict else 'query_timeout_max_s'}"
 
     def check(self, timeout_s: float | None, *, writes: bool = False) -> None:
-        """Raise Problem (invalid-parameter) if a statement cannot have this time."""
+        """Raise Problem (invalid-parameter) if the requested timeout is not allowed."""
         if timeout_s is None:
             return
         if writes and timeout_s > limits.QUERY_TIMEOUT_S:
@@ -37,13 +37,13 @@ class QueryLimits:
             raise Problem("invalid-parameter", detail, field=TIMEOUT)
 
     def timeout_s(self, ask: StatementRequest) -> float:
-        """The time that a statement gets."""
+        """The timeout that applies to a statement, in seconds."""
         if ask.timeout_s == LONGEST and not ask.writes_max:
             return self._longest_s
         return ask.timeout_s or limits.QUERY_TIMEOUT_S
 
     def advice(self, ask: StatementRequest) -> str:
-        """The end of the error for a statement whose time is over: how to ask for more."""
+        """A suffix for a statement's timeout error that says how to request a longer timeout."""
         if ask.codec == "ion" or ask.conversion:
             return ""
         if self.timeout_s(ask) >= self._longest_s:

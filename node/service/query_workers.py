@@ -70,7 +70,7 @@ class _Running:
     """Whether the query has freed its slot for another query, and keeps running without one."""
 
     gave_way: str = ""
-    """Why it was ended in favour of others."""
+    """Why the query was cancelled to make room for other queries; empty if it was not."""
 
     missing_indexes: list[str] = field(default_factory=list)
     """CREATE INDEX statements for the indexes that the query lacks."""
@@ -113,7 +113,7 @@ class QueryWorkers:
     _running: list[_Running] = field(default_factory=list, init=False)
 
     async def answer(self, ask: StatementRequest, read_page: ReadPage, take: TakeRows) -> Answer:
-        """As `run`, and pass the last rows to `take`, too."""
+        """Run a statement, and pass all of its rows to `take`. Raises as `run` does."""
         found = await self.run(ask, read_page, take)
         await take(found.lines)
         return found
@@ -148,7 +148,7 @@ class QueryWorkers:
         return found
 
     async def whole(self, ask: StatementRequest, read_page: ReadPage) -> Answer:
-        """As `answer`, with all rows in the answer's `lines`."""
+        """Run a statement, and return all of its rows in `Answer.lines`. Raises as `run` does."""
         pieces: list[bytes] = []
 
         async def take(lines: bytes) -> None:
@@ -179,7 +179,7 @@ class QueryWorkers:
             self.statistics.add(ask.ledger_id, message.observed)
 
     async def _begin(self) -> None:
-        """Wait for a turn, and make long or slow queries give way.
+        """Wait for a slot to run a query, demoting or cancelling long or slow queries if needed.
 
         Raises Problem (overloaded).
         """
@@ -197,7 +197,7 @@ class QueryWorkers:
         raise Problem("overloaded", f"{limits.QUERIES_MAX} queries are running already")
 
     def _make_room(self, now_s: float) -> bool:
-        """Make a query give way. Return whether that frees a turn."""
+        """Cancel a slowly read query, or demote or cancel a long one. Return whether that frees a slot."""
         running = [each for each in self._running if not each.deadline.expired() and not each.gave_way]
         ordinary = [each for each in running if not each.has_more_time]
         slowest = max(ordinary, key=lambda each: each.waited_until(now_s), default=None)
@@ -311,7 +311,7 @@ class QueryWorkers:
 
 
 async def _given(wants: Wants, read_page: ReadPage) -> Given:
-    """Read the requested pages, up to the size of one page."""
+    """Read the pages that a worker requests, until their total exceeds QUERY_PAGE_SIZE_BYTES."""
     pages: list[Page] = []
     size_bytes = 0
     for wanted in wants.pages:

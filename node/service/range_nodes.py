@@ -29,7 +29,7 @@ _decode_leaf = msgspec.json.Decoder(_Leaf).decode
 
 @dataclass
 class RangeNodes:
-    """The nodes for one request. `view` is as of the index's seal.
+    """Encodes the index tree's nodes for one range proof. `view` is as of the index's seal.
 
     Rows before block `signed_since_seq` come with their place in the journal, as they need no signatures.
     """
@@ -44,7 +44,7 @@ class RangeNodes:
     """Receives the key of each document shown."""
 
     def fragments(self) -> Generator[bytes, None, None]:
-        """The lines, in parts that each take little time, because a bucket may have 32 MiB of documents."""
+        """Yield the proof's JSON lines in small parts, because a bucket may have 32 MiB of documents."""
         request, rows = self.request, 0
         for bounds in request.ranges:
             low, high = bytes.fromhex(bounds.low), bytes.fromhex(bounds.high)
@@ -116,6 +116,6 @@ def _inner(node: Inner) -> bytes:
 
 
 def _neighbours(path: str, bounds: KeyRange, within: slice) -> set[int]:
-    """The positions on both sides of each bound that cuts a bucket."""
+    """The positions of the entries on both sides of each range bound that falls within a bucket."""
     ends = (bounds.low, within.start), (bounds.high, within.stop)
     return {at for bound, end in ends if cuts(bound, path) for at in (end - 1, end)}

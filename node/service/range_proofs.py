@@ -29,18 +29,23 @@ from storage.rows import Sealed
 from storage.view import View
 
 PROOF_STREAMS_MAX = 32
-"""Proofs of more than one piece that a node sends at once."""
+"""The most range proofs that a node streams at once. Proofs that fit in one chunk do not count."""
 
 PROOF_STREAM_TIMEOUT_S = 600.0
+"""The time limit for streaming a range proof."""
+
 PROOF_CLEARING_TIMEOUT_S = 0.75 * ERASURE_FILES_TIMEOUT_S
-"""How long a proof may take, and may go on once the node has anything to clear from its files."""
+"""How long a range proof may keep its snapshot once erased or deleted data awaits removal from disk."""
 
 PIECE_SIZE_BYTES = 128 << 10
 PIECE_S = 0.005
-"""The work of one step of the event loop. To finish a line, it may be twice as much."""
+"""How long building one chunk of a proof may block the event loop; twice that to finish a line."""
 
 _AT_ONCE_SHARE = 0.25
-"""The share of a piece that is built without queueing in `Reads.turn`. It suffices for a total."""
+"""The fraction of a proof's chunk that is built at once, without queueing behind other reads.
+
+This is enough for a proof of only a count and sum.
+"""
 _WATCH_S = 1.0
 _ERASURES_AT_ONCE = 256
 

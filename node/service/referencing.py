@@ -33,7 +33,7 @@ def resolved(view: View, table: str, declaration: Declaration | None) -> Declara
 def check_targets(
     view: View, principal: Principal, table: str, before: Declaration | None, wanted: Declaration | None
 ) -> None:
-    """Raise Problem unless the principal may learn the keys of new targets, and the tables fit together."""
+    """Raise Problem unless `wanted` has valid references, and the principal may read their new targets."""
     for each in references_of(wanted):
         if each.table != table and each not in references_of(before):
             require(principal, "read", view.ledger, each.table)
@@ -44,7 +44,7 @@ def check_targets(
 
 
 class _Concealed(Problem):
-    """The problem `whole`, without the names of the table `referrer`."""
+    """An error that hides the name of a referencing table. `whole` keeps the original error."""
 
     def __init__(self, whole: Problem, detail: str, referrer: str) -> None:
         super().__init__(whole.slug, detail)

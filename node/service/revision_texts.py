@@ -28,7 +28,7 @@ class RevisionTexts:
         return Authors(self._journal, self._view)
 
     def of(self, table_id: str, revisions: Sequence[Revision], members: Collection[str]) -> list[bytes]:
-        """The JSON of each, with these optional members (node.query.revisions).
+        """Encode each revision as JSON, with the optional fields in `members` (node.query.revisions).
 
         A revision that deletes the document has neither `data` nor `erased`, the block that erased it.
         """

@@ -14,14 +14,17 @@ from storage.index.reading import IndexRange
 from storage.view import View
 
 LOOKUP_COST = 3
-"""Seeking a document whose block of rows is cached."""
+"""The cost of looking up a document in a cached RocksDB block, where scanning a document costs 1."""
 
 JUMP_COST = 16
-"""The further cost of a block that is not cached."""
+"""The extra cost of a lookup in an uncached RocksDB block, where scanning a document costs 1."""
 
 
 async def prefers_scan(reads: Reads, view: View, wanted: WeighRanges) -> bool:
-    """Count the entries of `wanted.ranges`, until reading their documents would cost more than a scan."""
+    """Whether scanning the table is cheaper than reading the index ranges in `wanted`.
+
+    Counts index entries only until their cost exceeds that of the scan.
+    """
     use = view.table_use(wanted.table)
     cost_left = (use.documents + use.revisions) // 2  # A scan only skips a row that is not live.
     jump_cost = JUMP_COST if use.size_bytes > limits.BLOCK_CACHE_SIZE_BYTES // 2 else 0

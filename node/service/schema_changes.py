@@ -51,7 +51,7 @@ _DONE_MEANWHILE = ("table-exists", "table-unknown", "table-dropped", "index-unkn
 
 
 class Defined(NamedTuple):
-    """The row with the table's id, if there is one, and the block after the change."""
+    """A schema statement's result: the row with the table's id, if any, and the block after the change."""
 
     lines: bytes
     seq: int

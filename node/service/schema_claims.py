@@ -20,9 +20,10 @@ class SchemaClaims:
 
     @asynccontextmanager
     async def held(self, principal: Principal, ledger: str, statement: str) -> AsyncIterator[None]:
-        """Serialize a ledger's schema statements that carry a claim of `stele schema apply`.
+        """Lock out other statements of `stele schema apply` on a ledger while this one runs.
 
-        Raises Problem if another run has taken over the claimed file.
+        Raises Problem if another run has taken over the statement's schema file. A statement from another
+        client takes no lock.
         """
         if (claim := claim_of(statement)) is None:
             yield

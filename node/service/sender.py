@@ -30,7 +30,7 @@ class Sender(Protocol):
         """The id (`tx` if given) and time of a transaction whose outcome the sender can look up."""
 
     def shows(self, ledger_id: bytes, read_seq: int) -> None:
-        """Note the block that the result is about, even if it is an error."""
+        """Record which ledger and block were read, for the response, even if it is an error."""
 
     def import_id(self) -> bytes | None:
         """The id of the ledger that the sender is importing, if any. Raises Problem."""

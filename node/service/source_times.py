@@ -78,7 +78,7 @@ class Reach(NamedTuple):
 
 
 class SourceTimes:
-    """Searches the revisions of the source's position, as of `view`."""
+    """Maps PostgreSQL's commit times to blocks, from the history of the source's position up to `view`."""
 
     def __init__(self, store: Store, reads: Reads, view: View) -> None:
         self._store, self._reads, self._view = store, reads, view
@@ -159,7 +159,10 @@ class SourceTimes:
         return Reach(seq, next_seq, is_reached, is_exact, self._view.seq)
 
     def _probe(self, seq: int, time_us: int) -> tuple[bool, Revision | None]:
-        """Whether no commit up to a block is later than a time, and the last block that shows this."""
+        """Whether all source commits up to block `seq` were made by `time_us`.
+
+        Also returns the revision of the source's position that decides this, if there is one.
+        """
         count = 0
         for position, commit in self._backwards(seq):
             if commit.time_from == "source":
@@ -187,7 +190,7 @@ class SourceTimes:
             yield from ((each, commit_of(each, self._authors, is_of_source=True)) for each in page.revisions)
 
     def _whole(self, position: Revision) -> int:
-        """The block of a source position; if that is within a transaction, the position's block before it."""
+        """The last block at or before `position` that is not in the middle of a PostgreSQL transaction."""
         for _ in range(UNTIMED_BLOCKS_MAX):
             parts = members_of(position.payload).get("parts")
             if type(parts) is not int or not 0 < parts <= position.version:

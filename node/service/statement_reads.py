@@ -73,16 +73,22 @@ from storage.ledger_state import CATALOGUE_TABLE, CatalogueEntry
 from storage.view import Content, Revision, RevisionPage, RevisionPlace, TableInfo, View
 
 FORMER_INDEX_COST_AT_ONCE = 1_000
-"""Work of one turn on an index for the past, in documents of a scan: a few milliseconds."""
+"""Work per event-loop step to prepare an index for a read of the past.
+
+The unit is one scanned document. A step takes a few milliseconds.
+"""
 
 TOTALS_AT_ONCE = 16
-"""Ranges, or writes of a transaction, that one turn adds to a total."""
+"""Index ranges, or buffered writes, that are added to a count and sum in one event-loop step."""
 
 SUBTOTAL_STEPS_AT_ONCE = 64
-"""Nodes of a tree, or changed documents, that one turn adds to subtotals."""
+"""Index tree nodes, or changed documents, that are added to subtotals in one event-loop step."""
 
 COMMIT_DISORDER_US = 2_000_000
-"""PostgreSQL reads its clock before it writes a commit, so commit times ascend only roughly."""
+"""How far PostgreSQL's commit times are assumed to be out of order at most.
+
+PostgreSQL reads its clock before it writes a commit, so commit times ascend only roughly.
+"""
 
 _Unnamed = TakeNumbers | PastDeclaration | WalkChanges | CoverageWarnings | LagWarnings
 """Requests whose `table` does not count as read."""
@@ -102,11 +108,11 @@ class StatementReads:
     view: View
     transaction: Transaction | None = None
     counters: Counters | None = None
-    """Only for a statement that may write in `transaction`."""
+    """Allocates values of serial columns. Set only if the statement may write in `transaction`."""
     names: set[str] = field(default_factory=set, init=False)
     """The tables that the statement has read."""
     _former: dict[Moment, View] = field(default_factory=dict, init=False)
-    """The views of the past, which hold their indexes."""
+    """Cached views of the past, by moment. Each view keeps its indexes readable."""
     _texts: dict[int, RevisionTexts] = field(default_factory=dict, init=False)
     _subtotals: dict[tuple[str, str], Subtotals | None] = field(default_factory=dict, init=False)
     _addends: Iterator[list[Addend] | None] | None = field(default=None, init=False)
@@ -143,7 +149,7 @@ class StatementReads:
         return Page([], contents=survey.contents)
 
     def pages_for(self, ask: StatementRequest) -> ReadPage:
-        """`page`, which also notes the documents for the log of reads."""
+        """Return a function that reads pages for the statement, and records them for the read log."""
         notes = self.sender.read_notes
         if notes is None:
             return self.page
@@ -403,7 +409,10 @@ class StatementReads:
             transaction.remember_keys(name, wanted.prefix, wanted.after, page.after)
 
     async def erased(self, sources: Iterable[Past] | None) -> int | None:
-        """The erased documents of a query's tables. Call it last: an erasure may overtake the query."""
+        """Count the erased documents in a query's tables.
+
+        Call this after the query, because an erasure may be applied while the query runs.
+        """
         if sources is None:
             return None
         counts: dict[tuple[str, int | None, int], int] = {}
@@ -615,7 +624,7 @@ class NamedReads:
         self._read_page = read_page
 
     async def page(self, wanted: Wanted) -> Page:
-        """As `read_page`. Raises Problem (query-too-large)."""
+        """Read a page, and collect its keys. Raises Problem (query-too-large) beyond QUERY_READS_MAX keys."""
         page = await self._read_page(wanted)
         found = self.keys.setdefault(wanted.table, {})
         if isinstance(wanted, ByKey | HasTarget):

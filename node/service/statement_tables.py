@@ -114,7 +114,7 @@ def _forms(view: View, info: TableInfo) -> _Forms:
 
 
 def _with_contents(view: View, table: str, index: IndexInfo) -> Index:
-    """An index, with its contents if they are known without reading anything."""
+    """Describe an index for the planner, with the kinds of values in its fields if already known."""
     survey = view.index_survey(table, index.name)
     contents = None if survey is None or survey.after is not None else survey.contents
     return Index(index.name, index.fields, index.unique, contents, provable=index.provable, sum=index.sum)

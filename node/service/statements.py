@@ -106,7 +106,10 @@ class Runs:
 
     @contextmanager
     def running(self, transaction: Transaction) -> Iterator[None]:
-        """Count a run, and decide on the lock for the next one: it is useless if a run outlasts it."""
+        """Count one attempt of a statement, and decide whether the next attempt locks its tables.
+
+        No lock is taken if this attempt ran longer than a lock may last.
+        """
         clock = asyncio.get_running_loop().time
         began_s = clock()
         self.count += 1
@@ -179,7 +182,7 @@ class Statements:
     async def canonical(
         self, reads: StatementReads, ask: StatementRequest, take: TakeRows
     ) -> tuple[Done, Sequence[Past] | None]:
-        """As `query`, but pass the result of a cosigned answer to `take`. Also returns what it has read.
+        """Run a query for a cosigned answer, and pass its rows to `take`. Also returns the sources read.
 
         The limits are those of `ask`, if it has any.
         """
@@ -204,7 +207,7 @@ class Statements:
         transaction: Transaction | None = None,
         report: Report | None = None,
     ) -> Done:
-        """As `query`, but pass any number of rows to `take` as they are found.
+        """Run a query, and stream any number of rows to `take` as they are found.
 
         In PostgreSQL's dialect, the last rows are in the result, so that a short one needs no stream.
         """
@@ -451,7 +454,10 @@ def _already_committed(first: Committed) -> Problem:
 
 
 def _check_keys_free(transaction: Transaction, writes: Iterable[Write]) -> None:
-    """Raise Problem for a key that stays taken. Only INSERT can write over an erased document."""
+    """Raise Problem if a write reuses the key of an erased document in a referenced table.
+
+    Only INSERT can write over an erased document.
+    """
     if transaction.replayed_seq is not None:  # These writes are committed.
         return
     for each in writes:
@@ -460,7 +466,10 @@ def _check_keys_free(transaction: Transaction, writes: Iterable[Write]) -> None:
 
 
 def _check_write_once(transaction: Transaction, writes: Iterable[Write]) -> None:
-    """Raise Problem at the statement, and not only at the commit. The engine checks the other constraints."""
+    """Raise Problem if a write violates a write-once table, without waiting for the commit.
+
+    The query engine checks the other constraints.
+    """
     try:
         for each in writes:
             transaction.check_write_once(each.table, each.key, each.document)
@@ -469,7 +478,7 @@ def _check_write_once(transaction: Transaction, writes: Iterable[Write]) -> None
 
 
 def _record(transaction: Transaction, ask: StatementRequest, found: Answer) -> None:
-    """Add a statement to those that the journal gets."""
+    """Add a statement to the transaction, to be recorded in the journal at its commit."""
     members = {} if ask.types is None else {"types": ask.types}
     members |= {} if ask.postgres is None else ask.postgres.members()
     sent = {"statement": ask.statement, **members} if members else ask.statement

@@ -58,7 +58,7 @@ class _Digest:
 
 
 class Open(NamedTuple):
-    """An upload of the sender. It may be committed, but is not erased."""
+    """An upload that the requesting principal has begun. It may be committed, but is not erased."""
 
     files: StoredFiles
     stored: StoredFile
@@ -75,7 +75,7 @@ class Open(NamedTuple):
 
 
 class Commit(NamedTuple):
-    """What a commit writes besides the manifests. Without `payload`, the owner keeps its content.
+    """The document write that commits uploaded files. Without `payload`, the content stays the same.
 
     `context` returns the request's context, or raises Problem. A repeated commit does not call it.
     """
@@ -313,7 +313,7 @@ class Uploads:
         return age_s < limits.UPLOAD_RESUMED_S_MAX and not _is_erased_since(owner, upload)
 
     def _check_table(self, owner: Owner) -> None:
-        """Refuse at once what apply would refuse after the whole upload."""
+        """Raise an error if the table cannot take attachments, before the client uploads the whole file."""
         name = table_name(owner.table_id)
         table = owner.view.table(name)
         if table is None or table.state != "active":

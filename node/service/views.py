@@ -81,7 +81,7 @@ class Views:
         return view
 
     async def proved(self, reading: Reading) -> tuple[View, Sealed]:
-        """As `view`, with the newest seal, which covers the view and block `min_seq`.
+        """The requested view, and the newest seal, which covers the view and block `min_seq`.
 
         Without `as_of` and `as_of_seq`, the view is as of that seal. Both results are invalid after the next
         `await`. For a time before the ledger existed, the view shows its first block, which has no documents.

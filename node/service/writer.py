@@ -57,7 +57,7 @@ FORWARDED_IDS_MAX = 65_536
 """Transaction ids chosen by other nodes that a leader remembers: more than can wait for a commit."""
 
 TURNS_PER_READ_MAX = 4
-"""Turns for which one read of a transaction waits, each followed by a new attempt."""
+"""How often one read of a transaction may queue for a contended document and then be retried."""
 
 VALIDATION_RESTARTS_MAX = 3
 """How often deletes in a referenced table make the restoration of a table check its documents again."""
@@ -134,7 +134,10 @@ class Writer:
     async def write(
         self, draft: Transact, stamp: Stamp, *, context: bytes, turn: Turn, submit: Submit | None = None
     ) -> tuple[Transact, Outcome]:
-        """Commit a draft; return the command and its outcome, also if it was refused."""
+        """Add id, time and context to a transaction, and commit it.
+
+        Returns the command and its outcome, also if it was refused.
+        """
         command = await self.prepare(draft, stamp, context=context)
         return command, await self.submit_prepared(command, turn=turn, submit=submit)
 
@@ -152,7 +155,9 @@ class Writer:
     async def submit_prepared(
         self, command: Transact, *, turn: Turn, submit: Submit | None = None
     ) -> Outcome:
-        """Commit a prepared command in its turn; return its outcome, also if it was refused.
+        """Commit a prepared transaction; return its outcome, also if it was refused.
+
+        `turn` says how the transaction queues for contended documents.
 
         The holder of a table lock passes its own `submit`. Raises what Committer.submit raises.
         """
@@ -182,7 +187,9 @@ class Writer:
         return submit(command)
 
     async def submit_batch(self, commands: Sequence[Transact]) -> list[Outcome | Exception]:
-        """Commit prepared commands in order, in one shared turn; return each outcome or error.
+        """Commit prepared transactions in order; return each outcome or error.
+
+        They queue for contended documents together, as blind writes.
 
         Raises NotLeader if nothing was proposed, so that the request is forwarded.
         """
@@ -281,7 +288,10 @@ class Writer:
         return self.accepted(command, await self.committer.submit(command))
 
     async def submit_step(self, command: Command, check: Callable[[], None]) -> Outcome:
-        """As `submit`, for a step of background work. `check` is called after its wait."""
+        """Commit a command of background work, paced so that clients' writes go first.
+
+        `check` is called after the wait. Raises as `submit` does.
+        """
         return self.accepted(command, await self.committer.commit_step(command, check=check))
 
     async def define(self, command: Definition, principal: Principal, import_id: bytes | None) -> Outcome:
@@ -390,10 +400,10 @@ class Writer:
     async def read_in_turn(
         self, transaction: Transaction, principal: Principal, read: Callable[[], Awaitable[T]]
     ) -> T:
-        """Call `read`, which adds to the read set and has no other effect.
+        """Run a transaction's read, and queue for any contended document or range that it reads.
 
-        If it has read something contended, wait for the turn, and call it again on the newest state. A sender
-        cannot delay the writes to tables that it may only read.
+        After a wait, `read` is called again on the newest state, so its only effect must be to add to the
+        read set. A sender cannot delay the writes to tables that it may only read.
         """
         turns, ledger = self.sessions.turns, transaction.view.ledger
         for _ in range(TURNS_PER_READ_MAX):
@@ -427,7 +437,7 @@ class Writer:
         return await read()
 
     async def commit(self, command: Command) -> Committed:
-        """As `submit`, for a command that creates a block."""
+        """Commit a command that creates a block. Raises as `submit` does."""
         return committed(await self.submit(command))
 
     def accepted(self, command: Command, outcome: Outcome) -> Outcome:
@@ -560,7 +570,7 @@ def _next_attempt_id(tx: bytes) -> bytes:
 
 
 def committed(outcome: Outcome) -> Committed:
-    """The outcome of a command that creates a block."""
+    """Narrow an outcome to Committed. Raises TypeError for any other outcome."""
     if isinstance(outcome, Committed):
         return outcome
     raise TypeError(f"a transaction cannot have the outcome {type(outcome).__name__}")
