@@ -114,7 +114,10 @@ class Checkpoints:
         self._signed.update(signed)
 
     async def sign_beside(self, trees: Sequence[Tree], sync: Callable[[], Awaitable[None]]) -> None:
-        """As `sign`, without blocking the event loop: `sync` waits until writes are on disk."""
+        """Sign and store checkpoints without blocking the event loop.
+
+        `sync` waits until writes are on disk. Raises as `sign` does.
+        """
         made, signed = await self._made(trees)
         if made:
             places = {(number, size) for number, size, _ in made}
@@ -180,9 +183,9 @@ class Checkpoints:
         return self._with_cosignatures(tree.info.number, tree.size)
 
     async def of_seal_beside(self, ledger: str, sealed: Sealed, sync: Callable[[], Awaitable[None]]) -> str:
-        """As `of_seal`, without blocking the event loop; `sync` as in `sign_beside`.
+        """Return a seal's checkpoint, signing it if needed without blocking the event loop.
 
-        Raises LedgerReplaced.
+        `sync` waits until writes are on disk. Raises LedgerReplaced, and as `of_seal` does.
         """
         info = self._info(ledger)
         if self._signed.get(info.id, (0,))[0] != sealed.size:
@@ -231,7 +234,7 @@ class Checkpoints:
         return frozenset(each.key_id for size, _ in listed for each in rows.cosignatures(number, size))
 
     def _fulfils(self, number: int, size: int, demand: Demand) -> bool:
-        """As `fulfils`. Outside witnesses do not count as replicas."""
+        """Whether a checkpoint has the required cosignatures. Outside witnesses do not count as replicas."""
         if demand == NO_DEMAND:
             return True
         found = self._store.checkpoints.cosignatures(number, size)

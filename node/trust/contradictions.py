@@ -27,7 +27,7 @@ CHECKPOINTS_WEIGHED_MAX = 64
 
 
 class Contradictions:
-    """Stores contradictions, and decides what follows from them."""
+    """Stores cosignatures that contradict this node's journal, and decides whether it is outvoted."""
 
     def __init__(
         self,
@@ -84,7 +84,7 @@ class Contradictions:
         return any((each.name, each.key_id) == (name, key_id) for each in self._known.get(info.id, ()))
 
     def open_of(self, info: LedgerInfo) -> list[Contradiction]:
-        """The contradictions of active keys. Retiring or replacing a key closes its own."""
+        """The cosignatures that contradict a journal, except those of retired or replaced keys."""
         named = {(key.name, key.key_id) for keys in self._keys.history().replicas.values() for key in keys}
         return [each for each in self._known.get(info.id, ()) if (each.name, each.key_id) in named]
 

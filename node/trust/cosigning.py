@@ -134,7 +134,7 @@ class Cosigning:
         inbox.append(notice)
 
     def applied(self) -> None:
-        """Handle an applied entry."""
+        """Record the changed ledgers and the disputes of an applied Raft entry, for the next round."""
         self._touched.update(state.name for state in self._store.machine.changed)
         for dispute in self._store.machine.disputes:
             self.disputes.noticed(dispute)

@@ -21,7 +21,10 @@ class QuorumInvalid(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class CosignerQuorum:
-    """A quorum in postfix order: key ids, and (threshold, members) after its items."""
+    """A rule for which keys must cosign a checkpoint, such as any two of three.
+
+    `steps` has the rule in postfix order: key ids, and (threshold, members) after the items of each group.
+    """
 
     steps: tuple[bytes | tuple[int, int], ...]
 

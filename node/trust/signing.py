@@ -57,7 +57,7 @@ class Signing:
         stamps: Stamps,
         background: Background,
     ) -> None:
-        """Raises SigningKeyInvalid."""
+        """Load the node's keys, and set up signing and cosigning. Raises SigningKeyInvalid."""
         self._log_keys = log_keys = LogKeys(config.log_key_path)
         name = f"{config.cluster}/{config.node_id}"
         self._own = own = ReplicaKeys(name, config.cosigner_key_path, store.checkpoints)
@@ -219,7 +219,10 @@ class Signing:
         *,
         ask: Callable[[frozenset[bytes]], None],
     ) -> str | None:
-        """As `cosigned`, for the checkpoint of this seal only."""
+        """Wait until this seal's checkpoint has the required cosignatures, and return it.
+
+        Returns None after `timeout_s`. Calls `ask` and raises as `cosigned` does.
+        """
         self._store.check_identity(ledger, ledger_id)
         if demand.quorum is not None and not self.checkpoints.fulfils(ledger, sealed.size, demand):
             ask(demand.quorum.key_ids)

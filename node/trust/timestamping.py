@@ -174,7 +174,7 @@ class Timestamping:
         witnessing: Witnessing,
         stamps: Stamps,
     ) -> None:
-        """Raises ConfigInvalid."""
+        """Set up timestamping from the node's settings. Raises ConfigInvalid."""
         self._url = config.timestamp_url
         self._hash = HashAlgorithm(config.timestamp_hash.upper())
         self._interval_s = config.timestamp_interval_s

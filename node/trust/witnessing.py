@@ -157,7 +157,7 @@ class Witnessing:
     async def _ask_patiently(
         self, session: aiohttp.ClientSession, witness: Witness, info: LedgerInfo
     ) -> None:
-        """As `_ask`, with one retry if the witness is ahead.
+        """Request a cosignature, and retry once if the witness already has a newer checkpoint.
 
         Another node may have sent a newer checkpoint, which this one will have in a moment.
         """

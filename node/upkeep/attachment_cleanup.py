@@ -38,7 +38,10 @@ ABANDONED_INTERVAL_S = 600.0
 
 ERASURES_AT_ONCE = 256
 PARTS_AT_ONCE = 4
-"""Parts whose erasures are proposed together. Apply reads each, while other writes wait."""
+"""The parts of a file, such as chunks, whose erasures are proposed together.
+
+Applying the erasures reads each part, while other writes wait.
+"""
 
 _WORK_S = 0.005
 _PAUSE_S = 0.01
@@ -73,7 +76,7 @@ class _Swept:
 
 
 class AttachmentCleanup:
-    """Background tasks. Only the leader erases."""
+    """Erases the attachments of erased revisions, and abandoned uploads. Only the leader erases."""
 
     def __init__(
         self, store: Store, replica: Replica, committer: Committer, stamps: Stamps, pause: ExpiryPause
@@ -84,7 +87,7 @@ class AttachmentCleanup:
         self._stamps = stamps
         self._pause = pause
         self._swept: dict[bytes, _Swept] = {}
-        """By ledger id. Followers keep up, too, so that a new leader has little to read."""
+        """The cleanup's progress by ledger id. Followers track it too, so a new leader has little to read."""
 
     async def run(self) -> None:
         while True:
@@ -101,7 +104,7 @@ class AttachmentCleanup:
             await asyncio.sleep(pause_s)
 
     def is_erasing(self, ledger: str) -> bool:
-        """Whether this node still stores erased contents of a ledger, or files that must follow them."""
+        """Whether this node still stores a ledger's erased contents, or attachments of erased revisions."""
         files = self._store.files(ledger)
         if files is not None and not self._swept.get(files.ledger_id, _Swept()).covers(files):
             return True

@@ -118,7 +118,7 @@ class Clocks:
         return (self._right_base_ns() + self._monotonic_ns()) // 1000
 
     def steady_us(self) -> int:
-        """As `now_us`, by the last comparison.
+        """The time in microseconds since the epoch, extrapolated from the last comparison of clocks.
 
         Cheap enough for every request, and right even if this node's clock has just jumped.
         """

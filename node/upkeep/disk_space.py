@@ -60,7 +60,10 @@ _CHANGING_RULES = (
 _FREEING = Erase | ReleaseHold | DropIndex
 
 _CHANGING_RULES_SIZE_BYTES = 256 << 20
-"""Free space that changes of rules leave, at most half of the reserve. Erasures leave half of this."""
+"""The disk space that must stay free for a change of a table's rules to be accepted.
+
+It is capped at half of the reserve. Erasures need half as much.
+"""
 
 DISK_CHECK_INTERVAL_S = 1.0
 
@@ -101,7 +104,7 @@ class DiskSpace:
 
     @property
     def free_size_bytes(self) -> int:
-        """Raises OSError."""
+        """The free space on the data directory's disk. Raises OSError."""
         return free_size_bytes(self._data_dir)
 
     def admit(self, command: Command) -> None:

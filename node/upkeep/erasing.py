@@ -117,7 +117,10 @@ class Erasing:
             await asyncio.sleep(ERASURE_POLL_S)
 
     async def _advance(self, pending: Sequence[Pending]) -> None:
-        """Advance all pending work, without waiting for other nodes."""
+        """Compact the Raft log past pending erasures, then remove their data from the files.
+
+        Does not wait for other nodes to catch up with the log.
+        """
         if not pending:
             return
         index = max(each.raft_index for each in pending)
@@ -135,7 +138,7 @@ class Erasing:
                 await self._clear_files(self._ready())
 
     def _ready(self) -> list[Pending]:
-        """The pending work that has left the log."""
+        """The pending erasures and deletions whose entries were compacted out of the Raft log."""
         first_index = self._log.status().first_index
         return [each for each in self._store.clearing.pending() if each.raft_index < first_index]
 

@@ -17,18 +17,18 @@ from consensus.replica import Replica
 from node.notices import TurnAnswered, TurnAsked, decode_notice, encode_notice, is_about_turns
 
 ASK_INTERVAL_S = 0.5
-"""Notices may be lost, so a waiting node repeats its question."""
+"""How often a node repeats its request to rewrite files, because messages may be lost."""
 
 SILENCE_S_MAX = 5.0
 
 WAIT_S_MAX = 3_600.0
-"""A node begins out of turn after this long, because another node's pass may hang."""
+"""The longest wait for permission to rewrite files, because another node's rewrite may hang."""
 
 _log = structlog.get_logger("node.erasing")
 
 
 class ErasureTurns:
-    """The turns of one node. Belongs to one event loop."""
+    """Agrees with the other voters on when this node rewrites its files. Belongs to one event loop."""
 
     def __init__(self, node_id: str, replica: Replica) -> None:
         self._node_id = node_id
@@ -36,14 +36,14 @@ class ErasureTurns:
         self._clock = asyncio.get_running_loop().time
         self._highest_ticket = 0
         self._ticket: int | None = None
-        """Set while this node waits or rewrites. Lower tickets go first."""
+        """The number of this node's request to rewrite files; None while idle. Lower numbers go first."""
         self._is_rewriting = False
         self._asked_s = 0.0
         self._agreed: set[str] = set()
         self._refused_s: dict[str, float] = {}
-        """When each voter last refused this node's ticket."""
+        """When each voter last refused this node's request to rewrite files."""
         self._deferred: dict[str, int] = {}
-        """The tickets that this node has refused, by voter."""
+        """By voter, the number of its request to rewrite files that this node has refused."""
         self._answered = asyncio.Event()
 
     def awaited_ids(self) -> list[str]:
@@ -57,7 +57,7 @@ class ErasureTurns:
 
     @asynccontextmanager
     async def turn(self) -> AsyncIterator[None]:
-        """Wait for this node's turn, and keep it within the context."""
+        """Wait for permission to rewrite files, and hold it within the context."""
         self._ticket = self._highest_ticket = self._highest_ticket + 1
         self._asked_s, self._agreed, self._refused_s = self._clock(), set(), {}
         try:
@@ -82,7 +82,7 @@ class ErasureTurns:
                     await self._answered.wait()
 
     def take(self, peer_id: str, body: bytes) -> None:
-        """Handle a notice about turns. Ignores other notices."""
+        """Handle a peer's request to rewrite files, or its response. Ignores other notices."""
         notice = decode_notice(peer_id, body) if is_about_turns(body) else None
         if isinstance(notice, TurnAsked):
             self._highest_ticket = max(self._highest_ticket, notice.ticket)

@@ -19,7 +19,10 @@ from storage.outcomes import Outcome, Refused
 from storage.store import ExpiringTable
 
 BATCH_DOCUMENTS_MAX = 80
-"""So many documents with a few versions fit into `storage.limits.ERASURE_WALK_ROWS_MAX`."""
+"""The most expired documents in one batch of erasures.
+
+With a few versions each, they fit into `storage.limits.ERASURE_WALK_ROWS_MAX`.
+"""
 
 REASON = "retention: not changed for {days} days"
 

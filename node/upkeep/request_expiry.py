@@ -1,4 +1,4 @@
-"""Forgets old requests, whose rows serve only to repeat them (docs/internals/decisions.md)."""
+"""Deletes the records of old requests, which only serve retries (docs/internals/decisions.md)."""
 
 from __future__ import annotations
 

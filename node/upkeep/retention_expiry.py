@@ -32,7 +32,7 @@ REQUEST_EXPIRY_POLL_S = 1.0
 """How often the leader looks for expired requests for approvals."""
 
 EXPIRY_INTERVAL_S = 600.0
-"""The least time between two runs in a table. After each run, all nodes rewrite files."""
+"""The least time between two expiry runs in a table. After each run, all nodes rewrite files."""
 
 EXPIRY_POLL_S = 1.0
 EXPIRY_POLL_S_PER_TABLE = 0.01
@@ -45,7 +45,7 @@ STEPS_PER_TURN_MAX = 200
 _log = structlog.get_logger("node.expiring")
 
 SEARCHING_SHARE_MAX = 0.2
-"""Search without finding anything for at most this share of the time."""
+"""The largest share of the time spent on searches that find no expired documents."""
 
 
 def check_time(at_us: int, accepted_until_us: int = 0) -> None:
@@ -167,7 +167,7 @@ class RetentionExpiry:
         save_cursors(self._store.engine, [each.cursor for each in self._progress.values()])
 
     async def _expire(self, table: ExpiringTable) -> bool:
-        """Give a table its turn. Returns whether it has more work."""
+        """Find and erase a table's expired documents, for a bounded number of steps; True if work remains."""
         progress, steps = self._progress_of(table), 0
         try:
             while steps < STEPS_PER_TURN_MAX and await self._step(table, progress):
@@ -185,7 +185,10 @@ class RetentionExpiry:
         return steps == STEPS_PER_TURN_MAX
 
     async def _step(self, table: ExpiringTable, progress: _Progress) -> bool:
-        """Search, and during a run erase one batch. Returns whether another step must follow."""
+        """Search for expired documents, and erase one batch if an expiry run is in progress.
+
+        Returns whether another step must follow.
+        """
         state = self._store.machine.ledgers.get(table.ledger)
         if state is None or state.row.id != table.ledger_id or state.phase != "live":
             return False

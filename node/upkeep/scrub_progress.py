@@ -21,7 +21,11 @@ _Count = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
 
 
 class LedgerProgress(msgspec.Struct):
-    """A ledger that had `size` blocks when the round began. `position` is within its `part`."""
+    """The scrub's progress in one ledger.
+
+    `size` is the number of blocks when the round began. `part` is the phase of the check, and `position` the
+    progress within that phase.
+    """
 
     number: int
     size: _Count

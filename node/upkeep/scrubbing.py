@@ -29,7 +29,7 @@ SCRUB_ROWS_AT_ONCE = 4
 """Rows checked between two pauses, or one block with more revisions."""
 
 SCRUB_ROUND_S = 6 * 86_400
-"""The time for a round without a fixed rate. It leaves a day of the week for restarts."""
+"""The target duration of a full scrub, if no rate is set. It leaves one day a week for restarts."""
 
 SCRUB_ROWS_PER_S_MIN = 80
 SCRUB_CORE_SHARE_MAX = 0.05

@@ -109,7 +109,7 @@ class Installation:
         self._logged_s = time.monotonic()
 
     def advanced(self, part: str, done: int, total: int) -> None:
-        """Called on the thread that installs."""
+        """Record the progress of a snapshot's installation. Called on the installing thread."""
         last = self._report
         self._report = Installing(last.index, last.step + (part != self._part), done, total, last.pulses + 1)
         self._part = part

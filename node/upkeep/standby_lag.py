@@ -19,14 +19,19 @@ from node.notices import StandbyBehind, decode_notice, encode_notice, is_about_s
 
 SAMPLE_INTERVAL_S = 0.1
 SAMPLES_MAX = 4_096
-"""Beyond this, every other sample of the older half is dropped, which overstates long lags a little."""
+"""The most samples of the commit index that are kept.
+
+Beyond this, every other sample of the older half is dropped, which overstates long lags a little.
+"""
 
 HEARD_WITHIN_S = 1.0
 """A standby that is silent for longer is absent. Heartbeats are sent ten times a second."""
 
 TELL_INTERVAL_S = 1.0
+"""How often the leader sends the standbys' lags to the other nodes."""
+
 TOLD_FRESH_S = 2.5
-"""How often the leader tells the lags, and how long other nodes take them for current."""
+"""How long a node treats a standby's lag, as reported by the leader, as current."""
 
 
 class LaggingReplica(Protocol):
@@ -67,7 +72,7 @@ class StandbyLag:
         self._tell_at_s = 0.0
 
     def lags_s(self) -> dict[str, float]:
-        """Measure the lags now, by id. A node that no leader has told since its start knows none."""
+        """Each standby's lag in seconds, by id. A follower knows no lags until a leader reports them."""
         if not self._replica.membership.standby_ids:
             self._samples, self._commit_index, self._lags = [], None, {}
             return {}
@@ -120,7 +125,7 @@ class StandbyLag:
             self._lags[notice.member] = _Lag(notice.lag_s, self._monotonic_s())
 
     async def run(self) -> None:
-        """Check regularly, as a background task."""
+        """Measure and report the standbys' lags regularly, as a background task."""
         while True:
             self.check()
             await asyncio.sleep(SAMPLE_INTERVAL_S)

@@ -1,4 +1,4 @@
-"""Syncs the store's mark regularly, and stops a node whose store is gone."""
+"""Flushes the store's sync marker file regularly, and stops a node whose store is gone."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ _log = structlog.get_logger("node")
 
 
 async def watch_store(store: Store) -> None:
-    """Run as a background task. Raises StorageFailed, which stops the node."""
+    """Regularly check that the database still exists, and flush its sync marker file.
+
+    Runs as a background task. Raises StorageFailed, which stops the node.
+    """
     mark = store.raft_rows.mark
     while mark is not None:
         await asyncio.sleep(STORE_WATCH_INTERVAL_S)

@@ -24,7 +24,10 @@ UPGRADE_S_MAX = 3600.0
 """The time that a rolling upgrade may take after a node's start, before that node raises an alarm."""
 
 TABLE_LIMIT_VERSION = 4
-"""Older nodes create more tables than a ledger may have, which the others refuse."""
+"""The first protocol version that enforces the limit of tables in a ledger.
+
+Older nodes create more tables than a ledger may have, which the others refuse.
+"""
 
 
 class UpgradeIncomplete(CommitError):
@@ -101,7 +104,7 @@ class Upgrading:
             self._excludes_older = False
 
     def leadership(self, leads: bool) -> None:
-        """Forget what an earlier leadership has submitted, which may be lost."""
+        """After a change of leader, forget that RequireVersion was proposed: the entry may be lost."""
         self._excludes_older = False
 
     def _check_known(self, command: Command) -> None:
@@ -122,7 +125,7 @@ class Upgrading:
             raise UpgradeIncomplete(self._why_refused(least))
 
     def written(self) -> None:
-        """Note that an applied entry has changed a ledger."""
+        """After a write is applied, record for the alarm whether an overdue RequireVersion was skipped."""
         if self._is_overdue() and self._version >= PROTOCOL_VERSION_MAX:
             self._was_skipped = True
 
@@ -179,7 +182,7 @@ class Upgrading:
             self._version = self._store.members_version = version
 
     def _tell(self, connected: set[str]) -> None:
-        """Tell each member once per connection, and again when the version changes."""
+        """Send the cluster's protocol version to each member, once per connection and when it changes."""
         self._told = {peer_id: version for peer_id, version in self._told.items() if peer_id in connected}
         for peer_id in connected:
             if self._version and self._told.get(peer_id) != self._version:

@@ -257,7 +257,7 @@ def recorded_history(config: Config) -> KeyHistory:
 
 
 def _history(config: Config) -> KeyHistory:
-    """As `recorded_history`, once it has the log's key."""
+    """Fetch the cluster's key history, retrying until it includes the log key."""
 
     def look() -> KeyHistory:
         history = recorded_history(config)

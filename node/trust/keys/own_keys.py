@@ -28,7 +28,7 @@ class LogKeys:
     """The log's private keys, from a file that is reloaded when a key is missing."""
 
     def __init__(self, path: Path) -> None:
-        """Raises SigningKeyInvalid."""
+        """Load the log's private keys from a file. Raises SigningKeyInvalid."""
         self._path = path
         # Taken before the file is read, so that a change in between is noticed the next time.
         self._seen = _fingerprint(path)
@@ -118,7 +118,10 @@ class ReplicaKeys:
     """
 
     def __init__(self, name: str, path: Path, rows: CheckpointRows) -> None:
-        """Raises SigningKeyInvalid if the file is missing, readable by others, or wrong."""
+        """Load this node's cosigner keys, or create them on the first start.
+
+        Raises SigningKeyInvalid if the file is missing, readable by others, or wrong.
+        """
         self.name = name
         self._path = path
         self._rows = rows
