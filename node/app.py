@@ -54,7 +54,7 @@ DRAIN_TIMEOUT_S = 5.0
 
 LAST_CONNECTIONS_S = 0.1
 LAST_CONNECTIONS_ROUNDS_MAX = 10
-"""A stopping node accepts the connections that clients have begun for so many intervals at most."""
+"""The most rounds of LAST_CONNECTIONS_S in which a stopping node accepts pending connections."""
 
 LISTEN_BACKLOG = 1_024
 
@@ -162,7 +162,7 @@ class Node:
         _log.info("serving", http=f"{config.http_host}:{config.http_port}", data_dir=str(config.data_dir))
 
     def _start_background(self) -> None:
-        """Start the work that no request asks for."""
+        """Start the node's background tasks."""
         services, replica = self.services, self.services.replica
         tasks: dict[str, Callable[[], Coroutine[object, object, None]]] = {
             "clocks": services.clocks.run,
@@ -399,7 +399,7 @@ async def _listening(what: str, host: str, port: int, starting: Awaitable[Listen
 
 
 def _unusable(error: OSError, message: str) -> ConfigInvalid | StartFailed:
-    """ConfigInvalid if only other settings can help, else StartFailed."""
+    """Convert an OS error to ConfigInvalid if the settings must change, else to StartFailed."""
     is_final = error.errno in (errno.EACCES, errno.EPERM, errno.ENOTDIR, errno.EEXIST, errno.EINVAL)
     return ConfigInvalid(message) if is_final else StartFailed(message)
 

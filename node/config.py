@@ -43,7 +43,10 @@ _IDENTIFIER = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 _TABLE_PATTERN = re.compile(r"\$?[A-Za-z0-9_*-]+/[A-Za-z0-9_*-]+")
 
 S3_FOLDER = re.compile(r"s3://[A-Za-z0-9][A-Za-z0-9_.-]{2,254}(?:/(?!\.\.?(?:/|$))[^/\\*\x00-\x1f\x7f]+)*/?")
-"""No segment is empty, `.` or `..`, which a server might resolve to another folder."""
+"""Matches a folder in S3, such as `s3://bucket/exports/`.
+
+No segment may be empty, `.` or `..`, which a server might resolve to another folder.
+"""
 
 KINESIS_STREAM = re.compile(
     r"arn:aws[a-z-]*:kinesis:[a-z0-9]+(?:-[a-z0-9]+)*:[0-9]{12}:stream/[A-Za-z0-9_.-]{1,128}"
@@ -77,7 +80,7 @@ def is_loopback(host: str) -> bool:
 
 
 def is_provider_url(text: str) -> bool:
-    """Whether keys and codes may travel over this URL: https, or http on loopback."""
+    """Whether a URL is safe for requests to the OpenID provider: https, or http on loopback."""
     if not re.fullmatch(r"https?://[!-~]+", text) or "#" in text or "\\" in text:
         return False
     try:
@@ -585,7 +588,7 @@ class Config:
 
     @property
     def cosigner_key_path(self) -> Path:
-        """As `log_key_path`, for this node's own key."""
+        """The file with this node's replica key, or with the URI of that key in an HSM."""
         named = None if is_key_uri(self.cosigner_key_file) else self.cosigner_key_file
         return named or self.data_dir / "cosigner-key.pem"
 
@@ -595,7 +598,7 @@ class Config:
 
 
 def check_identifier(field: str, value: str) -> None:
-    """The name of a node, zone or cluster. Raises ConfigInvalid."""
+    """Raise ConfigInvalid unless `value` is a valid name for a node, zone or cluster."""
     if not _IDENTIFIER.fullmatch(value):
         raise ConfigInvalid(
             f"{field}: {value!r} must be 1 to 63 letters, digits, '_', '.' or '-', a letter or digit first"
@@ -603,7 +606,7 @@ def check_identifier(field: str, value: str) -> None:
 
 
 def check_data_path(field: str, path: Path) -> None:
-    """RocksDB and settings files take only paths in UTF-8. Raises ConfigInvalid."""
+    """Raise ConfigInvalid unless the path is UTF-8, as RocksDB and settings files require."""
     try:
         str(path).encode()
     except UnicodeEncodeError:
@@ -630,7 +633,7 @@ def parse_address(field: str, text: str) -> tuple[str, int]:
 
 
 def check_http_url(field: str, text: str) -> None:
-    """The address of an HTTP API. Raises AddressInvalid."""
+    """Raise AddressInvalid unless `text` is an HTTP URL without a path."""
     found = _HTTP_URL.fullmatch(text)
     if found is None or len(text) > ADDRESS_LENGTH_MAX or not 1 <= int(found["port"] or 80) <= 65_535:
         raise AddressInvalid(field, f"{text!r} is not an http URL without a path")

@@ -26,7 +26,7 @@ request."""
 REQUEST_LINE_SIZE_BYTES_MAX = 8 << 10
 HEADER_SIZE_BYTES_MAX = 16 << 10
 HEAD_SIZE_BYTES_MAX = 32 << 10
-"""The request line and all headers. A head is refused at the latest 16 KiB beyond this."""
+"""The size limit of a request line with all headers. It is enforced at most 16 KiB late."""
 
 IDEMPOTENCY_KEY_LENGTH_MAX = 255
 
@@ -58,7 +58,7 @@ COMMIT_DELAY_S = 0.008
 PENDING_COMMANDS_MAX = 8_192
 
 COMMAND_SIZE_BYTES_MAX = 6 << 20
-"""One encoded command: a transaction of the largest size with the salts of its operations."""
+"""The largest encoded command. It fits the largest transaction with the salts of its operations."""
 
 # --- reads ------------------------------------------------------------------------------------
 
@@ -73,14 +73,14 @@ REVISIONS_AT_ONCE_MAX = 2_000
 # --- bulk load --------------------------------------------------------------------------------
 
 COMMIT_SIZE_BYTES_MAX = 2 << 20
-"""The signatures with which an interactive transaction is committed."""
+"""The largest body of an interactive transaction's commit request, which carries its signatures."""
 
 BULK_CHUNK_SIZE_BYTES_MAX = 512 << 10
 BULK_CHUNKS_IN_FLIGHT_MAX = 6
 """Chunks of one stream that wait for their commit. Further lines are not read until then."""
 
 BULK_LINE_SIZE_BYTES_MAX = DOCUMENT_SIZE_BYTES_MAX + (4 << 10)
-"""One line: a document, and its table and key."""
+"""The longest line of a bulk load: a document with its table and key."""
 
 BULK_IDLE_TIMEOUT_S = 300.0
 
@@ -93,10 +93,10 @@ FILES_PER_DOCUMENT_MAX = 1_000
 """Files and unfinished uploads of one document, unless they are erased."""
 
 UPLOAD_LIFE_S = 24 * 3_600
-"""An upload that is not committed so long after its begin is erased."""
+"""How long after its start an uncommitted upload is erased."""
 
 UPLOAD_RESUMED_S_MAX = UPLOAD_LIFE_S - 3_600
-"""An older upload is not resumed, because it might expire before its end."""
+"""The age up to which an upload can be resumed. An older upload might expire before it completes."""
 
 ERASURE_REASON_LENGTH_MAX = 1_000
 
@@ -111,18 +111,20 @@ stops."""
 
 TIMESTAMP_INTERVAL_S = 3600.0
 TIMESTAMP_RETRY_S = 30.0
-"""The pause after a failed round, and on nodes that do not lead."""
+"""The pause before timestamping is tried again, after a failure or on a node that does not lead."""
 
 WITNESS_INTERVAL_S = 60.0
 WITNESS_PAUSE_S = 0.02
-"""The shortest pause between two rounds, even if clients wait for cosignatures."""
+"""The shortest pause between two rounds of requests to a witness, even if clients are waiting."""
 
 # --- forwarding -------------------------------------------------------------------------------
 
 FORWARD_ANSWER_TIMEOUT_S = COMMIT_TIMEOUT_S + 5.0
 LEADER_WAIT_S = 0.5
-LEADER_POLL_S = 0.02
 """How long a request waits for a leader: longer than a transfer of the leadership takes."""
+
+LEADER_POLL_S = 0.02
+"""How often a waiting request checks for a leader."""
 
 # --- process ----------------------------------------------------------------------------------
 
@@ -165,8 +167,10 @@ DEMO_READY_TIMEOUT_S = 60.0
 ASK_AGAIN_S_MIN = 0.3
 ASK_AGAIN_S_MAX = 10.0
 ASK_AGAIN_TIMES_MAX = 6
-"""Requests for cosignatures of a checkpoint that is not the newest. For the newest, they are repeated without
-end."""
+"""How often a node requests the missing cosignatures of an older checkpoint.
+
+For the newest checkpoint, there is no limit.
+"""
 
 COSIGNATURES_TIMEOUT_S = 5.0
 """How long a request for a checkpoint waits for the requested cosignatures."""
@@ -175,12 +179,16 @@ CHECKPOINTS_LIMIT_MAX = 200
 """Checkpoints in a page."""
 
 QUERIES_MAX = 2
+"""The number of queries that run at the same time, each in its own process."""
+
 QUERY_TURN_TIMEOUT_S = 5.0
-"""Queries that run at the same time, each in its own process, and how long another one waits for its turn."""
+"""How long a query waits to start while QUERIES_MAX other queries run."""
 
 QUERY_TIMEOUT_S = 30.0
+"""The default timeout of a statement."""
+
 QUERY_TIMEOUT_MAX_S = 3_600.0
-"""The time of a statement, and the default of the most that a query outside a transaction can ask for."""
+"""The longest timeout that a query outside a transaction may request, by default."""
 
 QUERY_MEMORY_SIZE_BYTES_MAX = 1 << 30
 QUERY_ROWS_MAX = 10_000
@@ -189,18 +197,22 @@ QUERY_READS_MAX = 1_000
 
 COSIGNED_ROWS_MAX = 500_000
 COSIGNED_SIZE_BYTES_MAX = 180 << 20
-"""A cosigned answer whose request has `large`. Verifiers take receipts of up to 200 MiB."""
+"""The largest cosigned answer for a request with `large`. Verifiers accept receipts up to 200 MiB."""
 
 COSIGNED_HELD_SIZE_BYTES_MAX = 2 * COSIGNED_SIZE_BYTES_MAX
+"""The total size of the large cosigned answers that a node keeps in memory."""
+
 COSIGNED_SEND_TIMEOUT_S = 600.0
-"""The large answers that a node holds at a time, and how long a client may take to read one."""
+"""How long a client may take to read a large cosigned answer."""
 
 QUERY_SIZE_BYTES_MAX = 1 << 20
 """The largest statement. An answer has at most the size of a page."""
 
 STATEMENT_RUNS_MAX = 8
+"""The most runs of a writing statement whose reads conflict with concurrent writes."""
+
 STATEMENT_RERUNS_TIMEOUT_S = 10.0
-"""Maximum runs, and time for reruns, of a writing statement whose reads conflict with concurrent writes."""
+"""The time limit for rerunning a writing statement after conflicts with concurrent writes."""
 
 TABLE_LOCK_S_MAX = 2.0
 """The longest time that a statement locks its tables."""
@@ -228,7 +240,7 @@ further megabyte takes seconds."""
 QLDB_LEDGER_EXPORTS_MAX = 2
 QLDB_LEDGER_STREAMS_MAX = 5
 QLDB_JOBS_RUNNING_MAX = 32
-"""Exports and streams that run at a time: of a ledger, as in QLDB, and of the cluster."""
+"""The most exports and streams that run at a time in the cluster. Limits per ledger are QLDB's."""
 
 QLDB_JOBS_KEPT_MAX = 500
 QLDB_EXPORT_RETRY_S_MAX = 3_600.0

@@ -94,13 +94,16 @@ class StandbyBehind(Struct, frozen=True, tag=11, array_like=True, forbid_unknown
 
 
 class TurnAsked(Struct, frozen=True, tag=12, array_like=True, forbid_unknown_fields=True, gc=False):
-    """The sender wants to rewrite its files (upkeep/erasure_turns.py). Since revision 1 of the messages."""
+    """Asks a voter to let the sender rewrite its files after an erasure (upkeep/erasure_turns.py).
+
+    Exists since revision 1 of the messages.
+    """
 
     ticket: Annotated[int, Meta(ge=1, le=2**62)]
 
 
 class TurnAnswered(Struct, frozen=True, tag=13, array_like=True, forbid_unknown_fields=True, gc=False):
-    """The response to TurnAsked."""
+    """A voter's response to a request to rewrite files after an erasure (TurnAsked)."""
 
     ticket: int
     agrees: bool

@@ -16,8 +16,10 @@ from node import limits
 from node.config import Config
 
 OWN_NODE_TIMEOUT_S = 30.0
+"""How long commands such as `steled keys` wait for a leader or for recorded keys."""
+
 OWN_NODE_POLL_S = 0.1
-"""How long commands such as `steled keys` wait for a leader or for recorded keys, and how often they look."""
+"""How often commands such as `steled keys` retry while they wait for their node."""
 
 T = TypeVar("T")
 

@@ -18,7 +18,7 @@ from storage.store import Store
 
 
 class ApproversRefused(CommitError):
-    """A rule or a hold that one person could meet or block alone. Nothing was written."""
+    """One person could satisfy or block an approval rule or hold alone. Nothing was written."""
 
 
 class Approvers:
@@ -29,7 +29,10 @@ class Approvers:
     """
 
     def __init__(self, path: Path | None, store: Store) -> None:
-        """Without a `path`, any key may be named. Raises ConfigInvalid for a wrong file."""
+        """Check the file of permitted signer keys; without a `path`, any key is permitted.
+
+        Raises ConfigInvalid for an invalid file.
+        """
         self._path = path
         self._store = store
         if path is not None:

@@ -16,9 +16,9 @@ from node.config import Config
 Claims = dict[str, Any]
 
 _VERIFICATION_CLAIMS = ("email_verified", "xms_edov")
-"""The standard claim, and that of Microsoft Entra ID."""
+"""Claims that mark an e-mail address as verified: OpenID's, and Microsoft Entra ID's."""
 _TRUE = (True, "true", "True", "1")
-"""Some providers send booleans as text."""
+"""The claim values that mean true. Some providers send booleans as text."""
 
 _AUTH0_PROGRAM = re.compile(r"[A-Za-z0-9_-]+@clients")
 """The subject that Auth0 gives to a program. It is not an address."""
@@ -63,7 +63,7 @@ def groups_in(config: Config, *sources: Claims) -> tuple[str, ...]:
 
 
 def lacks_name(config: Config, claims: Claims) -> bool:
-    """Whether the name is missing, or is an address without a statement on its verification."""
+    """Whether the name claim is missing, or is an e-mail address with no verification claim."""
     name = _claim([claims], config.oidc_name_claim)
     return not isinstance(name, str) or (config.oidc_name_claim != "sub" and _verdicts(name, [claims]) == [])
 

@@ -23,16 +23,18 @@ from storage.outcomes import Outcome
 from storage.store import Store
 
 DELETION_CONFIRM_TIMEOUT_S = 3.0
+"""How long a ledger's deletion waits for members to apply the removal of its approval rules."""
+
 DELETION_POLL_S = 0.05
-"""How long a deletion waits for members to apply the end of its ledger's rules, and how often it asks."""
+"""How often a waiting deletion of a ledger polls the members' progress."""
 
 
 class MembersBehind(CommitError):
-    """A member may not have applied the end of the ledger's rules. Nothing was written."""
+    """A ledger cannot be deleted yet: a member may still have its approval rules. Nothing was written."""
 
 
 class _Progress(msgspec.Struct):
-    """Two fields of GET /v1/cluster."""
+    """A member's id and last applied Raft index, from GET /v1/cluster."""
 
     node: str
     applied_index: int
@@ -89,7 +91,10 @@ class Deletions:
             ) from None
 
     async def _ask(self, node_id: str, index: int, behind: set[str], limit: asyncio.Timeout) -> None:
-        """Remove a member from `behind` once it has applied `index`, which Raft's messages do not tell."""
+        """Poll a member until it has applied entry `index`, then remove it from `behind`.
+
+        Raft's own messages do not report the applied index.
+        """
         while not await self._has_applied(node_id, index):
             if limit.expired():  # A request that times out at the same moment swallows the cancellation.
                 raise TimeoutError

@@ -74,9 +74,9 @@ class HttpTls:
         client_authority: Path | None,
         host: str | None = None,
     ) -> None:
-        """`host` is the name by which other nodes reach this one.
+        """Load the certificates and the key.
 
-        Its certificate must be valid for it.
+        The node's certificate must be valid for `host`, the name by which other nodes reach this node.
         """
         self._contexts = Reloaded(
             [each for each in (certificate, key, authority, client_authority) if each is not None],
@@ -100,7 +100,7 @@ class HttpTls:
 
     @property
     def refused(self) -> str:
-        """Why the files, as they are now, are not in use; empty if they are."""
+        """Why the changed certificate files were not reloaded; empty if they are in use."""
         return self._contexts.refused
 
 

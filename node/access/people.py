@@ -31,13 +31,16 @@ ALGORITHMS = (
     "EdDSA",
     "Ed25519",
 )
-"""Only asymmetric ones: with an HMAC, the provider's public key would be enough to sign."""
+"""The accepted signature algorithms of sign-in tokens.
+
+All are asymmetric: with an HMAC, the provider's public key would be enough to sign.
+"""
 
 NOT_BEFORE_LEEWAY_S = 60
 """How far the provider's clock may be ahead of the cluster's."""
 
 VERIFIED_MAX = 1_024
-"""Tokens whose signature need not be verified again."""
+"""The most tokens in the cache of verified tokens."""
 
 _SESSION_HEADER = {"alg": "HS256", "typ": "stele-session"}
 _WITHOUT_USER_INFO = (
@@ -114,14 +117,16 @@ class People:
         self._verified: dict[bytes, Person] = {}
 
     async def verify(self, token: str) -> Person:
-        """As `verify_known`, but fetch the keys if the token names another one.
+        """Verify a sign-in token, and return its person.
+
+        Fetches the provider's keys again if the token's signing key is not cached.
 
         Raises TokenRefused, and Problem (provider-unreachable, overloaded).
         """
         return await self._with_keys(lambda: self.verify_known(token))
 
     def verify_known(self, token: str, *, may_be_expired: bool = False) -> Person:
-        """The person that a token or a session names now. Raises TokenRefused."""
+        """Verify a token or session with the cached keys; return its person. Raises TokenRefused."""
         log_key = self._log_key()
         if self._keys is not self._provider.keys or self._used_log_key is not log_key:
             self._keys, self._used_log_key = self._provider.keys, log_key

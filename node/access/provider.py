@@ -57,7 +57,10 @@ class _ClientRefused(ProviderFailed):
 
 
 class Endpoints(msgspec.Struct, frozen=True):
-    """The provider's metadata (OpenID Connect Discovery, section 3). One for programs has no endpoints."""
+    """The provider's metadata (OpenID Connect Discovery, section 3).
+
+    A provider that only issues tokens to programs has no sign-in endpoints.
+    """
 
     issuer: str
     jwks_uri: str
@@ -138,7 +141,10 @@ class Provider:
                         await self._wanted.wait()
 
     async def fetch_again(self) -> None:
-        """Wait for keys that are newer than this call. Raises Problem (provider-unreachable, overloaded)."""
+        """Request a new fetch of the provider's signing keys, and wait for it.
+
+        Raises Problem (provider-unreachable, overloaded).
+        """
         self._wanted.set()
         if self._failure is None:
             if self._waiting >= WAITING_MAX:
@@ -241,7 +247,10 @@ class Provider:
     async def _ask_for_person(
         self, url: str, kind: type[T], form: dict[str, str] | None, authorization: str | None = None
     ) -> T:
-        """As `_ask`, within the limit of sign-ins. Also raises Problem (overloaded)."""
+        """Send the provider a request for a sign-in, and decode the response.
+
+        Raises ProviderFailed, and Problem (overloaded) if too many such requests are running.
+        """
         headers = {} if authorization is None else {"Authorization": authorization}
         if self._exchanges >= EXCHANGES_MAX:
             raise Problem("overloaded", "too many people are signing in at once")

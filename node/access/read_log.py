@@ -27,7 +27,9 @@ _log = structlog.get_logger("node.read_log")
 
 
 class ReadLog:
-    """Appends lines on a thread of its own, so that a stalled file blocks only the reads that it covers.
+    """The log file that records who has read which documents.
+
+    A separate thread appends the lines, so that a stalled file blocks only reads of logged tables.
 
     Raises ConfigInvalid if the file cannot be opened.
     """

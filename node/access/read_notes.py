@@ -1,4 +1,4 @@
-"""The contents that one request reads, as lines of the log of reads."""
+"""Collects what one request reads, and writes it to the read log."""
 
 from __future__ import annotations
 
@@ -17,10 +17,13 @@ from stele.query.postgres import tokens as postgres_tokens
 from stele.query.syntax.tokens import without_literals
 
 LINE_KEYS_MAX = 1_000
-"""Keys in one line. A read of more gets several lines; a statement counts as a scan."""
+"""The most document keys in one line of the read log.
+
+A larger read gets several lines; a statement that reads more keys is logged as a scan.
+"""
 
 _MASKED_AT_ONCE_LENGTH_MAX = 2_048
-"""Longer statements are masked on a thread."""
+"""The longest statement whose literals are masked on the event loop, not on a thread."""
 
 
 @dataclass(slots=True)
@@ -33,9 +36,10 @@ class _Read:
 
 
 class ReadNotes:
-    """Collects reads of the logged tables. `flush` must return before their contents are sent.
+    """Collects one request's reads for the read log.
 
-    `request` returns the members that all lines of the request have.
+    `flush` must return before the contents are sent to the client. The callback `request` returns the JSON
+    fields that all log lines of the request share.
     """
 
     def __init__(self, log: ReadLog, request: Callable[[], dict[str, str]]) -> None:
@@ -53,14 +57,14 @@ class ReadNotes:
         return self._pending.setdefault((ledger, table_name(table)), _Read())
 
     def documents(self, ledger: str, table: str, keys: Iterable[str], **members: str) -> None:
-        """Note documents. `table` is a name or an id."""
+        """Record a read of documents for the read log. `table` is a name or an id."""
         if self.log.covers(ledger, table) and (found := dict.fromkeys(keys)):
             read = self._of(ledger, table)
             read.keys |= found
             read.members |= members
 
     def revision(self, ledger: str, table: str, key: str, seq: int) -> None:
-        """Note a revision in block `seq`. Blocks must come in order."""
+        """Record a read of a revision in block `seq` for the read log. Blocks must come in order."""
         if self.log.covers(ledger, table):
             read = self._of(ledger, table)
             read.keys[key] = None
@@ -68,7 +72,7 @@ class ReadNotes:
             read.members["blocks"] = read.first_seq, seq
 
     def examined(self, ledger: str, table: str, statement: str, keys: list[str] | None) -> None:
-        """Note documents that a statement has looked up; None for a scan."""
+        """Record for the read log which keys a statement looked up. `keys` is None for a scan."""
         if not self.log.covers(ledger, table):
             return
         table = table_name(table)
@@ -85,21 +89,27 @@ class ReadNotes:
             self._of(ledger, table).keys |= dict.fromkeys(new)
 
     def totals(self, ledger: str, table: str, index: str) -> None:
-        """Note a range proof, which shows totals of the whole table, and amounts and keys near its bounds."""
+        """Record a range proof for the read log, as a scan of the table.
+
+        The proof shows totals of the whole table, and amounts and keys near its bounds.
+        """
         if self.log.covers(ledger, table):
             self._of(ledger, table).members |= {"scan": True, "index": index}
 
     def everything(self) -> None:
-        """Note a copy of the whole database."""
+        """Record for the read log that the request copies the whole database."""
         self._of("*", "*").members["scan"] = True
 
     def show_nothing(self) -> None:
-        """Forget the notes of a response without contents. A statement's error may quote contents."""
+        """Discard the reads that are not logged yet, because the response shows no contents.
+
+        A statement's reads are kept, because its error may quote contents.
+        """
         if self._statement is None:
             self._pending.clear()
 
     async def flush(self) -> None:
-        """Write the notes. Raises Problem (read-log-failed)."""
+        """Write the collected reads to the read log. Raises Problem (read-log-failed)."""
         if not self._pending:
             return
         pending, self._pending = self._pending, {}

@@ -52,7 +52,7 @@ class Token(msgspec.Struct, frozen=True):
 
 
 class GrantDocument(Grant, frozen=True, kw_only=True, omit_defaults=True):
-    """A grant, as stored. The document's key has all members, so grants are unique."""
+    """A stored grant. Its key joins principal, role, ledger and table, so grants are unique."""
 
     principal: str
 

@@ -35,7 +35,10 @@ _NETWORK_TYPES = frozenset(
 
 
 def prepare(folder: int, new_ledger: str, convert: bool) -> Identity:
-    """The identity with which the node may start. Raises FolderUnusable, StorageError and OSError."""
+    """Check a local ledger's folder, initialize it if it is new, and return its identity.
+
+    Raises FolderUnusable, StorageError and OSError.
+    """
     if _is_on_network():
         raise FolderUnusable(
             "it is on a network or shared file system, whose locks and syncs are unreliable; use a local disk"
@@ -63,7 +66,7 @@ def prepare(folder: int, new_ledger: str, convert: bool) -> Identity:
 
 
 def _hide_from_git(folder: Path) -> None:
-    """Git would publish the keys, and replace open files."""
+    """Add `*` to the folder's .gitignore. Git would publish the keys, and replace open files."""
     with (folder / ".gitignore").open("a+b") as ignored:
         ignored.seek(0)
         if b"*" not in ignored.read().splitlines():

@@ -32,7 +32,7 @@ from storage.errors import InvariantBroken, StoreDamaged, StoreRemoved
 IDLE_S = 3.0
 """How long the node waits for another user, such as the next command of a script."""
 CLEARING_S_MAX = 3600.0
-"""How long it stays without users to finish an erasure."""
+"""How long an unused node keeps running to finish an erasure."""
 WATCH_INTERVAL_S = 0.1
 LOG_SIZE_BYTES_MAX = 1 << 20
 
