@@ -233,7 +233,7 @@ def types_member(view: View, table: str, written_seq: int | None = None) -> byte
 
 @lru_cache(DECLARATIONS_CACHED)
 def declared_types_member(declaration: Declaration | None) -> bytes:
-    """As `types_member`, for a declaration."""
+    """The JSON fragment `,"types":…` for a table's declaration; empty without types."""
     types = declared_types(declaration)
     return b"" if types is None else b',"types":' + encode(types)
 
@@ -277,7 +277,10 @@ def listed_document(revision: Revision) -> bytes:
 
 
 def listed_revision(revision: Revision, signers: Sequence[str] = (), members: bytes = b"") -> bytes:
-    """One revision of a history. `signers`: verifier keys. `members`: further ones, after a comma."""
+    """Encode one revision of a document's history as JSON.
+
+    `signers` are verifier keys. `members` are further JSON members, each with a leading comma.
+    """
     data = b',"data":' + revision.payload if revision.op == "put" else b""
     if revision.erased_by is not None:
         data = b',"erased":%d' % revision.erased_by

@@ -82,8 +82,8 @@ class Bodies:
         """Return the decoded body and its canonical bytes. Raises Problem.
 
         The canonical parser refuses what msgspec accepts (duplicate members, numbers that would be rounded);
-        msgspec then checks the structure. An optional body may be missing. `writes`: it may have a
-        document for a table that it names.
+        msgspec then checks the structure. An optional body may be missing. Set `writes` if the body may hold
+        a document and its table's name, so that the table's declared types apply to long numbers.
         """
         body = await self.read(call)
         if not body and not call.route.body_required:
@@ -92,7 +92,10 @@ class Bodies:
         return _decoded(canonical, kind), canonical
 
     async def change(self, call: Call, kind: type[StructType]) -> tuple[StructType, bytes]:
-        """As `parse`, for an update of a document in the table of the path."""
+        """Read the body of a document update; return it decoded and as canonical JSON.
+
+        The document belongs to the table in the request's path. Raises Problem.
+        """
         text, size_bytes_max = await self.read(call), call.route.body_size_bytes_max
         canonical = await self.operation(call, text, size_bytes_max, call.named("table") or "")
         return _decoded(canonical, kind), canonical
@@ -134,9 +137,10 @@ class Bodies:
         is_transaction: bool = False,
         is_document: bool = False,
     ) -> list[bytes]:
-        """Run `canonical_parts`. If a number is refused, retry with the tables' declared types.
+        """Canonicalize a JSON body, and return the list from `canonical_parts`.
 
-        `table` is the default table of the body's writes; None if nothing is written. Raises Problem.
+        If a number is refused, retry with the tables' declared types. `table` is the default table of the
+        body's writes; None if nothing is written. Raises Problem.
         """
         read = self._canonicalizer.parts
         try:
@@ -227,7 +231,7 @@ class Bodies:
             chunks.append(chunk)
 
     def _reserve(self, call: Call, size_bytes: int) -> None:
-        """Raises Problem (overloaded)."""
+        """Reserve memory for a body, dropping stalled bodies if needed. Raises Problem (overloaded)."""
         while size_bytes > self._left_bytes:
             self._drop_stalled()
         self._left_bytes -= size_bytes

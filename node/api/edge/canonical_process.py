@@ -19,7 +19,10 @@ from stele.format.canonical import encode_parsed, parse_object
 from stele.format.errors import CanonicalError
 
 _REQUEST_HEAD = struct.Struct(">?QQQ")
-"""Whether the body is a transaction, the size limit, the size, and that of the declarations after it."""
+"""The header of a request to the canonicalizing process.
+
+Fields: whether the body is a transaction, size limit, body size, size of the declarations after the body.
+"""
 
 _ANSWER_HEAD = struct.Struct(">?Q")
 """Whether the body is refused, and the size of the rest of the answer."""
@@ -50,11 +53,11 @@ _decode_refusal = msgspec.msgpack.Decoder(tuple[str, str, str]).decode
 def canonical_parts(
     body: bytes, size_bytes_max: int, *, is_transaction: bool, declared: Declared | None = None
 ) -> list[bytes]:
-    """The canonical form of a JSON object. Raises CanonicalError.
+    """Canonicalize a JSON object, and return `[canonical]`. Raises CanonicalError.
 
-    For a transaction or a batch, two items follow: the same JSON with an empty object for each document,
-    which is quick to decode, and each document. A small body keeps its documents. `declared` is for a body
-    that was refused for a number.
+    For a transaction or batch, return `[canonical, outline, *documents]`. The outline has `{}` in place of
+    each document, so it is quick to decode; that of a small body keeps the documents. `declared` gives the
+    tables' types, to retry a body that was refused for a long number.
     """
     if declared is not None:
         body = converted_body(body, declared)

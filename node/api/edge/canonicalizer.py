@@ -49,9 +49,9 @@ class Canonicalizer:
         is_transaction: bool = False,
         declared: Declared | None = None,
     ) -> list[bytes]:
-        """As `canonical_parts`.
+        """Canonicalize a JSON body, in a worker process if the body is large.
 
-        Raises CanonicalError and Problem (client-gone, overloaded).
+        Returns the list from `canonical_parts`. Raises CanonicalError and Problem (client-gone, overloaded).
         """
         if len(text) <= limits.CANONICAL_AT_ONCE_SIZE_BYTES_MAX:
             self._read_size_bytes += len(text)

@@ -28,7 +28,7 @@ _OWN = frozenset(
         *_TRACE,
     )
 )
-"""The headers that a carried request may have. Credentials are always those of its carrier."""
+"""The headers that a sub-request of POST …/writes may set. Credentials come from the outer request."""
 
 _TARGET = re.compile(f"[!-~]{{1,{limits.REQUEST_LINE_SIZE_BYTES_MAX}}}")
 _VALUE = re.compile(rf"[^\x00-\x08\x0a-\x1f\x7f]{{0,{limits.HEADER_SIZE_BYTES_MAX}}}")
@@ -58,7 +58,10 @@ class _Content:
 
 
 class CarriedRequest:
-    """Stands in for aiohttp's request. Attributes of the connection are the carrier's."""
+    """A sub-request of POST …/writes, with the interface of an aiohttp request.
+
+    Attributes of the connection come from the outer request, `carrier`.
+    """
 
     __slots__ = (
         "body_exists",

@@ -47,7 +47,7 @@ _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 
 
 class ConnectionsServer(Protocol):
-    """The attribute of a server that its connections use (edge/server.py)."""
+    """The interface through which a connection learns that its server is draining."""
 
     is_draining: bool
 

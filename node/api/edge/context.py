@@ -18,7 +18,7 @@ CONTEXT = Header(
 
 
 def check_context_is_taken(call: Call) -> None:
-    """Raise Problem (invalid-header) if a write would lose the context that it comes with."""
+    """Raise Problem (invalid-header) if a write sends Stele-Context to a route that ignores it."""
     if CONTEXT.name in call.request.headers and call.method != "GET" and CONTEXT not in call.route.headers:
         detail = (
             "this request takes no context: only writes of documents, statements, batches and the commit of "

@@ -89,7 +89,7 @@ _RELAY_BUFFERS_SIZE_BYTES = 2 << 20
 """What aiohttp and TLS buffer of the leader's answer before they stop reading. They do not report it."""
 
 _NAMED_MAX = 3
-"""Members named in an answer."""
+"""The most voters whose addresses an error message lists."""
 
 
 class Forwarder:
@@ -105,9 +105,10 @@ class Forwarder:
         tls: HttpTls | None,
         continue_trace: Callable[[CIMultiDict[str]], None] = lambda headers: None,
     ) -> None:
-        """`url_of_node` is called for each request, because members change.
+        """Create the HTTP client that forwards requests to the leader.
 
-        `continue_trace` adds the headers that link the leader's spans to this node's.
+        `url_of_node` is called for each request, because members change. `continue_trace` adds the headers
+        that link the leader's spans to this node's.
         """
         self._continue_trace = continue_trace
         self._tls = tls
@@ -465,7 +466,7 @@ class _Body:
         self._answer: aiohttp.ClientResponse | None = None
 
     def answered(self, answer: aiohttp.ClientResponse) -> None:
-        """Note the head of the leader's response. The sender may break off before or after it."""
+        """Keep the leader's response, to close it if the client aborts, or has aborted, its upload."""
         self._answer = answer
         self._close_if_broken()
 
@@ -499,9 +500,9 @@ class _Body:
 
 
 def _explain(answer: WholeAnswer[Any], leader_id: str) -> None:
-    """Say in the refusal of a leader with an older version that it may not know the request.
+    """Add an upgrade hint to an error response from a leader with an older version.
 
-    Raises Problem (upgrade-incomplete) if it does not know the route.
+    Raises Problem (upgrade-incomplete) if the leader does not know the route.
     """
     problem = msgspec.json.decode(answer.body)
     if problem["type"] == f"{TYPE_PREFIX}route-unknown":

@@ -143,17 +143,20 @@ class Gate:
             self.count(call)
 
     def _name_signed_sender(self, call: Call) -> None:
-        """Without access control, keep the name that a holder of the log key has signed, as the demo does."""
+        """Take the sender's name from an Authorization header signed with the log key.
+
+        This is for clusters without access control. The demo names its sample's authors this way.
+        """
         if (call.header("Authorization") or "").startswith(f"{SCHEME} "):
             signed = self._principal(call)
             if signed is not None and signed.name not in RESERVED:
                 call.principal = Principal(signed.name, ANONYMOUS.grants)
 
     async def _signed_in(self, call: Call) -> Principal | None:
-        """The person of a sign-in token, whose key may have to be fetched; None for other credentials.
+        """Verify a sign-in token and return its principal; None for other credentials.
 
-        Raises Problem (unauthenticated, provider-unreachable, overloaded). The leader would judge the token
-        no better, and may be waiting for the provider.
+        This may fetch the identity provider's key. Raises Problem (unauthenticated, provider-unreachable,
+        overloaded) without asking the leader, which knows no more and may itself be waiting for the provider.
         """
         token = bearer_token(call)
         if token is None or not self._people.is_enabled or not is_sign_in_token(token):
@@ -185,7 +188,7 @@ class Gate:
         return self._admits_all
 
     async def may_name_ledgers(self, call: Call) -> bool:
-        """Whether a route without contents may name ledgers to its sender, as metrics and alarms do.
+        """Whether metrics and alarms may show the names of ledgers to this sender.
 
         False while this node cannot find out whether there is access control. Raises Problem
         (unauthenticated, forbidden) if it learns that there is.
@@ -287,7 +290,7 @@ class Gate:
             self._asking -= 1
 
     def check_known(self, call: Call) -> None:
-        """As `check`, with only the state that this node has applied.
+        """Authenticate and authorize a request locally, without asking the leader.
 
         Raises Problem (unauthenticated, forbidden).
         """
@@ -378,7 +381,7 @@ class Gate:
         return self._registry.principal(name)
 
     def check_first_token(self) -> None:
-        """Raise Problem while this node waits for the token in `first_token`."""
+        """Raise Problem (starting) until the token from the setting `first_token` is registered."""
         if self._has_first_token and not self.is_open and not self._registry.tokens():
             raise Problem("starting", _STILL_STARTING)
 

@@ -1,7 +1,7 @@
-"""Logs the reads of a request before its response leaves the node.
+"""Writes a request's reads to the read log before its response is sent.
 
-A whole response leaves through `with_reads_logged`, and the parts of a streamed one through `StreamedAnswer`.
-The document in the path of a route with the permission `read` is noted here. Other routes note their own.
+`with_reads_logged` does so for whole responses, and `StreamedAnswer` for streamed ones. This module records
+the document in the path of a route with the permission `read`. Other routes record their own reads.
 """
 
 from __future__ import annotations

@@ -13,10 +13,10 @@ from stele.rules.declaration import Declaration
 
 
 class Declared(msgspec.Struct, frozen=True):
-    """The declarations for the documents in a body.
+    """The declarations of the tables that a request body writes to, by table name.
 
-    A body is a document of `table`, or else it has operations, or is one. These have `data`, and may name
-    another table.
+    With `is_document`, the body is one document of `table`. Otherwise it holds one or more write operations,
+    whose documents are in `data` and whose default table is `table`.
     """
 
     declarations: Mapping[str, Declaration]
@@ -38,9 +38,9 @@ class _Body(_Transaction):
 
 
 def tables_named(body: bytes, table: str) -> set[str]:
-    """The tables of a transaction, a line of a bulk load or a request for approvals; none if it is malformed.
+    """The names of the tables that a request body writes to; empty if it is malformed.
 
-    `table` is that of operations which name none.
+    The body is a transaction, a line of a bulk load or a request for approvals. `table` is the default table.
     """
     try:
         found = msgspec.json.decode(body, type=_Body)

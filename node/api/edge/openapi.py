@@ -85,7 +85,7 @@ _ALWAYS = (
     "not-a-member",
 )
 _CHANGING = ("bad-precondition", "invalid-header")
-"""Problems of headers that a route other than GET does not support."""
+"""The problems with which any route other than GET refuses an unsupported header."""
 _WRITING = (
     "clock-off",
     "disk-space-short",
@@ -115,7 +115,7 @@ _IMPLIED = {
     IDEMPOTENCY_KEY.name: ("invalid-header", "idempotency-key-reused", "idempotency-key-expired"),
     IF_MATCH.name: ("bad-precondition", "version-mismatch"),
 }
-"""Problems of all routes on a ledger, on a table, with a query parameter, or with a header."""
+"""Maps a path parameter, query parameter or header to the problems of all routes that take it."""
 
 SCHEMA_NAMES = {
     "ApprovalList": "Approvals",

@@ -215,7 +215,10 @@ def parse_query(kind: type[QueryType], text: str) -> QueryType:
 
 @cache
 def _plain_types(kind: type[Query]) -> dict[str, Any]:
-    """Cached, because msgspec evaluates the annotations at each call."""
+    """Map each field of a query Struct to its plain type, such as int.
+
+    Cached, because msgspec evaluates the annotations at each call.
+    """
     return {field.name: _plain_type(field.type) for field in msgspec.structs.fields(kind)}
 
 

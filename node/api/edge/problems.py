@@ -19,9 +19,10 @@ def problem_event(problem: Problem) -> bytes:
 
 
 def problem_response_to(problem: Problem, request: web.BaseRequest, request_id: str) -> web.Response:
-    """As `problem_response`, but send a change stream's retryable problem as an event.
+    """Build the error response to a request.
 
-    That response has the status 200, because a browser's EventSource does not reconnect after any other.
+    A change stream gets a retryable problem as a server-sent event with the status 200, because a browser's
+    EventSource does not reconnect after any other status.
     """
     is_stream = request.method == "GET" and request.path.endswith("/stream")
     if not (problem.kind.retryable and is_stream and request.headers.get("Accept") == "text/event-stream"):

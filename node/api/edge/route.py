@@ -89,7 +89,7 @@ class Call:
         """The sender, set by node.api.edge.gate."""
 
         self.may_be_expired = False
-        """Whether its statement is running, which only a revocation stops, not the credentials' expiry."""
+        """Whether to accept expired credentials. A running statement stops only for a revocation."""
 
         self.counted_for: str | None = None
         """The principal among whose requests in progress this one counts."""
@@ -98,7 +98,7 @@ class Call:
         """The id of the request's transaction, once it is chosen."""
 
         self.is_legacy_repeat = False
-        """Whether its Idempotency-Key was used in store format 5 or 6."""
+        """Whether the request repeats one whose Idempotency-Key was saved in store format 5 or 6."""
 
         self.is_postgres = False
         """Whether it is about statements in PostgreSQL's dialect, whose problems have a SQLSTATE."""
@@ -119,7 +119,7 @@ class Call:
         self.read_seq = read_seq
 
     def note_read(self, table: str, keys: Iterable[str]) -> None:
-        """Note documents whose contents the response shows. They are logged before it is sent."""
+        """Queue documents for the read log, which is written before the response is sent."""
         if self.read_notes is not None:
             self.read_notes.documents(self.names[0], table, keys)
 
@@ -132,7 +132,10 @@ class Call:
             await self.read_notes.flush()
 
     def reading(self, query: LedgerQuery) -> Reading:
-        """The requested state of the ledger in the path. The answer's headers will name its block."""
+        """Build the read options (ledger, consistency, block or time) from path and query.
+
+        The response's headers will name the block that is read.
+        """
         reading = Reading(self.names[0], query.wanted_ledger, self.shows)
         if isinstance(query, ReadQuery):
             reading.is_strong = query.consistency == "strong"
@@ -179,7 +182,7 @@ class Call:
         return self.request.headers.get(name)
 
     def has_flag(self, flag: Header) -> bool:
-        """Whether a header was sent whose only valid value is its example. Raises Problem."""
+        """Whether the request has this header. Raises Problem unless its value is `flag.example`."""
         sent = self.header(flag.name)
         if sent not in (None, flag.example):
             raise Problem("invalid-header", f"{flag.name} must be {flag.example!r}", field=flag.name)
@@ -264,8 +267,10 @@ class Route:
     """The answer is sent in parts. Its length is not known, so HEAD is not supported."""
 
     shows_cluster_only: bool = False
-    """The answer shows no ledgers, so a sender with the permission `connect` may be unknown
-    (`is_without_contents`)."""
+    """Whether the response describes only the cluster, and no ledger.
+
+    Such a route stays open while the node does not know whether there is access control.
+    """
 
     @cached_property
     def types(self) -> dict[str, Any]:
@@ -331,7 +336,7 @@ class Routes(list[Route]):
     """
 
     def __init__(self, tag: str, path: str) -> None:
-        """`path` is the common prefix of all paths."""
+        """Create an empty group of routes with an OpenAPI `tag` and the common prefix `path`."""
         super().__init__()
         self._tag = tag
         self._path = path

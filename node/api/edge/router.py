@@ -146,7 +146,7 @@ class Router:
         self._root = _Place()
         self._known: dict[tuple[str, str], tuple[Route, tuple[str, ...], str]] = {}
         self._known_whole: dict[tuple[str, str], tuple[Route, tuple[str, ...]]] = {}
-        """Paths that end in a fixed segment."""
+        """Caches route and names by (method, path), for paths that do not end in a parameter."""
         for route in routes:
             self._add(route)
 

@@ -1,4 +1,4 @@
-"""Translates a request for the services: its transaction id and its sender."""
+"""Derives the transaction id and the sender from an HTTP request, for node.service."""
 
 from __future__ import annotations
 

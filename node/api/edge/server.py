@@ -64,8 +64,10 @@ LINGERING_TIMEOUT_S = 3.0
 """How long the rest of a refused body is read and discarded, so that its sender receives the answer."""
 
 CONNECTIONS_PER_COLLECTION = 64
-"""Connections lost during a request or after much input, after which garbage is collected. Each may have left
-a few MiB."""
+"""Run the garbage collector each time this many connections were lost.
+
+Only those lost during a request or after much input count: each may have left a few MiB.
+"""
 
 DRAIN_QUIET_S = 1.0
 """A stopping node closes its listener after this time without a request, and a connection likewise."""

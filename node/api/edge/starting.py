@@ -31,7 +31,10 @@ class Opening:
         self._logged_s = 0.0
 
     def converted(self, rows: int, rows_max: int) -> None:
-        """Storage has read `rows` of about `rows_max` rows at most. Called on its thread."""
+        """Report the progress of a store format upgrade: `rows` of at most about `rows_max`.
+
+        Called on the storage thread.
+        """
         self._doing = (
             f"converting its data to the format of this version, {rows:,} of at most {rows_max:,} rows done"
         )

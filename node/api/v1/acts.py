@@ -19,7 +19,10 @@ from stele.wire.acts import Act, ActPage
 
 PAGE_BLOCKS_MAX = 10_000
 PAGE_ACTS = 1_000
-"""A page ends with the block in which it reaches this many acts. Hidden acts do not count."""
+"""The page size for listing journal events such as erasures and schema changes.
+
+A page includes all of its last block. Events that the sender may not see do not count.
+"""
 
 ROUTES = Routes("journal", "/v1/ledgers/{ledger}")
 

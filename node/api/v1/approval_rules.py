@@ -41,10 +41,10 @@ Since = schemas.Count | UnsetType | None
 
 
 class RulesBody(schemas.Strict, kw_only=True, frozen=True):
-    """All rules of the table.
+    """A request to replace all approval rules of a table.
 
-    `signed` has the signatures that the rules to be changed or removed require. With `since`, the rules are
-    only changed if the present ones are still those of this block (null: the table never had any).
+    `signed` has the signatures that the rules to be changed or removed require. With `since`, the request
+    succeeds only if the current rules were set in that block (null: the table never had any).
     """
 
     rules: Rules

@@ -85,7 +85,10 @@ class EraseWanted(_Wanted, kw_only=True, frozen=True, tag_field="op", tag="erase
 
 
 class RulesWanted(_Wanted, kw_only=True, frozen=True, tag_field="op", tag="rules"):
-    """`since` as in the body of PUT …/approval-rules."""
+    """New approval rules for a table, to be set once they are approved.
+
+    With `since`, the current rules must have been set in that block (null: the table never had any).
+    """
 
     rules: Rules
     since: Since = UNSET
@@ -319,7 +322,7 @@ def _check_author(gate: Gate, ledger: str, wanted: Wanted) -> None:
 
 
 def _noted(call: Call, shown: Approval) -> Approval:
-    """Note a request's document for the log of reads."""
+    """Queue an approval request's document for the read log, and return `shown`."""
     if shown.data is not None and shown.key is not None:
         call.note_read(shown.table, [shown.key])
     return shown

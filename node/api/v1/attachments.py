@@ -81,7 +81,10 @@ class UploadBody(schemas.Strict, kw_only=True, frozen=True):
 
 
 class AttachBody(schemas.Strict, kw_only=True, frozen=True):
-    """Complete uploads. Without `data`, the new revision has the document's present content."""
+    """A request to attach finished uploads to a new revision of a document.
+
+    Without `data`, the new revision keeps the document's current content.
+    """
 
     uploads: Annotated[list[schemas.Hex32], Meta(min_length=1, max_length=FILES_PER_COMMIT_MAX)]
     data: Data | UnsetType = UNSET
@@ -117,7 +120,10 @@ ROUTES = Routes("attachments", "/v1/ledgers/{ledger}/tables/{table}/documents/{k
 
 
 async def _owner(call: Call, query: LedgerQuery, views: Views) -> Owner:
-    """The document in the path. Raises what `Views.view` raises, and TableUnknown."""
+    """Resolve the request's path to the document that owns the attachments.
+
+    Raises what `Views.view` raises, and TableUnknown.
+    """
     _, name, key = call.names[:3]
     view = await views.view(call.reading(query))
     if call.method != "GET":

@@ -195,7 +195,10 @@ class EarlierJournal(Strict, kw_only=True, frozen=True):
 
 
 class ComparisonBody(Strict, kw_only=True, frozen=True):
-    """The `journals` of an earlier response."""
+    """A request to check that the cluster still has the blocks of an earlier backup.
+
+    `journals` comes from the response to an earlier comparison.
+    """
 
     journals: Annotated[tuple[EarlierJournal, ...], msgspec.Meta(max_length=2 * LEDGERS_MAX)] = ()
 

@@ -28,7 +28,7 @@ ROUTES = Routes("transactions", "/v1/ledgers/{ledger}/batches")
 
 BATCH_OPERATIONS_MAX = 10_000
 _TRANSACTIONS_AT_ONCE = 100
-"""Prepared before other requests get a turn."""
+"""A batch yields to the event loop after preparing this many transactions."""
 
 
 class _Texts(msgspec.Struct):
@@ -107,7 +107,10 @@ async def _find_repeats(
     outcomes: list[Outcome | Exception],
     texts: list[msgspec.Raw],
 ) -> None:
-    """Replace the refusals of transactions that were committed alone with their first outcomes."""
+    """Give retried transactions their original outcomes, in `outcomes`.
+
+    A transaction that was first committed outside a batch is otherwise refused for a reused idempotency key.
+    """
     repeats = {
         index: repeat
         for index, outcome in enumerate(outcomes)

@@ -260,13 +260,13 @@ class Chunk:
     """The lines of one transaction, and the refused lines between them."""
 
     def __init__(self, portion: Callable[[int], int] = lambda full: full) -> None:
-        """`portion` reduces the limits of this chunk (node/ledger/pacing.py)."""
+        """Create an empty chunk. `portion` scales down each size limit (node/ledger/pacing.py)."""
         self._lines_max = portion(BULK_CHUNK_LINES_MAX)
         self._size_bytes_max = portion(limits.BULK_CHUNK_SIZE_BYTES_MAX)
         self._signatures_max = portion(BULK_CHUNK_SIGNATURES_MAX)
         self.operations: list[Operation] = []
         self.signed: list[SignedOperation] = []
-        """The signatures of all operations, or empty: a chunk has signed lines, or others."""
+        """The signatures of each operation; empty if unsigned. A chunk never mixes both kinds."""
         self.full = False
         """Whether the chunk has reached its size."""
         self._size_bytes = 0
@@ -375,7 +375,7 @@ class Chunk:
         return _encode_answers(answers), self.lines - refused, refused
 
     def refuse_all(self, problem: Problem | None) -> tuple[bytes, int, int]:
-        """As `acknowledge`, for a chunk that was not committed.
+        """Refuse all lines of an uncommitted chunk: (NDJSON, 0 accepted, lines refused).
 
         Its operations are refused with `problem`, which is None if it has no operations.
         """

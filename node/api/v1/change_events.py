@@ -25,8 +25,10 @@ STREAM_PROGRESS_BLOCKS = 1_000
 
 STREAM_SHARED_BLOCKS = 256
 STREAM_SHARED_SIZE_BYTES_MAX = 16 << 20
-"""Events of the newest blocks are cached for other streams: this many of each ledger, and this many bytes in
-all."""
+"""The size limit of the event cache that all change streams share.
+
+The cache takes only the newest STREAM_SHARED_BLOCKS blocks of each ledger.
+"""
 
 STREAM_RETRY_MS = 1_000
 """How long a browser waits before it reconnects a change stream (`retry:`)."""
@@ -63,7 +65,11 @@ class SharedEvents:
         self._size_bytes = 0
 
     def of(self, journal: Journal, view: View, seq: int, tables: frozenset[str] | None) -> Shown:
-        """Convert block `seq` for followers of the tables with these ids, or of all. `view` is the newest."""
+        """Convert block `seq` to a stream event, using the cache for recent blocks.
+
+        `tables` has the ids of the tables to include; None means all. `view` must be the ledger's newest
+        state.
+        """
         if seq < journal.size - STREAM_SHARED_BLOCKS:
             return _shown(journal, view, seq, tables)
         place = journal.ledger_id, journal.erased_seq, seq, tables

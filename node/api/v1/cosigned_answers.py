@@ -87,9 +87,10 @@ class CosignedQueryBody(QueryBody, kw_only=True, frozen=True):
 
 
 class QuestionBody(QueryBody, kw_only=True, frozen=True):
-    """A query of block `read_seq`, under the checkpoint of `size` blocks.
+    """A query for a replica to run and sign, as of block `read_seq`.
 
-    `as_of` is the time that selected the block. With `scans`, the plan uses neither indexes nor statistics.
+    `size` is the number of blocks in the checkpoint. `as_of` is the time that selected the block. With
+    `scans`, the plan uses neither indexes nor statistics.
     """
 
     size: Size

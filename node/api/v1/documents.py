@@ -468,7 +468,10 @@ def _shown(view: View, table: str, key: str, query: DocumentQuery) -> Revision:
 
 
 def _types_of(view: View, table: str, revision: Revision, query: DocumentQuery) -> bytes:
-    """The member `types`. A version is part of the history, so it has the types that it was written with."""
+    """The JSON fragment `,"types":…` with a document's declared types.
+
+    A read of a specific version gets the types that were declared when that version was written.
+    """
     return types_member(view, table, None if query.version is UNSET else revision.seq)
 
 

@@ -152,7 +152,10 @@ class Progress:
 
 
 def _check_not_moved(store: Store, command: Erase) -> None:
-    """Refuse a new erasure at the source of a move: it would succeed, and the target keep the contents."""
+    """Refuse a new erasure in a ledger that is moving, or has moved, to another cluster.
+
+    The erasure would succeed here, but the other cluster would keep the contents.
+    """
     info, key = store.ledger(command.ledger), command.idempotency_key
     if info is None or info.move is None or command.ledger_id not in (b"", info.id):
         return

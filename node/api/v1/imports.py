@@ -178,7 +178,7 @@ def _verify(ledger: str, lines: list[_Parsed]) -> None:
 
 
 async def _check_id(writer: Writer, ledger: str, ledger_id: str) -> None:
-    """Raise Problem for the id of another ledger, which replicas of earlier versions do not refuse."""
+    """Raise Problem if `ledger_id` belongs to another ledger. Older replicas do not check this."""
     await writer.reads.strong()
     taken = writer.store.machine.refusal_of_id(ledger, ledger_id, {})
     if taken is not None:

@@ -124,13 +124,16 @@ def _shows_contents(call: Call, leaf: bytes) -> bool:
 
 
 def _note(call: Call, journal: Journal, span: range) -> None:
-    """Note the contents of blocks for the log of reads."""
+    """Queue the contents of the blocks in `span` for the read log."""
     if call.read_notes is not None:
         note_blocks(call.read_notes, call.principal, call.names[0], journal, span)
 
 
 def block_body(journal: Journal, block: StoredBlock, call: Call, later: range = range(0)) -> bytes:
-    """As `Journal.encoded`, without the contents that the sender may not read."""
+    """Encode a block as JSON, without the contents that the sender may not read.
+
+    Erasures by the blocks in `later` are not mentioned.
+    """
     return journal.encoded(block, lambda leaf: _shows_contents(call, leaf), later)
 
 
@@ -386,7 +389,10 @@ async def _checkpoint_at_end(
 
 
 def _lines(journal: Journal, span: range, call: Call, later: range) -> list[bytes]:
-    """Encode the next blocks of `span`, up to the size of a chunk. `later` as for `block_body`."""
+    """Encode the first blocks of `span` as export lines, up to the size of a chunk.
+
+    Erasures by the blocks in `later` are not mentioned.
+    """
     lines: list[bytes] = []
     size_bytes = 0
     for seq in span:

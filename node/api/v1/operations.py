@@ -135,7 +135,10 @@ class Health:
         return cluster
 
     async def check_restart(self) -> None:
-        """Raise Problem unless this node counts towards the majority, and the next one may be restarted."""
+        """Raise Problem unless a rolling restart may continue with the next node.
+
+        This node must count towards the majority, and another voter must be able to stop.
+        """
         cluster = await self.check_majority()
         why = no_margin(cluster)
         if why is not None:
@@ -182,7 +185,10 @@ def _forgetful_members(replica: Replica) -> list[str]:
 
 
 def _unfinished_imports(store: Store) -> list[str]:
-    """Alarms for imports from another cluster. Those from QLDB bring no rules."""
+    """An alarm for each unfinished import, whose retention and holds do not apply yet.
+
+    Imports from QLDB get no alarm, because they have no such rules.
+    """
     return [
         f"the import of ledger {each.name!r} is unfinished, so no retention, hold or approval rule prevents "
         "its deletion, and erasure and expiry wait for the end of the import: if `stele import` is not "

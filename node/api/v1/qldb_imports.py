@@ -216,7 +216,7 @@ class _Importing:
         """QLDB's table ids of the tables that exist."""
 
     async def _submit(self, command: Command) -> None:
-        """Raises Problem, also when the sender has lost its permission."""
+        """Check the sender's permission again, and commit an import command. Raises Problem."""
         await self._gate.check(self._call)
         await self._writer.submit_step(command, lambda: self._gate.check_known(self._call))
 
@@ -297,7 +297,7 @@ class _Importing:
         self._head = found
 
     def _newest_hash(self) -> str | None:
-        """QLDB's hash of the newest imported block. Later ones have only tables, indexes and seals."""
+        """QLDB's hash of the newest imported block, skipping later schema changes and seals."""
         journal = self._writer.store.journal(self.ledger)
         outlines = (_outline(journal.block(seq).information) for seq in range(journal.size - 1, 0, -1))
         return next((imported_block_hash(each) for each in outlines if each is not None), None)

@@ -188,7 +188,10 @@ async def describe_query(
 
 
 async def parse_statement(call: Call, bodies: Bodies, kind: type[Body]) -> tuple[Body, bytes]:
-    """As `Bodies.parse`, but parameters keep all their digits, and must fit the dialect."""
+    """Read a statement's request body; return it decoded and as canonical JSON.
+
+    Numeric parameters keep all their digits. Raises Problem if a field does not fit the statement's dialect.
+    """
     body, canonical = await _parsed(call, bodies, kind)
     call.is_postgres = body.dialect == DIALECT
     for name in ("types", "strict") if call.is_postgres else ("parameter_types", "time_zone"):

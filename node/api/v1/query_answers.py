@@ -36,7 +36,10 @@ def answer_rows(done: Done, *, in_lines: bool = False) -> WholeAnswer[QueryRows 
 
 
 def _rows_at_once(lines: bytes) -> bytes:
-    """The members `rows` and `types`. The JSON of a row has neither tabs nor line feeds."""
+    """Convert result lines to the JSON fragment `"rows":[…],"types":{…}`.
+
+    Line feeds separate rows, and a tab introduces types. The JSON of a row contains neither.
+    """
     first, *runs = lines.split(b"\t")
     rows, types, place = [first], [], first.count(b"\n")
     for run in runs:
@@ -55,7 +58,7 @@ def _columns_and_rows(lines: bytes) -> tuple[bytes, bytes]:
 
 
 def _last_members(done: Done) -> bytes:
-    """The members `tag`, `erased` and `warnings`."""
+    """The JSON fragment that ends a query's response: `tag`, `erased` and `warnings`, if set."""
     members = b',"tag":' + encode(done.tag) if done.tag else b""
     members += b"" if done.erased is None else b',"erased":%d' % done.erased
     return members + b',"warnings":' + encode(done.warnings) if done.warnings else members
@@ -71,10 +74,10 @@ def _rows_in_lines(lines: bytes) -> bytes:
 
 
 class _Stream:
-    """A response that begins with its first line."""
+    """A streamed query response. Its headers are not sent until the first write."""
 
     def __init__(self, call: Call, node_id: str, *, is_urgent: bool) -> None:
-        """`is_urgent`: a proxy must not hold lines back."""
+        """Prepare the stream. With `is_urgent`, its headers tell proxies not to buffer it."""
         self._call, self._node_id = call, node_id
         self._headers = {"X-Accel-Buffering": "no"} if is_urgent else None
         self._lock = asyncio.Lock()

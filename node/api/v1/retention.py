@@ -67,7 +67,7 @@ class HoldBody(schemas.Strict, kw_only=True, frozen=True):
 
 
 class ReleaseBody(schemas.Strict, kw_only=True, frozen=True):
-    """Signed notes over the hold's `release_text`."""
+    """A request to release a hold. `notes` are signed notes over the hold's `release_text`."""
 
     notes: Annotated[tuple[str, ...], Meta(max_length=RELEASE_KEYS_MAX)] = ()
 
@@ -146,9 +146,10 @@ async def post_hold(call: Call, query: HoldQuery, bodies: Bodies, writer: Writer
 
 
 def _is_of_older_client(call: Call) -> bool:
-    """Whether the Python client of 0.2.0 or earlier sent this, which would call a concealed hold forged.
+    """Whether the request comes from the Python client 0.2.0 or earlier.
 
-    Those clients have aiohttp's user agent, and send these members in this order.
+    Those clients report a concealed hold (one that receipts do not show) as forged. They are recognized by
+    aiohttp's user agent and by the order of the JSON members.
     """
     is_unnamed = " aiohttp/" in (call.header("User-Agent") or "")
     return is_unnamed and re.search(rb'\],"release_quorum":[0-9]+,"reason":', call.body or b"") is not None

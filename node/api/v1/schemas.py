@@ -279,7 +279,7 @@ class SignatureBody(Strict, kw_only=True, frozen=True):
     client_data: _Base64 = ""
 
     def __post_init__(self) -> None:
-        """Raises ValueError, to which msgspec adds the field's path."""
+        """Validate a passkey's signed data. Raises ValueError; msgspec adds the field's path."""
         try:
             if self.client_data:  # Without it, replicas refuse the signature of a passkey.
                 check_new_assertion(self.signature_of())
@@ -301,7 +301,7 @@ class SignedBody(Strict, kw_only=True, frozen=True):
     nonce: Nonce | None = None
 
     def __post_init__(self) -> None:
-        """Raises ValueError, to which msgspec adds the field's path."""
+        """Validate `expires`. Raises ValueError, to which msgspec adds the field's path."""
         try:
             _ = self.signed().expires_us
         except InvalidSignedWrite as error:
@@ -404,7 +404,7 @@ class BatchBody(Strict, kw_only=True, frozen=True):
 
 
 class BatchOutcome(msgspec.Struct, kw_only=True, frozen=True):
-    """It has one of the two members."""
+    """The outcome of one transaction of a batch: either `committed` or `problem`."""
 
     committed: transactions.Committed | UnsetType = UNSET
     problem: ProblemDocument | UnsetType = UNSET
@@ -485,8 +485,9 @@ class QueryBody(Strict, kw_only=True, frozen=True):
 class StatementBody(QueryBody, kw_only=True, frozen=True):
     """A PartiQL statement, and its author's signatures if it writes.
 
-    It is then committed only if it makes exactly the changes that are `signed`. So it has the time `now`, and
-    gives the `new_keys` to documents that are inserted without one, in the order of their canonical JSON.
+    A signed statement is committed only if it makes exactly the changes in `signed`. To make them
+    predictable, `now` fixes the statement's time, and `new_keys` has the keys for documents that are inserted
+    without a key, in the order of their canonical JSON.
     """
 
     signed: SignedDocuments = ()
@@ -494,7 +495,7 @@ class StatementBody(QueryBody, kw_only=True, frozen=True):
     new_keys: Annotated[tuple[Hex32, ...], Meta(max_length=OPERATIONS_PER_TRANSACTION_MAX)] = ()
 
     def __post_init__(self) -> None:
-        """Raises ValueError, to which msgspec adds the field's path."""
+        """Allow `now` only if signed. Raises ValueError, to which msgspec adds the field's path."""
         if self.now_us is not None and not self.signed:
             raise ValueError("now: only a signed statement can have another time")
 

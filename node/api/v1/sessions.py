@@ -164,7 +164,10 @@ class OpenTransactions:
         transaction.step = int(step)
 
     async def document(self, call: Call, transaction: Transaction, table: str, key: str) -> Document:
-        """Read a document in the transaction's turn. Raises Problem (not-found)."""
+        """Read a document in a transaction, which may queue for it if it is contended.
+
+        Raises Problem (not-found).
+        """
 
         async def read() -> Document | None:
             return transaction.get(table, key)
@@ -261,7 +264,10 @@ def _key_of(call: Call) -> Key | None:
 
 
 def _key_members(call: Call, store: Store, key: Key | None) -> bytes:
-    """The members `idempotency_key` and `committed`, each after a comma."""
+    """The JSON fragment `,"idempotency_key":…` for a new transaction's response.
+
+    `,"committed":…` follows if a transaction has committed with that key. Empty without a key.
+    """
     if key is None:
         return b""
     members = b',"idempotency_key":' + encode(key.text)

@@ -59,8 +59,11 @@ LAST_EVENT_ID = Header(
 _is_event_id = re.compile(LAST_EVENT_ID.pattern).fullmatch
 
 _HEADERS = {"Cache-Control": "no-store", "X-Accel-Buffering": "no", "Connection": "close"}
-"""Proxies must forward events at once; the second header disables nginx's buffering. The last one keeps
-clients from sending the next request on the connection, which closes after the stream."""
+"""The response headers of a change stream.
+
+Proxies must forward events at once, so X-Accel-Buffering disables nginx's buffering. `Connection: close`
+keeps clients from reusing the connection, which closes after the stream.
+"""
 
 ROUTES = Routes("streams", "/v1/ledgers/{ledger}")
 

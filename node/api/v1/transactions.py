@@ -216,9 +216,9 @@ def _without_signatures(
     bodies: Sequence[schemas.PutBody | schemas.DeleteBody],
     operations: Sequence[Operation],
 ) -> bytes:
-    """The parts of a signed request that identify it when it is repeated.
+    """Encode a signed transaction without signatures, salts and versions, to recognize a retry.
 
-    Signing again uses new salts, and versions that are no longer next once the first attempt was committed.
+    A retry that is signed again has new salts, and other versions if the first attempt was committed.
     """
     signers = [
         [] if isinstance(each.signed, UnsetType) else [signature.key for signature in each.signed.signatures]

@@ -20,7 +20,10 @@ _path_of = lru_cache(_PATHS_CACHED)(parse_field)
 
 
 def change_of(body: ChangeBody, field: str = "") -> bytes:
-    """The payload of an update. `field` is its place in the request. Raises Problem (invalid-field)."""
+    """Validate and encode an update's add, set and remove. Raises Problem (invalid-field).
+
+    `field` is the update's path in the request body, for error messages.
+    """
     try:
         change = Change(
             tuple([(_path_of(name), amount) for name, amount in body.add.items()]) if body.add else (),
@@ -36,7 +39,7 @@ def change_of(body: ChangeBody, field: str = "") -> bytes:
 
 
 def new_values(store: Store, ledger: str, block: Committed, index: int, operation: Operation) -> bytes:
-    """The members `data` and `types` for an update, after a comma; nothing if the content is gone."""
+    """The JSON fragment `,"data":…,"types":…` of an updated document; empty if the content is gone."""
     if isinstance(block, Updated):
         payload, declaration = block.documents[index], store.declaration(ledger, operation.table)
     else:  # The request is a repeated one.

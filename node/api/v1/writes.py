@@ -1,4 +1,7 @@
-"""Single writes that travel in one request. Each is dispatched and answered as if it had come alone."""
+"""POST …/writes: several independent writes in one HTTP request.
+
+Each write is dispatched and answered like a separate request.
+"""
 
 from __future__ import annotations
 
@@ -135,7 +138,7 @@ async def _answer(
 
 
 class _Lines:
-    """The lines of a response. Those that become known together are sent together."""
+    """Buffers the response of POST …/writes, a line per write, and sends ready lines together."""
 
     def __init__(self, call: Call, count: int) -> None:
         self._call = call
