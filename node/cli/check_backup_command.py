@@ -172,7 +172,10 @@ def _restore(
 def _check(
     report: _Report, backup: Backup, folder: Path, policies: list[TrustPolicy], show: Progress
 ) -> None:
-    """Fill the report. Raises errors of the disk and of a newer format; all others are findings."""
+    """Run fsck on a restored backup and verify its journals, recording the results in `report`.
+
+    Disk errors and an unknown format are raised. Other storage errors become findings.
+    """
     try:
         if not fsck.is_store(folder):
             raise NotAStore("the backup has no database")

@@ -55,7 +55,10 @@ COMMANDS = {
         "Run a cluster on this machine, with a process for each node and a sample ledger.",
     ),
 }
-"""Place and summary of each command. Only the command in use is imported, so that all start quickly."""
+"""Maps each command to its `module:attribute` and its help summary.
+
+Only the command in use is imported, so that all start quickly.
+"""
 
 HELP_FLAGS = ("--help", "-h")
 

@@ -45,7 +45,7 @@ def _read_settings(path: Path) -> dict[str, Any]:
 
 
 def _look_alike(text: str, error: str) -> str:
-    """Name the character at an error's position if word processors write it for a quote or a space."""
+    """A hint if a TOML error is at a typographic quote or space; otherwise empty."""
     at = re.search(r"at line (\d+), column (\d+)", error)
     found = text.split("\n")[int(at[1]) - 1][int(at[2]) - 1 :][:1] if at else ""
     return f": {found!r} is not a plain quote or space" if found and found in _LOOK_ALIKES else ""

@@ -37,11 +37,11 @@ _CAUSES = (
 
 
 class LedgerCheck(msgspec.Struct, kw_only=True):
-    """The result for one ledger.
+    """The result of verifying one ledger's journal.
 
     A checkpoint that satisfies a policy covers the first `signed_blocks`, the last of which has the time
-    `signed_until`. The `unsigned_blocks` after them are only consistent. `unchecked`: no block is signed,
-    and none can be yet. `note` says why a ledger is not verified.
+    `signed_until`. The later `unsigned_blocks` are checked only for consistency. The result `unchecked` means
+    that no block can be signed yet. `note` says why a ledger is not verified.
     """
 
     ledger: str
@@ -53,7 +53,7 @@ class LedgerCheck(msgspec.Struct, kw_only=True):
 
 
 class _Trust(NamedTuple):
-    """A policy. `logs` are other keys that the log of its cluster is proved to have had."""
+    """A trust policy, and further log keys (`logs`) that its cluster is proved to have used."""
 
     policy: TrustPolicy
     logs: tuple[VerifierKey, ...] = ()
@@ -131,7 +131,10 @@ class StoredJournals:
         )
 
     def _successors(self, policies: Sequence[TrustPolicy]) -> Iterator[_Trust]:
-        """The policies after the changes of keys that their own quorums have cosigned, as for a client."""
+        """Yield the policies, updated for the key rotations that $system records.
+
+        As in a client, a rotation counts only if the policy's own quorum has cosigned it.
+        """
         info = self._store.ledger(SYSTEM_LEDGER)
         if info is None:
             return

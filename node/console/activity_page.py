@@ -1,4 +1,4 @@
-"""The page of a ledger's changes and other acts, newest first, and its download."""
+"""The activity page and its CSV file: a ledger's writes, erasures and schema changes, newest first."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ class ActivityQuery(Query, kw_only=True, frozen=True):
     key: _Text = ""
     by: _Text = ""
     last: Seq | UnsetType = UNSET
-    """The block in which the page begins, after the `skip` changes that earlier pages have shown."""
+    """The newest block on the page. Earlier pages have shown its first `skip` entries."""
     skip: Seq = 0
 
 
@@ -91,7 +91,7 @@ class _WholeChange(_Change):
 @ROUTES("GET", "/ledgers/{ledger}/activity", "A page.", permission="public", content=HTML)
 @page
 async def show_activity(call: Call, query: ActivityQuery, api: OwnApi) -> web.Response:
-    """List the changes and acts that the reader may see, newest first."""
+    """List the writes, erasures and other events that the reader may see, newest first."""
     filters = {name: getattr(query, name) for name in ("since", "until", "table", "key", "by")}
     show = partial(show_of_ledger, call, api, "activity.html", filters=filters, rows=[], next=None, notes=())
     show = partial(show, is_first=query.last is UNSET, mistake=None, search=None, chart=None)
@@ -131,7 +131,7 @@ async def show_activity(call: Call, query: ActivityQuery, api: OwnApi) -> web.Re
 async def get_activity_csv(
     call: Call, query: ActivityQuery, api: OwnApi, config: Config
 ) -> web.StreamResponse:
-    """Download all matching changes and acts, or fail. The last lines say what the file covers."""
+    """Download all matching activity as CSV, or fail. The last lines say what the file covers."""
     try:
         search = await _search(call, api, query, _WholeChange)
     except Invalid as error:
@@ -151,7 +151,7 @@ async def get_activity_csv(
 
 
 async def _search(call: Call, api: OwnApi, query: ActivityQuery, kind: type[_Row]) -> Search[_Row]:
-    """Raises Invalid, Refused."""
+    """Build a search from the activity page's filters. Raises Invalid, Refused."""
     wanted = ChangeFilter(
         since=bound_of(query.since.strip() or None),
         until=bound_of(query.until.strip() or None, is_end=True),

@@ -1,4 +1,4 @@
-"""Search a ledger's changes and other acts in parts, newest first."""
+"""Search a ledger's writes, erasures and other events in ranges of blocks, newest first."""
 
 from __future__ import annotations
 
@@ -28,9 +28,8 @@ _Row = TypeVar("_Row", bound=Commit)
 class Search(Generic[_Row]):
     """A resumable search of a ledger's activity.
 
-    `left` has the blocks still to search. `skip` entries of the first of them were already returned.
-
-    The fields of `kind` are the columns to read. In a block, the acts precede the changes.
+    `left` has the blocks still to search. `skip` entries of the first of them were already returned. The
+    fields of `kind` are the columns to read. In a block, events such as erasures precede document changes.
     """
 
     call: Call
@@ -50,11 +49,14 @@ class Search(Generic[_Row]):
 
     @property
     def has_left_out(self) -> bool:
-        """Whether a warning reports omissions in the searched blocks. The next page would lack it."""
+        """Whether a warning says that results were omitted. The next page would not repeat it."""
         return any(each.startswith((LEFT_OUT, FILES_UNMATCHED)) for each in self.notes)
 
     async def take(self, count: int, duration_s: float) -> list[_Row | Act]:
-        """Up to `count` further entries. No part begins after `duration_s`. Raises Refused, Problem."""
+        """Return up to `count` further search results. Raises Refused, Problem.
+
+        After `duration_s`, the search begins no further range of blocks.
+        """
         found: list[_Row | Act] = []
         deadline = time.monotonic() + duration_s
         while True:
@@ -91,7 +93,7 @@ class Search(Generic[_Row]):
         return found[:count]
 
     async def _acts(self) -> tuple[list[Act], range]:
-        """All acts of the next part, and its blocks."""
+        """Fetch events such as erasures for the next range of blocks; return them and the range."""
         part, query = self.left[: self._part_blocks], self.wanted.within(self.left).acts_query()
         try:
             page = await self.api.get(self.call, "ledgers", self.call.names[0], "acts", kind=ActPage, **query)

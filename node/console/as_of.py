@@ -33,7 +33,10 @@ class AsOf(NamedTuple):
 
 
 def parse_as_of(text: str, now: datetime) -> AsOf:
-    """A date means the end of that day, and today the present. Raises Problem."""
+    """Parse the "As of" input: a block number, a date or a time. Raises Problem.
+
+    A date means the end of that day. Today's date means now.
+    """
     if not text:
         return AsOf()
     if re.fullmatch("[0-9]{1,15}", text):

@@ -57,7 +57,10 @@ async def authors_of(call: Call, api: OwnApi, keys: Sequence[str], selection: Se
 
 
 async def commits_of(call: Call, api: OwnApi, blocks: Collection[int]) -> Authors:
-    """PostgreSQL's commits in these blocks. Any writer can send a context, so changes() has to decide."""
+    """Fetch PostgreSQL's commit time and user for mirrored blocks.
+
+    This queries changes() instead of the blocks' contexts, which any writer could forge.
+    """
     if not blocks:
         return Authors()
     columns = 'c.block, c."time", c.time_from, c.claimed_user'

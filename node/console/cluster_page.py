@@ -73,7 +73,7 @@ async def _cluster_page(call: Call, api: OwnApi) -> web.Response:
 
 
 async def _ledgers(call: Call, api: OwnApi, consistency: str) -> list[ListedLedger] | None:
-    """The ledgers, or None from a node that has not heard since its start who may see them."""
+    """Fetch the list of ledgers; None on a 503, as from a node that does not know the grants yet."""
     try:
         listed: LedgerList = await api.get(call, "ledgers", kind=LedgerList, consistency=consistency)
     except Refused as refused:

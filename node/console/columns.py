@@ -66,7 +66,10 @@ def _cell(value: Any, kind: str) -> Cell:
 
 
 def _pieces(value: Any, kind: str) -> Iterator[str | Linked]:
-    """A value without its outer quotes or brackets: a line for each member, or each nested element."""
+    """Yield the texts and links that show a value in a cell, without outer quotes or brackets.
+
+    Each member of an object, and each element of a list of objects, gets its own line.
+    """
     if isinstance(value, Linked):
         yield from (Linked(each, value.address) for each in _pieces(value.value, kind))
     elif isinstance(value, str):

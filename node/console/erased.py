@@ -17,10 +17,10 @@ CONSOLE_INVENTORY_PAGES_MAX = 60
 async def erased_between(
     call: Call, api: OwnApi, *, seq: int, prefix: str, after: str, last: str | None, live: Container[str]
 ) -> list[StoredRevision]:
-    """The erased documents of the table in the path as of block `seq`, by key. Raises Refused.
+    """List the erased documents in a key range, as of block `seq`. Raises Refused.
 
-    Their keys follow `after`, up to `last` if it is given. `live` are the keys with content among them.
-    The search ends early once it has more than a page of the console lists.
+    The request's path names the table. The range begins after `after`, and ends at `last` if that is given.
+    `live` has its keys that have content. The search stops once it has found more than a page can list.
     """
     ledger, table = call.names
     if after > prefix and not after.startswith(prefix):

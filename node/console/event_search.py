@@ -46,7 +46,7 @@ class EventsQuery(FilterQuery, kw_only=True, frozen=True):
 
     @property
     def kept(self) -> dict[str, str]:
-        """The parameters that links to other pages of the same events keep."""
+        """The query parameters to preserve in pagination links."""
         return msgspec.structs.asdict(self) | {"before": ""}
 
     def times(self) -> tuple[str | None, str | None]:

@@ -146,7 +146,10 @@ class OwnApi:
         return answered
 
     async def run_statement(self, call: Call, target: str, body: bytes, timeout_s: float | None) -> bytes:
-        """As `ask`, for a statement with this time. It is cancelled when the browser leaves."""
+        """POST a statement to this node's API, and return the body. Raises Refused, Problem.
+
+        `timeout_s` is the statement's time limit. The statement is cancelled when the browser disconnects.
+        """
         timeout = aiohttp.ClientTimeout(total=CONSOLE_ANSWER_TIMEOUT_S + extra_wait_s(timeout_s))
         opened = self._opened(call, self._config.own_http_url, "POST", target, body, timeout=timeout)
         async with unless_client_leaves(call), opened as answer:

@@ -22,7 +22,7 @@ from stele.format.names import table_name
 from stele.format.visible import escape, make_visible
 
 CONSOLE_PAGE_CHARACTERS_MAX = 4 << 20
-"""Characters of a page, with the markup of those that it shows as codes."""
+"""The maximum length of a page's HTML, including the markup that reveals invisible characters."""
 
 ROOT = "/console"
 SIGN_IN = f"{ROOT}/sign-in"
@@ -109,9 +109,10 @@ class _PageTooLarge(Exception):
 
 
 def _with_visible_characters(pieces: Iterable[str], signed: bool) -> str:
-    """Join a page, and show the code of each deceptive character; the scripts still read the character.
+    """Join a page's HTML, showing invisible and reordering characters as their codes.
 
-    Raises _PageTooLarge before the memory is used: the markup of a code has about 50 characters.
+    The page's scripts still read the original characters. Raises _PageTooLarge before the memory is used: the
+    markup of a code has about 50 characters.
     """
     left = CONSOLE_PAGE_CHARACTERS_MAX
 

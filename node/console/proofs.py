@@ -38,7 +38,7 @@ class ProofQuery(Query, kw_only=True, frozen=True):
 class HistoryQuery(Query, kw_only=True, frozen=True):
     after: str | UnsetType = UNSET
     whole: bool = False
-    """As many revisions as a receipt holds, instead of those of a page."""
+    """Whether to prove as many revisions as a receipt holds, instead of one page of history."""
     cosigners: Cosigners = ""
 
 

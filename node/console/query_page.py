@@ -27,7 +27,7 @@ from stele.query.syntax.tokens import first_word, may_change
 
 CONSOLE_QUERY_ROWS_MAX = 200
 CONSOLE_QUERY_COLUMNS_MAX = 30
-"""Rows and columns of a query's answer that a page shows."""
+"""The most columns of a query's result that the page shows."""
 
 _NO_QUERY = {"title": "Only a query can be downloaded", "detail": "This statement writes; it was not run."}
 _NO_SECONDS = {"title": "The time limit is not valid", "detail": "Give a number of seconds, such as 300."}
@@ -43,7 +43,7 @@ class _Answer(msgspec.Struct):
 
     rows: list[msgspec.Raw]
     types: dict[int, Any] = {}
-    """The types of the rows from each index on."""
+    """Maps a row index to the types of that row and the following rows, up to the next entry."""
     warnings: list[str] = []
     read_seq: int = -1
     erased: int = 0
@@ -163,7 +163,10 @@ async def _show(
 
 
 def _table(answered: bytes) -> dict[str, Any]:
-    """Arrange rows in columns, one for each member. Other members are in `others`."""
+    """Convert a query's JSON response to template variables for the result table.
+
+    Each member of the rows becomes a column. `others` has the response's metadata, such as `read_seq`.
+    """
     answer = msgspec.json.decode(answered, type=_Answer)
     shown = answer.rows[:CONSOLE_QUERY_ROWS_MAX]
     columns: dict[str, None] = {}

@@ -26,13 +26,16 @@ class Linked(NamedTuple):
 
 
 class Links(NamedTuple):
-    """The references into tables that the reader may read, to be followed as of `block` if it is given."""
+    """Turns a table's foreign keys into links to the referenced documents.
+
+    `references` includes only tables that the reader may read. With `block`, links show the state as of it.
+    """
 
     ledger: str
     references: Sequence[Reference]
     block: int | None
     keyed: frozenset[str]
-    """The referenced tables with a primary key. The others take a value as the key."""
+    """The referenced tables with a primary key. In other tables, the referring value is the document key."""
 
     def add_to(self, members: dict[str, Any]) -> None:
         """Replace the referring values of a document by Linked. A field keeps its first link."""

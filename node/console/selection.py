@@ -57,14 +57,14 @@ class TableQuery(FilterQuery, kw_only=True, frozen=True):
 
     @property
     def kept(self) -> dict[str, str]:
-        """The parameters that links to other pages of the same rows keep."""
+        """The filter, sort and total parameters to preserve in pagination links."""
         names = ["prefix", "clock", "sort", "order", "total"]
         names += ["field", "comparison", "value"] if self.field else []
         return {name: getattr(self, name) for name in names}
 
 
 class Total(msgspec.Struct):
-    """The sum over the `numbers` among the `matching` rows that have a number in the field."""
+    """A field's sum (`amount`). Of the `matching` rows, `numbers` have a number in the field."""
 
     matching: int
     numbers: int
@@ -85,7 +85,7 @@ class Selection(NamedTuple):
     source_time: str | None
 
     def revisions(self, table: str) -> tuple[str, list[object]]:
-        """The source of the table's revisions, which are named `r`, and its parameters."""
+        """The FROM item that reads the table's revisions under the alias `r`, and its parameters."""
         if self.source_time is None:
             return f"{quoted(COMMITTED + table)} AS r", []
         return f"{quoted(COMMITTED + table)} AS OF SOURCE TIME ? AS r", [self.source_time]

@@ -25,7 +25,7 @@ from stele.period.records import Period, Series, series_of
 from stele.wire.ledgers import LedgerInfo, LedgerList
 
 CONSOLE_RECORD_PAGES_MAX = 50
-"""Pages of a list's records that the console reads: about 45 years of daily periods."""
+"""The most API pages that the console reads of a series' list: about 45 years of daily periods."""
 
 ROUTES = Routes("console", ROOT)
 

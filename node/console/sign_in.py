@@ -22,7 +22,7 @@ from node.problems import Problem
 ROUTES = Routes("console", ROOT)
 
 _FOLLOWING_LENGTH_MAX = 2_000
-"""The longest address of a page that fits into the cookie of an attempt."""
+"""The longest URL to return to after sign-in. It must fit into the sign-in cookie."""
 
 
 class SignInQuery(Query, kw_only=True, frozen=True):
@@ -142,10 +142,10 @@ def _sign_in_page(
 
 
 def _continue_at(url: str) -> web.Response:
-    """A page that opens a URL.
+    """Render a page that sends the browser to `url` with a Refresh header.
 
-    A redirect would not do: forms may not lead to other sites, and one that began at the provider's site
-    carries no strict cookies.
+    A redirect would not work: forms may not lead to other sites, and a redirect that began at the identity
+    provider carries no SameSite=Strict cookies.
     """
     answer = render("continue.html", url=url)
     answer.headers["Refresh"] = f"0; url={url}"

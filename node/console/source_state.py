@@ -15,7 +15,7 @@ from stele.format.times import parse_time
 from stele.rules.contexts import SOURCE_POSITION, SOURCE_TABLE
 
 CONSOLE_SOURCE_REVISIONS_MAX = 200
-"""Revisions of the position and of the settings that are searched for the last commit and for gaps."""
+"""How many revisions of a source's position and settings to search for its last commit and for gaps."""
 
 
 class _Reason(msgspec.Struct):

@@ -37,7 +37,10 @@ _NARROWING = "Give a prefix of the keys, or filter by a field that has an index"
 
 
 class _Row(NamedTuple):
-    """A document with its cells, with a preview if the table has no columns, or the block that erased it."""
+    """A row of the table page: a document with its cells.
+
+    Without columns, it has a `preview` instead. For an erased document, `erased_in` is the erasure's block.
+    """
 
     document: Document | StoredRevision
     cells: Sequence[Cell] = ()

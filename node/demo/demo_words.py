@@ -14,7 +14,10 @@ from node.demo import sample
 def ready_text(
     peers: Sequence[Peer], verifier_key: str, policy_file: Path, postgres: tuple[str, int] | None = None
 ) -> str:
-    """Build the text. Its commands work in the shell in which the demo was started."""
+    """Build the message that the demo prints when ready: addresses and commands to try.
+
+    The commands work in the shell in which the demo was started.
+    """
     first = peers[0].http_url
     documents = f"{first}/v1/ledgers/{sample.LEDGER}/tables/{sample.TABLE}/documents"
     stele = _stele_command()

@@ -101,7 +101,7 @@ def page(rows: list[bytes], next_token: str | None) -> dict[str, Any]:
 
 
 def answer(command: str, members: dict[str, Any], started_s: float, now_s: float) -> WholeAnswer[Any]:
-    """Encode an answer. `command` is the name of its member."""
+    """Encode the response to a session command: `{command: {…members, TimingInformation}}`."""
     timing = {"ProcessingTimeMilliseconds": int((now_s - started_s) * 1000)}
     body = msgspec.json.encode({command: {**members, "TimingInformation": timing}})
     return WholeAnswer(body, 200, {"Content-Type": MEDIA_TYPE})

@@ -203,7 +203,7 @@ class Ledgers:
 
     @_operation("UpdateLedgerPermissionsMode", "PATCH", "/ledgers/{name}/permissions-mode", _Permissions)
     async def set_mode(self, call: Call, name: str, asked: _Permissions) -> dict[str, Any]:
-        """Store the mode. Stele's grants apply in both."""
+        """Store a ledger's QLDB permissions mode. Stele's grants apply in either mode."""
         info = await self.known(call, name)
         require(call.principal, "define", name)
         await self.properties.change(key_of(info.id), call.principal.name, mode=asked.permissions_mode)
@@ -211,7 +211,7 @@ class Ledgers:
         return {"Name": name, "Arn": described["Arn"], "PermissionsMode": asked.permissions_mode}
 
     async def tagged(self, call: Call, arn: str) -> tuple[LedgerInfo, str]:
-        """The ledger that an ARN names, and the key of its properties, or of its table's or stream's.
+        """Resolve the ARN of a ledger, table or stream to its ledger and the key of its tags.
 
         A table on which the sender has no role is not found.
         """
@@ -355,7 +355,10 @@ class Ledgers:
     async def _log_read(
         self, call: Call, name: str, strand: Strand, number: int, key: str | None = None
     ) -> None:
-        """Log the contents of a block, or one document of it. Only blocks of QLDB's clients show any."""
+        """Record the read of a block, or of its document `key`, in the read log.
+
+        Blocks without QLDB's metadata show no contents, so they are not logged.
+        """
         seq = strand.seq(number)
         if call.read_notes is not None and strand.outline(seq) is not None:
             journal = self.writer.store.journal(name)
@@ -433,7 +436,7 @@ def _description(job: Job) -> dict[str, Any]:
 
 
 def _check_name(name: str, parameter: str) -> None:
-    """The name of a ledger or stream. Raises QldbError."""
+    """Raise QldbError unless `name` is valid for a QLDB ledger or stream."""
     if _NAME.fullmatch(name) is None:
         detail = (
             "a name has 1 to 32 letters, digits and hyphens; not digits only, no hyphen at an end, no two "

@@ -19,7 +19,7 @@ class Conversions:
     workers: QueryWorkers
 
     async def execute(self, sender: Sender, conversion: Conversion) -> bytes:
-        """As `convert`, but give up if the sender leaves."""
+        """Run a conversion to QLDB's format, and give up if the client disconnects."""
         if _is_small(conversion):
             return conversion.execute()
         async with sender.unless_gone():

@@ -40,7 +40,7 @@ class LedgerProperties:
     _changing: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
 
     def of(self, key: str) -> Properties:
-        """The properties that this node has applied. `key` is from `key_of`."""
+        """The tags and permissions mode under `key` (see `key_of`), from this node's own state."""
         return self.stored(key)[0]
 
     def stored(self, key: str) -> tuple[Properties, int | None]:

@@ -32,7 +32,7 @@ class DriverReads(StatementReads):
     strands: Strands
     _strand: Strand | None = field(default=None, init=False)
     _outlines: dict[int, str] = field(default_factory=dict, init=False)
-    """QLDB's blocks of the current page's revisions, by the number of our block."""
+    """By `seq`, the QLDB blocks of the current page's revisions, as Ion text without documents."""
 
     async def page(self, wanted: Wanted) -> Page:
         if isinstance(wanted, _MayReadPast) and wanted.past is not None:
@@ -105,7 +105,7 @@ class DriverReads(StatementReads):
         return [(each.key, self._with_metadata(each)) for each in revisions]
 
     def _with_metadata(self, revision: Revision) -> bytes:
-        """A revision that the statement's process converts to QLDB's format."""
+        """Pack a revision and its block address for the query worker, which converts it to QLDB's format."""
         strand, seq = self._strand, revision.seq
         number = None if strand is None else strand.number(seq)
         if strand is not None and seq not in self._outlines:

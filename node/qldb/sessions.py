@@ -68,7 +68,7 @@ class Open:
 
     unread_size_bytes: int = 0
     tables_shown: set[str] = field(default_factory=set)
-    """The tables that its rows may come from, also those read as of the past."""
+    """The tables that the transaction's results may come from, including those read as of the past."""
 
     def __post_init__(self) -> None:
         self.digest = commit_digest.begin(self.text)
@@ -153,7 +153,7 @@ class DriverSessions:
         self._open: dict[str, Session] = {}
         """By token, the oldest first."""
         self._begun: deque[tuple[Session, Open]] = deque()
-        """The transactions that have not expired, the oldest first, with those that have ended."""
+        """Unexpired transactions with their sessions, oldest first, including finished ones."""
         self._counts: Counter[str] = Counter()
         replica.on_leadership(lambda leads: self._end_all())
 
@@ -227,7 +227,7 @@ class DriverSessions:
 
 
 def ledger_of(token: str) -> str:
-    """The ledger in the token of an unknown session. Raises QldbError."""
+    """Extract the ledger's name from a session token. Raises QldbError."""
     try:
         return base64.b64decode(token, validate=True).partition(b":")[0].decode()
     except ValueError as error:

@@ -76,7 +76,10 @@ def _newest_table(view: View, open_: Open, name: str) -> tuple[str | None, bool]
 
 
 def _check_restorable(view: View, open_: Open, table_id: str) -> None:
-    """Raise QldbError now: a refusal at the commit is a conflict, which drivers would retry."""
+    """Raise QldbError unless the table can be undropped.
+
+    This runs before the commit, where a refusal would be a conflict that drivers retry.
+    """
     name = table_name(table_id)
     newest, is_active = _newest_table(view, open_, name)
     if newest != table_id:

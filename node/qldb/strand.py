@@ -86,7 +86,7 @@ class Strand:
         """Blocks since the last imported one. They are skipped if another imported one follows."""
 
         self._is_as_exported = False
-        """Whether the blocks so far are those of an export of Stele, and of its import."""
+        """Whether the ledger was imported from a Stele export, and has had no writes of its own so far."""
 
         self._catching_up = asyncio.Lock()
 
@@ -130,7 +130,10 @@ class Strand:
             self._append(seq, self._own_entries(seq))
 
     def _is_of_import(self, seq: int) -> bool:
-        """Whether a block is a seal, an import's erasure, or changes a table at an import's time."""
+        """Whether the import itself may have added this block.
+
+        That holds for a seal, a repeat of an erasure at the origin, and a table change with an import's time.
+        """
         block = self._journal.block(seq)
         header = parse_header(block.header)
         if header.kind == "erasure":
@@ -197,7 +200,7 @@ class Strand:
         return Address(self.id, self.first + number)
 
     def number(self, seq: int) -> int | None:
-        """The number of block `seq`; None if it is skipped."""
+        """The index of block `seq` in QLDB's view of the journal; None if that view skips it."""
         place = bisect_left(self._seqs, seq)
         return place if place < self.size and self._seqs[place] == seq else None
 
@@ -250,7 +253,7 @@ class Strand:
 
 @dataclass
 class Strands:
-    """Caches the strands of the most recently used ledgers."""
+    """Caches QLDB's view of the journal (`Strand`) for the most recently used ledgers."""
 
     store: Store
     _kept: OrderedDict[bytes, Strand] = field(default_factory=OrderedDict, init=False)

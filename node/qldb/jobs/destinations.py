@@ -18,7 +18,10 @@ _PUT_SIZE_BYTES_MAX = 4 << 20
 
 _ALGORITHMS = {"SSE_S3": "AES256", "SSE_KMS": "aws:kms"}
 _is_refusal = re.compile(r"status code: (?:40[0-5]|501)\b|redirect without LOCATION").search
-"""S3 responds to a request for the wrong region with 301 and no Location, which obstore words differently."""
+"""Matches the S3 errors that a retry cannot fix.
+
+S3 responds to a request for the wrong region with 301 and no Location, which obstore words differently.
+"""
 _CAUSES: dict[str, Cause] = {
     "ResourceNotFoundException": "KINESIS_STREAM_NOT_FOUND",
     "AccessDeniedException": "IAM_PERMISSION_REVOKED",

@@ -78,7 +78,7 @@ class Job(msgspec.Struct, frozen=True, omit_defaults=True):
     arn: str = ""
     cause: Cause | None = None
     position: int | None = None
-    """The number of the first block that may not have arrived; None before anything was sent."""
+    """The block to resume from: the first that may be undelivered. None before anything was sent."""
 
     objects: tuple[int, ...] = ()
     """The number of the first block in each object that a running export has written."""

@@ -31,7 +31,10 @@ BATCH_SIZE_BYTES = 128 << 10
 """A batch of blocks to convert ends at this size."""
 
 SAVE_INTERVAL_S_MAX = 900.0
-"""The interval doubles up to this, because each node reads all of $access when it starts."""
+"""The longest interval between saves of a job's progress.
+
+The interval doubles up to this, because saves go to the ledger $access, which each node reads at its start.
+"""
 
 _log = structlog.get_logger("node.qldb")
 
@@ -63,13 +66,16 @@ class JobServices:
     _converting: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
 
     async def convert(self, conversion: Conversion) -> bytes:
-        """All jobs together occupy at most one of the workers that queries need."""
+        """Run one conversion to QLDB's format at a time, so that jobs occupy at most one query worker."""
         async with self._converting:
             return await self.conversions.convert(conversion)
 
 
 class Run:
-    """A job on this leader. Methods raise Stopped, and errors that have a Problem."""
+    """The execution of an export or stream job on this leader.
+
+    Methods raise Stopped, and errors that map to a Problem.
+    """
 
     def __init__(self, services: JobServices, job: Job) -> None:
         self.services = services
