@@ -19,7 +19,10 @@ _FORMS = {
 
 
 def check_values(_command: App, _commands: tuple[str, ...], arguments: ArgumentCollection) -> None:
-    """For an App's `config`, after all sources of values. Raises CoercionError."""
+    """Refuse arguments that cyclopts would silently change, such as 1.5 for an integer.
+
+    Put this in an App's `config`, after all sources of values. Raises CoercionError.
+    """
     _keep_one_place(arguments)
     for argument in arguments:
         kinds = {argument.hint, *get_args(argument.hint)}

@@ -64,7 +64,7 @@ _ID_HELP = "Its id, from stele backup list; by default "
 
 @contextmanager
 def _opened(place: str, *, create: bool = False) -> Iterator[Repository]:
-    """The repository. At the end, print which of its backups are unreadable."""
+    """Open the backup repository at `place`. On exit, print which backups are unreadable."""
     try:
         repository = Repository(place, create=create)
         try:
@@ -173,7 +173,10 @@ def create(
 def _record_lineage(
     session: Session, repository: Repository, backup: Backup, earlier: list[Backup], lineage: Lineage
 ) -> None:
-    """Store a backup's lineage. A failure is only a warning, because the backup is complete."""
+    """Store how a backup relates to earlier ones, so that pruning can detect divergence.
+
+    A failure is only a warning, because the backup is complete.
+    """
     warning = "warning: prune may not notice if this backup lacks writes of earlier backups"
     try:
         with session.open() as client:
@@ -226,7 +229,10 @@ def _recoveries(client: BlockingClient) -> tuple[str, ...]:
 
 
 def _restores(client: BlockingClient) -> tuple[str, ...]:
-    """When the cluster was started on a backup without a recovery, which pauses expiry."""
+    """The times, formatted as backup ids, when the cluster was started on a backup without a recovery.
+
+    They are read from the pauses of expiry that such a start causes.
+    """
     try:
         pauses = client.ledger("$system").history("expiry_pauses", "cluster", verify=False)
         return tuple(id_at(each.at) for each in pauses if each.data == {"cause": "restore"})
@@ -307,7 +313,7 @@ def _point_out_less(backups: list[Backup], only: Backup | None = None) -> None:
 
 
 def _point_out_histories(repository: Repository, backups: list[Backup]) -> None:
-    """Warn of each cluster whose backups may not contain each other."""
+    """Warn of each cluster whose backups may have diverged, as after a restore."""
     try:
         lineages = repository.lineages()
     except RepositoryFailed as error:
@@ -483,7 +489,7 @@ def prune(
 
 
 def _without(clusters: list[list[History]], abandoned: tuple[str, ...]) -> list[list[History]]:
-    """The histories of each cluster, except those that end with an abandoned backup."""
+    """Drop the chains of backups whose last id is in `abandoned`. Raises UsageError."""
     ends = [history[-1].id for histories in clusters for history in histories]
     if unknown := [each for each in abandoned if each not in ends]:
         raise UsageError(f"--abandon: no history ends with {unknown[0]!r}: choose from {', '.join(ends)}")

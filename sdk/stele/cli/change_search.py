@@ -27,7 +27,10 @@ _OLD_NODE = (
 
 
 class ChangeSearch:
-    """The changes and acts up to block `head_seq`. Without `shows_acts`, it only counts the acts."""
+    """Searches a ledger's document changes up to block `head_seq`, for `stele changes`.
+
+    Other events ("acts"), such as erasures, are listed with `shows_acts`, and otherwise only counted.
+    """
 
     def __init__(
         self, ledger: BlockingLedger, wanted: ChangeFilter, head_seq: int, *, shows_acts: bool
@@ -63,7 +66,10 @@ class ChangeSearch:
                 return
 
     def note_unsigned_warnings(self, timeout_s: float | None) -> None:
-        """Search again without signatures, because replicas sign only the general warnings."""
+        """Collect the warnings that a cosigned result lacks, by repeating the query unsigned.
+
+        Replicas sign only the general warnings.
+        """
         text, values = self._wanted.statement(("block",))
         try:
             with warnings.catch_warnings(action="ignore", category=QueryWarning), QueryProgress():
@@ -73,7 +79,10 @@ class ChangeSearch:
         self._notes += [f"warning (not cosigned): {each}" for each in found if ONLY_READABLE not in each]
 
     def with_acts(self, rows: Iterable[Item]) -> Iterator[Item]:
-        """The rows and the acts in the order of their blocks. The limit applies to each separately."""
+        """Merge document changes with other events, such as erasures, in block order.
+
+        The limit applies to each of the two kinds separately.
+        """
         rows, count = iter(rows), 0
         acts = self._acts()
         for item in heapq.merge(rows, acts, key=lambda each: each["block"], reverse=self._wanted.newest):

@@ -77,7 +77,10 @@ class Finding(msgspec.Struct, frozen=True):
 
 
 def judge(found: Diagnostics, skipped: Collection[Check] = ()) -> list[Finding]:
-    """At least one finding for each check. A check passes only if all of it ran."""
+    """Evaluate the cluster's diagnostics, and return at least one finding per check.
+
+    A check passes only if all of it ran.
+    """
     faults = [*_membership(found.status), *_versions(found), *_backup(found), *_credentials(found)]
     for node, report in found.nodes.items():
         faults += [*_access_control(node, report), *_alarms(node, report), *_metrics(node, report)]

@@ -32,7 +32,7 @@ def is_agreed(lines: Iterable[str], question: str, *, otherwise: str) -> bool:
 
 
 def read_shown(path: str, kind: type[T], what: str, command: str) -> T:
-    """What a person has reviewed in a file, instead of on the terminal. Raises InputError."""
+    """Decode a file of `command -o json` output that the user has reviewed. Raises InputError."""
     try:
         text = read_whole(path)
         shown = msgspec.json.decode(text, type=kind)

@@ -94,9 +94,9 @@ class Connection:
             object.__setattr__(self, "endpoints", endpoint_of(self.local))
 
     def open(self, *, first_use: bool = False, typed: bool = False) -> BlockingClient:
-        """A client.
+        """Open a blocking client with these settings. `typed` is passed to the client.
 
-        `first_use`: without a key, pin and trust the one that the server shows. `typed` is as for Client.
+        With `first_use` and no configured key, pin and trust the key that the server shows.
         """
         return self.open_trusting(self.trust(first_use=first_use), typed=typed)
 
@@ -114,7 +114,7 @@ class Connection:
         return Client(self._reaching(endpoint), only_these=True, **self._how_at(endpoint) | options)
 
     def open_one_blocking(self, endpoint: str, **options: Any) -> BlockingClient:
-        """As `open_one`, for calls that wait."""
+        """Open a blocking client that uses one endpoint only. `options` are its arguments."""
         return BlockingClient(self._reaching(endpoint), only_these=True, **self._how_at(endpoint) | options)
 
     def _reaching(self, endpoint: str) -> str:
@@ -122,7 +122,7 @@ class Connection:
         return self.endpoints if is_folder(self.endpoints) else endpoint
 
     def _how_at(self, endpoint: str) -> dict[str, Any]:
-        """As `_how`, for an address that the cluster has named. The token never leaves TLS."""
+        """The client arguments for a member's address, without the token if that would drop TLS."""
         return self._how() | ({"token": None} if is_downgrade(self.endpoints.split(","), endpoint) else {})
 
     def _how(self) -> dict[str, Any]:

@@ -52,7 +52,10 @@ class NodeOutcome(msgspec.Struct):
 
 
 class DemoClient:
-    """One drill. The demo restores the damaged node when this is closed."""
+    """A connection to a demo cluster's control socket, for one `stele drill tamper`.
+
+    The demo restores the damaged node when the connection closes.
+    """
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
@@ -60,7 +63,7 @@ class DemoClient:
 
     @classmethod
     async def open(cls, demo: Path) -> DemoClient:
-        """Raises InputError for a directory without a running demo cluster."""
+        """Connect to the demo cluster in the directory `demo`. Raises InputError if none runs."""
         try:
             streams = await asyncio.open_unix_connection(demo / SOCKET, limit=ANSWER_SIZE_BYTES_MAX)
         except OSError as error:
@@ -71,7 +74,7 @@ class DemoClient:
         return cls(*streams)
 
     async def describe(self) -> Demo:
-        """Raises InputError, also for a cluster that is not all on this machine."""
+        """Fetch the demo cluster's description. Raises InputError, also if a node is not on loopback."""
         demo = await self._ask("describe", Demo)
         for node in demo.nodes:
             if not ip_address(urlsplit(node.http).hostname or "::").is_loopback:
@@ -79,11 +82,14 @@ class DemoClient:
         return demo
 
     async def alter(self, node: str, **target: Any) -> Altered:
-        """Stop the node, alter a byte, restart it with its scrub off. Raises InputError."""
+        """Stop a node, alter a stored byte, and restart it without its background integrity check.
+
+        Raises InputError.
+        """
         return await self._ask("alter", Altered, node=node, **target)
 
     async def scrub(self) -> None:
-        """Restart the node with its scrub on."""
+        """Restart the damaged node with its background integrity check (scrub) enabled."""
         await self._ask("scrub", dict[str, Any])
 
     async def look(self) -> NodeOutcome:

@@ -29,7 +29,7 @@ class NodeReport:
     readiness: Readiness | SteleError
     metrics: list[Sample] | SteleError
     reports_credentials: bool = False
-    """Whether it has the gauges of tokens and client certificates, which may have no samples."""
+    """Whether the node's metrics define the gauges of tokens and client certificates, even if empty."""
 
     def shareable(self) -> dict[str, object]:
         """The report without texts of alarms and errors, which can quote settings."""

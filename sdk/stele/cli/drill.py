@@ -123,7 +123,10 @@ class _Drill:
         self._written: dict[str, Any] = {"payee": "Ada", "amount": 100}
 
     async def run(self, what: What, byte: int | None) -> tuple[Altered, list[TamperCheck]]:
-        """Raises InputError and SteleError. The demo restores the node in any case."""
+        """Alter a byte on one node, and return the alteration and who detected it.
+
+        Raises InputError and SteleError. The demo restores the node in any case.
+        """
         await self._prepare(what)
         try:
             altered = await self._desk.alter(
@@ -153,7 +156,7 @@ class _Drill:
         await self._until(self._victim_proves, WHOLE_WITHIN_S, f"{self.victim.id} has the document")
 
     async def _victim_proves(self) -> bool:
-        """Whether the victim's answer is proved."""
+        """Whether the drill's target node returns the test document with a valid proof."""
         async with node_bound(self.victim, self._policy) as client:
             try:
                 found = await client.ledger(self._name).get(TABLE, self._key, consistency="snapshot")
@@ -162,7 +165,10 @@ class _Drill:
         return found.data == self._written
 
     async def _watch(self, what: What) -> list[TamperCheck]:
-        """Observe the node first with its scrub off, then with it on. The first shows what others detect."""
+        """Collect who detects the damage: first a client, an auditor and peers, then the node itself.
+
+        The node's own integrity check (scrub) stays off until the others have looked.
+        """
         await self._until(self._serves_or_ended, START_WITHIN_S, f"{self.victim.id} starts")
         looks = await self._others_look()
         if what == "current":
@@ -192,7 +198,10 @@ class _Drill:
         return bool((await self._desk.look()).ends)
 
     async def _write_on(self) -> list[TamperCheck]:
-        """Write the next version. It uses the altered row, so the victim's journal diverges."""
+        """Update the test document, and check again who detects the damage.
+
+        The write uses the altered row, so the damaged node's journal diverges.
+        """
         self._written = {**self._written, "amount": 900}
         await self._ledger.put(TABLE, self._key, self._written)
         looks = await self._others_look()

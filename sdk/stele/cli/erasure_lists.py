@@ -50,7 +50,7 @@ def verify_list_file(path: Path, policy: Trust) -> ListReport:
 
 
 def is_list_file(path: str) -> bool:
-    """Whether a regular file begins as a list does. Raises OSError."""
+    """Whether `path` is a regular file that begins like an erasure list. Raises OSError."""
     if not Path(path).is_file():
         return False
     with open(path, "rb") as file:
@@ -72,7 +72,7 @@ def show_report(report: ListReport, output: Output) -> None:
 def show_result(
     erased: Sequence[Erased], kept: Sequence[Kept], rules: Sequence[str | None], output: Output
 ) -> None:
-    """Print what went and what stayed. `rules` describe those of `kept`, where known."""
+    """Print the erased and the kept revisions. `rules` has the reason for each of `kept`, if known."""
     rows = [_row(each, "erased", each.seq, each.reason) for each in erased]
     for each, rule in zip(kept, rules, strict=True):
         rows.append(_row(each, f"kept: {each.by}", each.hold, rule or _WITHOUT_RULE.get(each.by)))

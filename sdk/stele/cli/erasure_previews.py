@@ -56,7 +56,7 @@ def _rows(plan: ErasurePlan) -> Iterator[dict[str, Any]]:
 
 
 def plan_lines(plan: ErasurePlan) -> Iterator[str]:
-    """The preview, as shown before a question."""
+    """The lines that preview an erasure plan before the user confirms it."""
     for row in _rows(plan):
         why = f" ({row['why']})" if row["why"] else ""
         files = f", with the files {', '.join(map(repr, row['files']))}" if row["files"] else ""

@@ -13,7 +13,7 @@ from stele.format.deprecation import moved
 from stele.format.visible import make_visible
 
 _SECRET_KEY = re.compile("(?<=AGE-SECRET-KEY-)[A-Z0-9-]+", re.IGNORECASE)
-"""Usage errors quote arguments, which may be the words of an identity file."""
+"""Matches an age secret key, to redact it from errors that quote the command's arguments."""
 
 
 class Exit(enum.IntEnum):

@@ -26,7 +26,10 @@ def hinting_at_key(client: BlockingClient, ledger: str, table: str, key: str) ->
 
 
 def key_hint(client: BlockingClient, ledger: str, table: str, text: str, *, is_prefix: bool = False) -> str:
-    """The other keys that `text` may mean, in words; empty if there are none. It reads no document."""
+    """A hint with the document keys that `text` gives as primary key values, such as "1,2".
+
+    Empty if they do not differ from `text`. No document is read.
+    """
     try:
         found = client.ledger(ledger).table(table_name(table))
     except SteleError:

@@ -72,7 +72,10 @@ COMMANDS = {
     "shell": ("shell.command:shell", "Run PartiQL statements interactively or from a script."),
     "backup": ("backups:backup_app", "Back up the cluster, and restore backups."),
 }
-"""Place and summary of each command. Only the command in use is imported, so that all start quickly."""
+"""Maps each command to its `module:attribute` and its help summary.
+
+Only the command in use is imported, so that all start quickly.
+"""
 
 GROUPS = {
     "Define ledgers and tables": ("ledger", "table", "index", "schema"),

@@ -11,7 +11,10 @@ from stele.client import ClusterStatus, MemberStatus, SteleError
 
 _TIMEOUT_S = 2.0
 _PROBES = 4
-"""Connections to an endpoint that must reach the same node. A load balancer spreads them."""
+"""How many probes must reach the same node before an endpoint counts as that node's address.
+
+A load balancer would spread them over several nodes.
+"""
 
 
 async def with_reachable_addresses(connection: Connection, status: ClusterStatus) -> ClusterStatus:

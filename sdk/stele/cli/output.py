@@ -58,7 +58,10 @@ class Printer:
     """Prints items in the chosen format."""
 
     def __init__(self, format: Format, *, signed: bool = False) -> None:
-        """`signed` also escapes what emoji and some scripts need, for texts that a reader will sign."""
+        """Create a printer. Set `signed` for texts that the user will sign.
+
+        It also escapes unusual spaces, and the invisible joiners that emoji and some scripts need.
+        """
         self._format = format
         self._signed = signed
         self._terminal = sys.stdout.isatty()
@@ -122,7 +125,7 @@ class Printer:
         return escaped(cell_text(value), signed=self._signed)
 
     def _csv(self, rows: Iterable[Sequence[Any]]) -> None:
-        """Print CSV, and then the number of marked cells, also if the rows end with an error."""
+        """Print CSV, then report how many cells were escaped as formulas, even after an error."""
         marks, marked = self._format == "csv", 0
         try:
             for row in rows:

@@ -141,9 +141,10 @@ def _write(
 def _former_keys(
     policy: TrustPolicy, connection: Connection, *, are_required: bool
 ) -> tuple[FormerKeys, ...]:
-    """Wait for proved former keys. Without them the policy still serves live reads, so this only warns.
+    """Fetch the cluster's proved former keys, retrying while they are unavailable.
 
-    `are_required`: raise instead, because the new file may replace one that has former keys.
+    A failure only warns, because live reads do not need them. With `are_required` it raises, because the new
+    policy file may replace one that has former keys.
     """
     late_s = monotonic() + FOLLOW_KEYS_TIMEOUT_S
     with connection.open() as client:
@@ -160,7 +161,7 @@ def _former_keys(
 
 
 def _check_met(connection: Connection, policy: TrustPolicy) -> None:
-    """Raise what a verified read with the policy raises: it tells an outage from an impostor."""
+    """Read a verified checkpoint, so that its error distinguishes an outage from an impostor."""
     with connection.open() as client:
         client.ledger(Origin.parse(policy.logs[0].name).ledger).checkpoint()
 

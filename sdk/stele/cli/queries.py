@@ -193,7 +193,10 @@ def _period_rows(
 
 
 def timeout_for(statement: str, query_timeout_s: float | None) -> float | None:
-    """The time to ask for. The option may be set for a whole script, whose writes keep their 30 seconds."""
+    """The timeout to request: `query_timeout_s` for a query, None for a write.
+
+    The option may be set for a whole script, whose writes keep their 30 seconds.
+    """
     return None if may_change(statement) else query_timeout_s
 
 
@@ -231,7 +234,7 @@ class StreamedRows:
 
 
 class VerifiedRows(StreamedRows):
-    """The rows of a verified answer. It reads the first part at once: no output precedes a refusal."""
+    """The rows of a verified result. The first part is read at once, so a refusal precedes any output."""
 
     def __init__(self, parts: Iterator[Rows]) -> None:
         super().__init__(parts)
@@ -249,7 +252,7 @@ def report_cosigned(answer: Rows) -> None:
 
 
 def report_erased(answer: Rows | ResultTable) -> None:
-    """Print the node's count of erased documents on standard error. It omits a proved count."""
+    """Print the node's count of erased documents on standard error, unless the count is proved."""
     if not answer.erased_proved:
         report_erased_count(answer.erased or 0)
 

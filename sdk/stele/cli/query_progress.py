@@ -39,7 +39,7 @@ class QueryProgress:
 
     @property
     def on_progress(self) -> Callable[[int], None] | None:
-        """The client's argument of this name."""
+        """The callback to pass as a query's `on_progress`; None if no progress is shown."""
         return self._note if self._is_shown else None
 
     def note_blocks(self, searched: int, total: int) -> None:

@@ -288,7 +288,7 @@ def _uncleared(client: BlockingClient, journal: JournalReport) -> list[str]:
 def _own(
     client: BlockingClient, ledger: str, period: Period, made_at: str, recoveries_since: str = ""
 ) -> JournalReport | None:
-    """One of the cluster's own ledgers; None if it does not exist or may not be read."""
+    """Report on a cluster's own ledger, such as $system; None if it is missing or forbidden."""
     try:
         return _journal(client, ledger, period, made_at, recoveries_since=recoveries_since)
     except (NotFound, Forbidden):

@@ -81,7 +81,10 @@ def set_retention(
 
 
 def _effects(ledger: BlockingLedger, table: str, keeps: int | None, expires: int | None) -> Iterator[str]:
-    """What a longer `keep_days` and a shorter `erase_after_days` do, as far as it cannot be undone."""
+    """Yield warnings about the irreversible effects of a change of retention.
+
+    `keeps` is a raised `keep_days`, and `expires` a lowered `erase_after_days`.
+    """
     now = datetime.now(UTC)
     if keeps is not None:
         yield (

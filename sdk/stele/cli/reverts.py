@@ -37,7 +37,10 @@ from stele.wire.query_time import LONGEST
 _READS_AT_ONCE = 16
 _WRITES_MAX = 1_000
 _WRITES_SIZE_BYTES_MAX = 2 << 20
-"""Leaves room in a transaction for one more document, and for keys and conditions."""
+"""The size at which a batch of reverting writes ends.
+
+Leaves room in a transaction for one more document, and for keys and conditions.
+"""
 
 _blocks_match = re.compile("([0-9]{1,18})(?:-([0-9]{1,18}))?").fullmatch
 
@@ -123,7 +126,7 @@ def revert(
 
 
 def _report(outcome: _Undo | _Left, counts: Counter[str], short: Counter[str]) -> None:
-    """Count a document, and say what is not undone."""
+    """Count a document as reverted, unchanged or skipped, and print what was not undone."""
     if isinstance(outcome, _Undo):
         counts["reverted"] += 1
     elif outcome.why is None:
@@ -204,7 +207,10 @@ def _plan(ledger: BlockingLedger, table: str, written: dict[str, list[_Write]]) 
 
 
 def _undo_of(ledger: BlockingLedger, table: str, key: str, writes: Sequence[_Write]) -> _Undo | _Left:
-    """Plan to undo the last consecutive versions of `writes`, so that a write between two blocks stays."""
+    """Plan the write that reverts one document, or say why the document stays.
+
+    Only the last consecutive versions in `writes` are undone, so that an unselected write between them stays.
+    """
     first = len(writes) - 1
     while first and writes[first - 1].version == writes[first].version - 1:
         first -= 1

@@ -1,4 +1,4 @@
-"""Runs a sink, source or gateway as a process: its extra, its metrics' port and its signals."""
+"""Runs a sink, source or gateway: reports missing packages, serves metrics, handles signals."""
 
 from __future__ import annotations
 

@@ -43,7 +43,10 @@ class _Collected(Output):
 def erase_in_periods(
     periods: Periods, erase: Callable[[str, Path | None, Output], int], folder: Path | None, output: Output
 ) -> int:
-    """Erase in each period. `folder` gets a list for each period with a match."""
+    """Call `erase` for each period of a series, and return the exit code.
+
+    `folder` gets an erasure list for each period with a match.
+    """
     if folder is not None and folder.exists() and not folder.is_dir():
         raise UsageError(f"with --series, --list-file names a folder, and {folder} is a file")
     collector, codes = _Collector(), set()

@@ -16,7 +16,10 @@ from stele.period.names import RECORDS_TABLE, list_name, periods_among
 
 
 def create(client: BlockingClient, name: str, table: str, terms: dict[str, Any], printer: Printer) -> Exit:
-    """Place a hold with the arguments of `place_hold`, or complete an equal hold."""
+    """Place a hold on a table in all periods of a series. `terms` go to `place_hold`.
+
+    If the series has an equal hold already, only its missing copies are placed.
+    """
     SeriesList(client, name).read()
     ledgers = [client.ledger(info.name) for info in reversed(periods_among(name, client.ledgers()))]
     if not any(table == table_name(each) for ledger in ledgers for each in table_ids(ledger)):
@@ -94,7 +97,10 @@ def release(
     notes: Sequence[str],
     is_confirmed: Callable[[Sequence[tuple[BlockingLedger, Hold]]], bool],
 ) -> Exit:
-    """Release the hold on the list first, so that no later rotation replaces a released copy."""
+    """Release a series' hold, and its copy in each period.
+
+    The hold on the series' list goes first, so that no later rotation places a released copy again.
+    """
     periods, listed = Periods(client, name), client.ledger(list_name(name))
     own = [each for each in series_holds(client, name) if each.hold.id == hold_id]
     if own and own[0].table not in (None, table):

@@ -88,7 +88,10 @@ def write_receipt(
 def _absent_table(
     client: BlockingClient, periods: Periods, period: str, statement: str, error: Exception
 ) -> str:
-    """The query's only table, if this period never had it and another has it. Otherwise raises `error`."""
+    """Return the name of the query's table if this period never had it; otherwise raise `error`.
+
+    The query must read only one table, and another period must have that table.
+    """
     from stele.query.syntax.parser import parse  # It is slow to import.
     from stele.query.syntax.tree import Name, sources_in
 

@@ -27,10 +27,10 @@ class SourceMoment(Moment):
     """As of this commit time in PostgreSQL, for mirrored tables."""
 
     def resolved(self, ledger: BlockingLedger, tables: Iterable[str], *, node_warns: bool = False) -> Moment:
-        """The moment in the ledger's own terms, for a read of these quoted tables.
+        """Convert --as-of-source-time to a block or time of the ledger. `tables` are quoted names.
 
-        Issues QueryWarning if they lagged at `as_of`, unless the node warns with the read itself. Raises
-        UsageError, and Invalid if a table is not mirrored or its source has not reached the time.
+        Issues QueryWarning if the tables lagged at `as_of`, unless the node warns with the read itself.
+        Raises UsageError, and Invalid if a table is not mirrored or its source has not reached the time.
         """
         if self.as_of and ":" not in self.as_of and isinstance(start := bound_of(self.as_of), str):
             complain(f"reading as of {start}")  # A date means its start, as in AS OF TIME.

@@ -32,7 +32,7 @@ from stele.format.wording import plural
 T = TypeVar("T")
 
 ROUNDS_MAX = 3
-"""Previews in one command, while the subject's documents are being written."""
+"""How often one command plans an erasure, at most, if the subject's documents keep changing."""
 
 Texts = Annotated[tuple[str, ...], Parameter(negative="")]
 
@@ -213,7 +213,7 @@ def repeat_erasures(
 
 @dataclass(frozen=True)
 class _Files:
-    """The list, and the plan that a repeated command resumes."""
+    """The paths of the erasure list (`result`), and of the plan that a rerun resumes (`pending`)."""
 
     result: Path | None
     pending: Path | None

@@ -182,7 +182,10 @@ def warn_of_early_erasures(blocks: Sequence[int]) -> None:
 
 
 def except_withheld(result: str, withheld: int) -> str:
-    """Qualify a result, so that neither people nor scripts take it for that of a whole journal."""
+    """Append ", except for the contents of N revisions" to `result` if any were withheld.
+
+    Neither people nor scripts then mistake it for the verification of a whole journal.
+    """
     return f"{result}, except for the contents of {plural(withheld, 'revision')}" if withheld else result
 
 

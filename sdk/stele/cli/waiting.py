@@ -64,9 +64,9 @@ def as_the_leader_sees_it(client: BlockingClient) -> ClusterStatus | None:
 
 
 def starting_members(connection: Connection, status: ClusterStatus) -> list[str]:
-    """What members do that are not connected because they are starting.
+    """A progress message for each disconnected member that is still starting.
 
-    The first start of a new version may convert the data for minutes. Nothing waits for a standby.
+    The first start of a new version may convert the data for minutes. Standbys are skipped.
     """
     found = []
     for member in status.members:

@@ -1,4 +1,7 @@
-"""Verify a receipt, and what its reader demands of it. The numbers are those of the checks in main.py."""
+"""Verify a receipt, and the user's further requirements, such as --ledger or --before.
+
+Numbers in comments refer to the list of checks in main.py.
+"""
 
 from __future__ import annotations
 

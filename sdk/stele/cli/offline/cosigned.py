@@ -22,7 +22,7 @@ from stele.verify.policy import TrustPolicy
 ROWS_SHOWN_MAX = 20
 ROWS_SHOWN_LENGTH_MAX = 4_000
 ROWS_IN_JSON_MAX = 10_000
-"""Programs get all rows of an answer that an earlier release could give."""
+"""JSON output lists all rows up to this count, which covers any result of earlier releases."""
 
 _VALUE_COLUMN = "_1"
 """The column of rows that are not objects, as in the output of `stele query`."""
@@ -89,9 +89,9 @@ def cosigned_item(text: bytes, policy: TrustPolicy) -> dict[str, Any]:
 
 
 def finish_rows(item: dict[str, Any], csv_path: str | None, *, is_json: bool) -> dict[str, Any]:
-    """Save the rows of a verified receipt as CSV, and return the item to print. Raises InputError.
+    """Prepare a verified receipt's fields for printing; save its rows to `csv_path`, if given.
 
-    Of many rows, the item has only `first_rows`.
+    A long result is shortened to `first_rows`. Raises InputError.
     """
     if "rows" not in item:
         if csv_path is not None:

@@ -65,7 +65,10 @@ def receipt_item(report: ReceiptReport, policy: TrustPolicy, claim: dict[str, An
 
 
 def _correction_by(receipt: Receipt, moment: str) -> str | None:
-    """The last correction of the time up to `moment`. A receipt from before it may show another revision."""
+    """Describe the last correction of the ledger's time up to `moment`, if any.
+
+    A receipt made before that correction may show another revision for the same moment.
+    """
     header = shape.convert(receipt.proof.get("seal"), Seal, "seal").header
     found = [(seq, at) for seq, at in named_corrections(header, "seal") if at <= moment]
     return f"block {found[-1][0]} set the time back to {found[-1][1]}" if found else None

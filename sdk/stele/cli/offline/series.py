@@ -24,7 +24,7 @@ _QUESTION = ("statement", "parameters", "types", "dialect", "strict", "parameter
 def series_item(
     text: bytes, policy: TrustPolicy, wanted: str | None, verify_part: Callable[[bytes], dict[str, Any]]
 ) -> dict[str, Any]:
-    """What the receipt proves, for `finish_rows`. Raises VerificationError."""
+    """Verify a query's receipt for a series, and return the fields to print. Raises VerificationError."""
     receipt = shape.decode(msgspec.json.Decoder(SeriesReceipt), text, "receipt of a series")
     if wanted not in (None, receipt.series):
         raise Mismatch("series", expected=wanted, found=receipt.series)

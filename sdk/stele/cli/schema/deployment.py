@@ -1,8 +1,8 @@
-"""Apply scripts to a ledger, each statement once.
+"""Apply SQL scripts to a ledger, each statement once.
 
-Each file has a record. A write commits together with the record's next state, and only if the record has not
-changed. A definition cannot join a transaction, so the record first announces its effects, and the leader
-executes the definition only while the record has that version (stele.wire.schema_claims).
+Each file has a progress record in the ledger. A write commits together with the record's next state, and only
+if the record has not changed. DDL cannot join a transaction, so its expected effects are first stored in the
+record. The leader executes the DDL only while the record has that version (stele.wire.schema_claims).
 """
 
 from __future__ import annotations
@@ -34,7 +34,10 @@ from stele.wire.schema_claims import RECORDS, with_claim
 
 BATCH_DOCUMENTS_MAX = 500
 QUIET_S = 2.0
-"""A run takes over a record that has not changed for this long. Safety does not depend on the time."""
+"""A run takes over a file whose progress record has not changed for this long.
+
+Safety does not depend on the time.
+"""
 INDEX_POLL_S = 0.1
 
 _CREATE_RECORDS = f"CREATE TABLE IF NOT EXISTS {RECORDS}"
@@ -42,21 +45,32 @@ _TOO_MUCH = ("query-too-large", "transaction-too-large", "condition-failed")
 
 
 class Begun(msgspec.Struct, frozen=True):
-    """A statement that began at block `seq`: a definition with `effects`, or a fill of `table_id`."""
+    """An unfinished statement that began at block `seq`.
+
+    It is DDL with the expected `effects`, or a batched UPDATE or DELETE of `table_id`.
+    """
 
     hash: str
     seq: int
     effects: str = "[]"
-    """As JSON text, because declarations may nest more deeply than documents."""
+    """The expected schema changes.
+
+    As JSON text, because declarations may nest more deeply than documents.
+    """
     table_id: str = ""
     after_key: str | None = None
     later_hash: str = ""
-    """The hash of the statements after a fill. If they are unchanged, an edited fill counts as a correction.
+    """The hash of the statements that follow a batched UPDATE or DELETE.
+
+    If they are unchanged, an edit of the batched statement counts as a correction.
     """
 
 
 class Record(msgspec.Struct, frozen=True):
-    """The progress of a file. It has a `sha256` once it is applied. `turn` differs in each revision."""
+    """The progress of one SQL file, as stored in the ledger.
+
+    `sha256` is set once the file is applied. `turn` is a counter that makes each revision differ.
+    """
 
     file: str
     turn: int = 0
@@ -144,7 +158,7 @@ class _FileRun:
             return Record(self._script.name)
 
     async def _commit(self, record: Record, steps: Sequence[Step] = ()) -> None:
-        """Run statements and replace the record, in one transaction."""
+        """Run statements and replace the file's progress record, in one transaction."""
         record = replace(record, turn=self._record.turn + 1)
 
         async def work(transaction: Transaction) -> Transaction:
@@ -170,7 +184,7 @@ class _FileRun:
         self._deployment.place = f"{self._script.name}, line {step.line}"
 
     async def _advance(self) -> None:
-        """Apply the next unit, or mark the file as applied."""
+        """Apply the next statement or BEGIN … COMMIT group, or mark the file as applied."""
         script, done, begun = self._script, self._record.done, self._record.begun
         next_hash = script.hashes[done + 1] if done < len(script.units) else ""
         following = Record(script.name, done=done + 1, done_hash=next_hash)
@@ -197,9 +211,10 @@ class _FileRun:
                 await self._fill(step, following, None)
 
     def _check_correction(self, begun: Begun, *, is_removed: bool) -> None:
-        """Raise Conflict unless a changed statement may take over the progress of a half-done fill.
+        """Raise Conflict unless an edited statement may resume a half-done UPDATE or DELETE.
 
-        A fill that has moved would change its first rows again, and another statement would skip them.
+        If moved within the file, the statement would change the finished rows again. Another statement in its
+        place would skip them.
         """
         number = self._record.done + 1
         fill = f"statement {number} is applied up to key {begun.after_key!r}"
@@ -216,7 +231,7 @@ class _FileRun:
             )
 
     async def _tables(self) -> tuple[Tables, int]:
-        """The active tables, and their block."""
+        """Fetch the active tables, and the block as of which they were read."""
         found = await self._ledger.tables()
         return {each.name: each for each in found if each.state == "active"}, found[-1].read_seq
 
@@ -256,7 +271,7 @@ class _FileRun:
         await self._commit(following)
 
     async def _next_batch(self, table: str, begun: Begun, size: int) -> list[Document]:
-        """The next `size` documents that already existed when the fill began.
+        """The next `size` documents that existed when the batched statement began.
 
         This scans the present, because a scan of the past omits rows whose earlier version is erased.
         """
@@ -300,7 +315,7 @@ class _FileRun:
                 raise
 
     async def _recover(self, begun: Begun, next_hash: str) -> bool:
-        """Complete another run's definition. Returns False if it has had no effect."""
+        """Complete a DDL statement that another run began. Returns False if it has had no effect."""
         await self._commit(self._record)  # This ends the other run's claim.
         await self._send(_CREATE_RECORDS)  # The leader answers after any claimed definition in progress.
         tables, _ = await self._tables()
@@ -313,7 +328,7 @@ class _FileRun:
         return True
 
     async def _complete(self, effects: Sequence[Effect], seq: int) -> None:
-        """Make the remaining blocks of a definition that has several, and wait for its indexes."""
+        """Apply the remaining changes of an interrupted DDL statement, and wait for its indexes."""
         tables, _ = await self._tables()
         for each in effects[1:]:
             if isinstance(each, Redeclare):

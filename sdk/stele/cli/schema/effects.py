@@ -1,4 +1,4 @@
-"""Predict what a definition changes, to find out later whether an interrupted run has executed it."""
+"""Predict what a DDL statement changes, to find out later whether an interrupted run executed it."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def table_called(tables: Tables, name: str) -> TableInfo | None:
 
 
 def effects_of(step: Step, tables: Tables, seq: int) -> list[Effect]:
-    """The changes of a definition, in order. `tables` are those of block `seq`."""
+    """Predict a DDL statement's schema changes, in order. `tables` are those of block `seq`."""
     try:
         effects = _of_postgres(step.text, tables) if step.is_postgres else _of_partiql(step.text, tables)
     except QueryInvalid:

@@ -23,7 +23,7 @@ _SERIALS = {MAXIMA["int2"]: "smallserial", MAXIMA["int4"]: "serial", MAXIMA["int
 
 
 def omissions(ledger: BlockingLedger, sender: Whoami, tables: Sequence[TableInfo]) -> Iterator[str]:
-    """What a script cannot express, and what the sender cannot see."""
+    """Yield what the printed schema leaves out, such as grants, holds and tables hidden from the user."""
     if sender.access_control:
         yield "grants (stele grant list)"
         whole = [each.role for each in sender.grants if not each.table and each.ledger in (None, ledger.name)]
@@ -82,7 +82,7 @@ def _needs_postgres(field: Field) -> bool:
 
 
 def _is_column(field: Field) -> bool:
-    """Whether PostgreSQL's dialect declares this very type."""
+    """Whether a column type of PostgreSQL's dialect expresses the field's type exactly."""
     is_common = field.type in ("STRING", "FLOAT", "BOOL", "DECIMAL", "DATE", "TIMESTAMP")
     return _needs_postgres(field) or (is_common and not field.mirrors)
 

@@ -96,7 +96,7 @@ class _PrivateHistory(FileHistory):
     """The history, in a file readable only by its owner. Lines that begin with a space are not stored."""
 
     def __init__(self, path: Path) -> None:
-        """Raises OSError."""
+        """Open or create the history file, and trim it if it is too large. Raises OSError."""
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         os.close(os.open(path, os.O_CREAT | os.O_WRONLY, 0o600))
         kept = path.read_bytes()

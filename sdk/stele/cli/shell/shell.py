@@ -46,7 +46,7 @@ _ALIASES = {"?": "help", "h": "help", "dt": "tables", "q": "quit", "exit": "quit
 """The names of commands in psql and other shells."""
 
 _STATEMENT = "[STATEMENT]"
-"""The whole rest of the line is one argument of a command with these words."""
+"""The usage text of a shell command that takes the rest of the line as one argument."""
 
 
 class Leave(Exception):
@@ -78,7 +78,7 @@ class Shell:
         is_interactive: bool,
         query_timeout_s: float | None = None,
     ) -> None:
-        """`client` has a trust policy.
+        """Set up the shell, and fetch the ledger's tables. `client` must have a trust policy.
 
         Raises SteleError when the ledger cannot be reached.
         """
