@@ -41,7 +41,11 @@ T = TypeVar("T")
 def _blocking_write(
     method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[Any, P], T]:
-    """As `blocking`. If the caller stops waiting, the write may still succeed, and must not be committed."""
+    """Wrap an async write method of Transaction as a blocking method.
+
+    If the caller stops waiting, the transaction can no longer commit, because it is unknown whether the
+    transaction contains the write.
+    """
 
     @wraps(method)
     def call(self: BlockingTransaction, /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -94,7 +98,7 @@ class BlockingTransaction(Bridged):
             self._inner.state.explain(error)
 
     def query(self, statement: str, *parameters: object) -> Rows:
-        """As Transaction.query."""
+        """Run a PartiQL statement and return its rows. See Transaction.query."""
         abandoned = self._inner.state.note_interrupted_write if may_change(statement) else None
         return self._loop.call(Transaction.query(self._inner, statement, *parameters), abandoned)
 
@@ -121,7 +125,7 @@ class BlockingLedger(Bridged):
         return bool(self._inner.verifies)
 
     def with_context(self, context: Members | None) -> BlockingLedger:
-        """As Ledger.with_context."""
+        """The same ledger, whose transactions record `context`. See Ledger.with_context."""
         return BlockingLedger(self._inner.with_context(context), self._loop)
 
     info = blocking(Ledger.info)
@@ -236,9 +240,10 @@ class BlockingLedger(Bridged):
     def transact(
         self, work: Callable[[BlockingTransaction], T] | Sequence[Operation] = (), **options: Any
     ) -> T | Committed:
-        """As Ledger.transact. `work` runs in the calling thread, and may block.
+        """Run `work` in a transaction, commit, and return its result. See Ledger.transact.
 
-        Raises Invalid for a coroutine or generator function, which would never run.
+        `work` runs in the calling thread, and may block. Raises Invalid for a coroutine or generator
+        function, which would never run.
         """
         if not callable(work):
             warn_replaced("transact with a list of operations", "write")
@@ -263,7 +268,7 @@ class BlockingLedger(Bridged):
                 time.sleep(wait_s)
 
     def begin(self) -> BlockingTransaction:
-        """As Ledger.begin."""
+        """Open a transaction to commit or abort explicitly. See Ledger.begin."""
         return BlockingTransaction(self._loop.call(self._inner.begin()), self._loop)
 
     def bulk(
@@ -274,9 +279,10 @@ class BlockingLedger(Bridged):
         idempotency_key: Key | None = None,
         on_acknowledged: OnAcknowledged | None = None,
     ) -> BulkReport:
-        """As Ledger.bulk. `lines` is read in the calling thread and may block.
+        """Load any number of documents in order. See Ledger.bulk.
 
-        `on_acknowledged` is called in the client's thread and must not block.
+        `lines` is read in the calling thread and may block. `on_acknowledged` is called in the client's
+        thread and must not block.
         """
         load: Load = self._inner.bulk_load(table, idempotency_key, on_acknowledged)
         if isinstance(lines, Following):
@@ -363,7 +369,7 @@ class BlockingClient(Bridged):
         return endpoints
 
     def ledger(self, name: str, *, signer: SigningKey | None = None) -> BlockingLedger:
-        """As Client.ledger."""
+        """Return a handle for the named ledger, without a request. See Client.ledger."""
         return BlockingLedger(self._inner.ledger(name, signer=signer), self._loop)
 
     create_ledger = blocking(Client.create_ledger)

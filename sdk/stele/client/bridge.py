@@ -43,7 +43,7 @@ class _Running:
         self.sources: set[AsyncGenerator[Any, None]] = set()
         """The generators behind open blocking iterators."""
         self._closing: set[asyncio.Task[None]] = set()
-        """Tasks that close such generators. The loop itself has only weak references to them."""
+        """Tasks that close the generators of blocking iterators. The loop references them only weakly."""
         self._is_ending = False
         self.loop = asyncio.new_event_loop()
         self.thread = threading.Thread(target=_run, args=(self.loop,), name="stele client", daemon=True)
@@ -57,7 +57,7 @@ class _Running:
         started.wait(CLOSE_TIMEOUT_S)
 
     def close_soon(self, source: AsyncGenerator[Any, None], close: End) -> None:
-        """Run `close`, which closes a source. Returns at once.
+        """Schedule `close`, which closes the generator `source`, without waiting for it.
 
         The garbage collector may end an iterator in any thread: in the loop's own, or in one that holds a
         lock which the loop needs. Waiting could therefore take forever.
@@ -120,7 +120,7 @@ class LoopThread:
     """
 
     def __init__(self, end: End, timeout_s: float) -> None:
-        """`end` runs last on the loop; `timeout_s` bounds a call."""
+        """Prepare the loop. `end` is its cleanup at shutdown; `timeout_s` limits each call."""
         self._end = end
         self.timeout_s = timeout_s
         self._closed = False
@@ -238,7 +238,7 @@ def _has_raised(future: Future[Any] | None, error: BaseException) -> bool:
 
 
 def _cut_off(reason: str) -> OutcomeUnknown:
-    """The error of a call that was cancelled, so that its own error and idempotency key are lost."""
+    """Build the error for a cancelled call, whose real error and idempotency key are lost."""
     advice = "repeat it only with an idempotency key that you gave it, or else check the ledger first"
     return OutcomeUnknown(f"{reason}; if it was a write, it may have happened: {advice}", retryable=False)
 
@@ -273,7 +273,10 @@ class Bridged:
 def blocking(
     method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]], *, stepwise: bool = False
 ) -> Callable[Concatenate[Any, P], T]:
-    """A coroutine method as a blocking one. `stepwise`: each of its requests has its own deadline."""
+    """Wrap a coroutine method as a blocking method.
+
+    With `stepwise`, the call has no overall deadline; each of its requests has its own.
+    """
 
     @wraps(method)
     def call(self: Bridged, /, *args: P.args, **kwargs: P.kwargs) -> T:

@@ -198,7 +198,7 @@ class Client(AccessControl):
         return (await self.readiness()).alarms
 
     async def readiness(self) -> Readiness:
-        """As `alarms`, with the code of each alarm."""
+        """The active alarms of the node that answers, with their codes. Raises as `alarms`."""
         return (await self._transport.call(Request("GET", "/readyz", repeat=False))).decode(Readiness)
 
     async def server_version(self) -> str:
@@ -215,7 +215,10 @@ class Client(AccessControl):
         return answer.decode(ExpiryResumed).ledgers
 
     async def compare_journals(self, earlier: Iterable[JournalEnd] = ()) -> JournalComparison:
-        """The ends of all journals, and whether they continue the `journals` of an earlier result."""
+        """Return each journal's size and root, and whether the journals extend `earlier`.
+
+        Pass the `journals` of a previous result as `earlier`.
+        """
         body = encode_json({"journals": list(earlier)})
         request = Request("POST", "/v1/backup/comparison", body=body, only_reads=True)
         return (await self._transport.call(request)).decode(JournalComparison)
@@ -282,7 +285,7 @@ class Client(AccessControl):
         return await follow_keys(self._transport, policy, self._memory, usable=usable)
 
     async def former_keys(self, policy: Policy) -> tuple[FormerKeys, ...]:
-        """The keys that routine changes have replaced, for the member `former` of an up-to-date policy.
+        """Return the cluster's routinely replaced keys, for `former` of an up-to-date policy.
 
         Raises Unavailable until the policy's quorum has cosigned the last change, and VerificationFailed.
         """

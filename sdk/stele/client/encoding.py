@@ -50,7 +50,7 @@ def encoded_now(data: Any) -> msgspec.Raw:
 
 
 def detached(parameters: tuple[object, ...]) -> tuple[object, ...]:
-    """As `encoded_now`, for the parameters of a statement, which keep their types."""
+    """Copy a statement's parameters, so that later mutations do not affect a queued request."""
     if _SCALARS.issuperset(map(type, parameters)):
         return parameters
     try:
@@ -82,7 +82,10 @@ def dumped(model: Any, path: str) -> Any:
 
 
 def _restorable(value: Any, path: str) -> Any:
-    """Convert the sets and keys that JSON lacks, but that a model restores when it reads them."""
+    """Convert a pydantic dump's sets to sorted lists, and its decimal and time keys to text.
+
+    JSON lacks these types, but the model restores them when it reads the document.
+    """
     if isinstance(value, dict):
         names = [_plain(key, path) if isinstance(key, Decimal | datetime | time) else key for key in value]
         if len(set(names)) < len(names):
@@ -189,7 +192,7 @@ def _has_decimal_key(members: Sequence[Any]) -> bool:
 
 
 def _opened(level: Sequence[Any]) -> list[Any]:
-    """The members, with each struct replaced by its fields."""
+    """Return the values of `level`, with each msgspec struct replaced by its field values."""
     opened: list[Any] = []
     for member in level:
         if isinstance(member, msgspec.Struct):
@@ -403,5 +406,5 @@ def _from_numbers(value: Any, path: str) -> Any:
 
 
 def texts_of(given: Iterable[str]) -> tuple[str, ...]:
-    """An argument that lists texts. A single text stands for itself, and not for its characters."""
+    """Convert an argument to a tuple of strings: "ab" becomes ("ab",), not ("a", "b")."""
     return (given,) if isinstance(given, str) else tuple(given)

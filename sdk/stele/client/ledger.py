@@ -45,9 +45,9 @@ T = TypeVar("T")
 
 
 def delegate(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:
-    """A method that calls `method` on its part, which `self._parts` holds under the name of its class.
+    """Build a Ledger method that forwards to `method` of a component, such as `Documents.put`.
 
-    It has the signature and docstring of `method`.
+    `self._parts` holds the components by class name. The result has the signature and docstring of `method`.
     """
     part, name = method.__qualname__.split(".")
 

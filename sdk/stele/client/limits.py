@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 BULK_LINE_SIZE_BYTES_MAX = (1 << 20) + (4 << 10)
-"""A line of a signed bulk load: a document and its key."""
+"""The largest line of a signed bulk load: room for a document and its key."""
 SIGNED_CHUNKS_WAITING_MAX = 4
 """Chunks of a signed bulk load that wait to be signed."""
 SIGNATURE_VALID_S = 24 * 60 * 60
@@ -15,10 +15,13 @@ TIMEOUT_S_DEFAULT = 45.0
 """Deadline of a call, including retries. Longer than QUERY_TIMEOUT_S, to learn why a long query failed."""
 
 ATTEMPT_TIMEOUT_S = 12.0
-"""One attempt without a long body. Longer than the 10 s after which a node answers outcome-unknown."""
+"""Timeout of one attempt of an ordinary request.
+
+Exceeds the 10 s after which a node sends outcome-unknown.
+"""
 
 QUERY_TIMEOUT_S = 40.0
-"""A query, or the next rows of one. Slightly longer than the 35 s after which a node aborts it."""
+"""Timeout for a query's response or next rows. Exceeds the 35 s after which a node aborts the query."""
 
 PROOFS_AT_ONCE = 16
 """Concurrent requests for proofs while verifying the answer to a query."""
@@ -27,7 +30,7 @@ IDEMPOTENCY_KEY_DAYS = 30
 """How long a write can be repeated with the key that the client has chosen for it."""
 
 STATUS_TIMEOUT_S = 3.0
-"""One request for the cluster's status. Nodes answer it from memory, so a slower one hangs."""
+"""Timeout of a request for the cluster's status. Nodes answer from memory, so a slower node has hung."""
 
 SILENCE_S = 1.0
 """Probe an endpoint when a request to it has been unanswered for this long."""
@@ -36,10 +39,10 @@ PROBE_TIMEOUT_S = 1.0
 """An endpoint that does not answer a probe within this time, while another one does, counts as hung."""
 
 CONNECT_TIMEOUT_S = 2.0
-"""For the TCP connection, which the host's kernel answers."""
+"""Timeout for opening a TCP connection. It can be short, because the host's kernel answers."""
 
 HANDSHAKE_TIMEOUT_S = 10.0
-"""For the TCP connection and the TLS handshake, which takes a slow or busy machine seconds."""
+"""Timeout for the TCP connection plus the TLS handshake, which takes seconds on a slow or busy machine."""
 
 STALL_TIMEOUT_S = 30.0
 """Treat a stream as broken when it has been silent for this long although an answer is due."""
@@ -49,7 +52,7 @@ RETRY_WAIT_MAX_S = 2.0
 RETRY_WAIT_JITTER_S = 0.1
 RERUN_WAIT_INITIAL_S = 0.01
 RERUN_WAIT_MAX_S = 1.0
-"""Longest random wait before a conflicting transaction runs again: the first time, and at most."""
+"""The initial and the largest bound of the random backoff before a conflicting transaction runs again."""
 
 ABORT_TIMEOUT_S = 1.0
 """Timeout for aborting a failed transaction. Without the abort, it expires on the node."""
@@ -67,33 +70,36 @@ ENDPOINTS_MAX = 32
 CONNECTIONS_MAX = 256
 
 WINDOW_REQUESTS_MAX = 224
-"""Requests in progress. The other connections are for streams and probes."""
+"""The most concurrent requests of a client. The remaining connections are for streams and probes."""
 
 TRANSACTIONS_OPEN_MAX = 200
 """Calls of `transact` that run at once. A node lets a principal open 500."""
 
 WINDOW_REQUESTS_MIN = 32
-"""One principal's share of the connections of a node with the lowest limit of open files."""
+"""The lower bound of a client's adaptive limit on concurrent requests.
+
+It is one principal's share of the connections of a node with the lowest limit of open files.
+"""
 
 BATCH_HOLD_S_MIN = 0.01
 BATCH_HOLD_S_MAX = 0.05
-"""A request holds back later writes for twice the time that the last one took, within these bounds."""
+"""Bounds on how long writes wait to be batched. The wait is twice the duration of the last request."""
 
 BATCHED_WRITE_SIZE_BYTES_MAX = 16 * 1024
 BATCHED_PATH_LENGTH_MAX = 4 * 1024
-"""A write with a larger body or a longer path goes alone."""
+"""A write whose body or URL path exceeds these limits is not batched."""
 
 BATCH_SIZE_BYTES_MAX = 256 * 1024
 """A batch ends with the write that reaches this size. Nodes, and nginx by default, take 1 MiB."""
 
 BATCHES_PAUSE_S = 60.0
-"""How long writes go alone after a batch was refused, as by a node of an older version."""
+"""How long batching stays off after a batch was refused, for example by an older node."""
 
 ANSWER_SIZE_BYTES_MAX = 64 * 1024 * 1024
-"""One answer that is not a stream. The largest are pages of documents."""
+"""The largest response body accepted, except for streams. Pages of documents are the largest responses."""
 
 LINE_SIZE_BYTES_MAX = 64 * 1024 * 1024
-"""One line of an export, which is a whole block. The server's limit for a transaction is much lower."""
+"""The longest line (one block) accepted in an export. The server's limit for a transaction is much lower."""
 
 DOCUMENT_DEPTH_MAX = 80
 """Nesting up to which values are checked the fast way (encoding.py). Nodes refuse more than 64 levels."""
@@ -136,22 +142,25 @@ CLOSE_TIMEOUT_S = 3.0
 
 BRIDGE_BATCH_ITEMS_MAX = 512
 BRIDGE_BATCH_S_MAX = 0.005
-"""Items and time per fetch of a blocking iterator from the event loop."""
+"""Limits on the items and the time of one batch that a blocking iterator fetches from the event loop."""
 
 MEMORY_SIZE_BYTES_MAX = 16 * 1024 * 1024
 MEMORY_ENTRIES_MAX = 10_000
 
 MEMORY_LOCK_TIMEOUT_S = 10.0
 MEMORY_LOCK_POLL_S = 0.005
-"""Wait for the lock on a shared checkpoint file. A change holds it for one fsync."""
+"""Timeout and polling interval for the lock on a shared checkpoint file. A change holds it for one fsync."""
 
 WITNESS_ATTEMPTS_MAX = 3
-"""A witness answers with the size it has cosigned, but another client may submit a new one in between."""
+"""The most attempts to get a witness's cosignature.
+
+A witness reports the size that it last cosigned, but another client may advance it before the retry.
+"""
 
 WITNESS_ANSWER_SIZE_BYTES_MAX = 64 * 1024
 
 KEY_CHECKPOINTS_MAX = 20_000
-"""Checkpoints of the ledger of keys read to update a trust policy. The result is remembered."""
+"""The most checkpoints of the ledger of keys that are read to update a trust policy. The result is cached."""
 
 FOLLOW_KEYS_TIMEOUT_S = 10.0
 """A server that withholds its present keys must not delay a verification error longer than this."""

@@ -47,7 +47,10 @@ class BlockingLocalLedger(BlockingLedger):
     """A BlockingLedger in a folder, which threads and forked processes may share. Made by `stele.open`."""
 
     def close(self) -> None:
-        """As BlockingClient.close. The node ends a few seconds after its last user."""
+        """Close all connections, as BlockingClient.close does.
+
+        The folder's node exits a few seconds after its last client has closed.
+        """
         self._loop.close()
 
     def __enter__(self) -> Self:
@@ -130,5 +133,8 @@ def open(folder: str | os.PathLike[str], **options: Unpack[Options]) -> Blocking
 
 
 def open_async(folder: str | os.PathLike[str], **options: Unpack[Options]) -> Opening:
-    """As `open`, for `async with`. After a plain `await`, close the ledger yourself."""
+    """Open or create the ledger in a folder, for asyncio. See `open` for the options.
+
+    Use it with `async with`. After a plain `await`, close the ledger yourself.
+    """
     return Opening(folder, options)

@@ -111,7 +111,7 @@ def table_path(base: str, table: str) -> str:
 
 
 def document_path(base: str, table: str, key: str) -> str:
-    """As `table_path`, for a document."""
+    """The URL path of a document under the path of a ledger or transaction. Raises Invalid."""
     if not isinstance(key, str):
         raise Invalid(f"a document's key is a str or a UUID, not {type(key).__name__}")
     # Also checked here because a proxy may resolve "." and ".." as path segments.
@@ -145,7 +145,10 @@ class LedgerSession:
         signer: SigningKey | None = None,
         typed: bool = True,
     ) -> None:
-        """`written`: the newest block that the server has acknowledged to this client, by ledger."""
+        """Set up the session without sending a request. Raises Invalid for an invalid name.
+
+        `written`: the newest block that the server has acknowledged to this client, by ledger.
+        """
         try:
             self.name = check_ledger_name(name)
         except InvalidName as error:
@@ -161,10 +164,10 @@ class LedgerSession:
         self._known_guard: Guard | None = None
         self.written = written
         self.table_entries: dict[str, TableEntry] = {}
-        """By name, as last proved (proofs/index_ranges.py)."""
+        """The last proved catalogue entry of each table, by name (proofs/index_ranges.py)."""
         self.pinned_id: str | None = None
         self.is_importing = False
-        """Whether requests name the import of a QLDB journal that this client has begun or resumed."""
+        """Whether this client has begun or resumed a QLDB import, so that requests carry Stele-Import."""
 
         self._known_copy: LedgerCopy | None = None
         self.context_header: str | None = None
@@ -257,9 +260,9 @@ class LedgerSession:
         return max(0 if newest is None else guard.size_of(newest), self.written.get(self.name, -1) + 1)
 
     def check_denied(self, known: Remembered | None = None, verifier_key: str | None = None) -> None:
-        """Check that the server may deny the ledger.
+        """Check the server's claim that the ledger does not exist.
 
-        Raises Rollback if it has shown the checkpoint `known`, or acknowledged a write.
+        Raises Rollback if the server has shown the checkpoint `known`, or acknowledged a write.
         """
         if known is not None or self.name in self.written:
             raise Rollback(
@@ -269,7 +272,7 @@ class LedgerSession:
             )
 
     async def guard(self) -> Guard:
-        """The guard that admits checkpoints of this ledger.
+        """Return the Guard, which checks that this ledger's checkpoints are signed and consistent.
 
         Raises NotTrusted without a policy.
         """
@@ -278,10 +281,9 @@ class LedgerSession:
         return self._known_guard
 
     async def guard_of_the_past(self) -> Guard:
-        """`guard`, after reading the ledger of keys.
+        """Return a Guard for old checkpoints, after reading the cluster's key history.
 
-        It then also accepts log keys from before the policy was made, for checkpoints of the past.
-        Raises VerificationFailed.
+        It also accepts log keys from before the policy was made. Raises VerificationFailed.
         """
         await self._renew_guard()
         return await self.guard()
@@ -332,10 +334,10 @@ class LedgerSession:
         return Guard(trust, key, stated.id, self.memory, self.consistency, self.name, stated.departure)
 
     async def _stated(self) -> LedgerInfo:
-        """What the server states of the ledger.
+        """Fetch the ledger's info from the server, unverified.
 
-        Raises NotFound only if it denies the ledger: for the caller of a read, any other one would mean that
-        the document is absent.
+        Raises NotFound only if the ledger itself is unknown: the caller of a read would take any other
+        NotFound for an absent document.
         """
         try:
             return await self.info()
@@ -428,7 +430,7 @@ class LedgerSession:
             self._known_guard = None
 
     async def _judge(self, refusal: SteleError, *, final: bool) -> SteleError:
-        """The error for a cluster in which the policy's cosigners do not sign, by its newest checkpoint.
+        """Choose the error to raise when required cosignatures are missing, from the newest checkpoint.
 
         VerificationFailed if no trusted key of the log signed it, or if the present replicas do not succeed
         those of the policy. NotTrusted if they do, but cannot satisfy it. `final`: the keys were
@@ -523,7 +525,10 @@ class LedgerSession:
         return answer
 
     def as_sent(self, request: Request) -> Request:
-        """As `of_this_ledger`, for a request that may wait for cosignatures."""
+        """Prepare a request that may wait for cosignatures.
+
+        Sets its retry options, and adds the context and ledger id as `of_this_ledger` does.
+        """
         if self.trust is not None:
             request = request.copy()
             request.unrepeated = (NOT_COSIGNED,)  # `with_quorum` repeats it.
@@ -533,7 +538,7 @@ class LedgerSession:
         return self.of_this_ledger(request)
 
     def of_this_ledger(self, request: Request) -> Request:
-        """The request, with the context of writes, and the ledger id that earlier answers named."""
+        """Add the ledger id from earlier responses to a request, and the context header to a write."""
         if self.context_header is not None and request.method != "GET" and not request.only_reads:
             request = replace(
                 request, headers={**(request.headers or {}), CONTEXT_HEADER: self.context_header}
@@ -545,7 +550,7 @@ class LedgerSession:
         return request.with_parameter("ledger_id", self.pinned_id)
 
     def of_import(self, request: Request) -> Request:
-        """The request as a part of the import. Nodes of earlier versions ignore the header."""
+        """Mark a request as part of the running import, with a header that older nodes ignore."""
         if self.pinned_id is None:
             return request
         return replace(request, headers={**(request.headers or {}), "Stele-Import": self.pinned_id})

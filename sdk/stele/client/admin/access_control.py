@@ -15,9 +15,9 @@ _PATH = "/v1/access"
 
 
 class AccessControl:
-    """The access control calls of Client.
+    """The methods of Client that manage API tokens and roles.
 
-    All but those on its own token need the role admin.
+    They need the role admin, except for those about the client's own token.
     """
 
     _transport: Transport

@@ -18,11 +18,14 @@ from stele.wire.cluster import DatabaseFile, DatabaseHead
 _LENGTH_SIZE_BYTES = 4
 _PIECE_SIZE_BYTES_MAX = 1 << 20
 _MADE_WITHIN_S = 120.0
-"""Time for the node to flush its memtables to files first."""
+"""Timeout for a database copy to begin. The node first flushes its memtables to files."""
 
 
 class DatabaseCopy:
-    """A copy in progress. Read the files that are `sent` completely and in order."""
+    """A running download of a node's database files.
+
+    Read each file that `head` marks as `sent`, completely and in order.
+    """
 
     def __init__(self, head: DatabaseHead, content: aiohttp.StreamReader) -> None:
         self.head = head
@@ -44,7 +47,10 @@ class DatabaseCopy:
 async def open_copy(
     transport: Transport, database: str, known: Iterable[DatabaseFile]
 ) -> AsyncGenerator[DatabaseCopy, None]:
-    """Request a copy. Raises SteleError, RetryLater, and connection errors of aiohttp."""
+    """Start downloading a node's database files, except for the `known` files.
+
+    Raises SteleError, RetryLater, and connection errors of aiohttp.
+    """
     files = [
         {"name": each.name, "size_bytes": each.size_bytes, "modified_us": each.modified_us} for each in known
     ]

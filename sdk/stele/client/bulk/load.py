@@ -65,7 +65,7 @@ ENDING_PROBLEMS = frozenset(
         "quota-exceeded",
     )
 )
-"""Problems of the whole load. A node gives them to all lines that it had together, and then ends the load."""
+"""Problem types that end a whole bulk load. A node first reports them for each line of its current batch."""
 
 OnAcknowledged = Callable[[list[Acknowledgement]], None]
 
@@ -102,7 +102,10 @@ def with_left_out(report: BulkReport, lines: object) -> BulkReport:
 
 
 class Load(ABC):
-    """One load. The source calls offer() and finish(); run() sends until all is acknowledged."""
+    """Base class of bulk loads.
+
+    The producer of lines calls offer() and finish(); run() sends until all lines are acknowledged.
+    """
 
     def __init__(
         self, session: LedgerSession, table: str, key: str, acknowledged: OnAcknowledged | None
@@ -274,7 +277,7 @@ class BulkLoad(Load):
             self._session.note_ledger(self._ledger_id)
 
     async def _lines(self) -> AsyncIterator[bytes]:
-        """The request body of one connection: the window, then new chunks from the source."""
+        """Yield one connection's request body: the unacknowledged lines, then new chunks."""
         position = self._dropped_chunks
         first = True
         while True:

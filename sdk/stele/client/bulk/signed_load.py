@@ -156,7 +156,10 @@ class SignedLoad(Load):
         versions: dict[_Place, int],
         signed_for: dict[int, int],
     ) -> dict[int, bytes]:
-        """Sign lines for the next `versions` of their documents, 0 by default. Returns their texts."""
+        """Sign the lines with these `numbers`, and return their JSON texts by number.
+
+        `versions` has each document's next version, 0 by default. `signed_for` receives each line's version.
+        """
         following = dict(versions)
         for number in numbers:
             place = _place(lines[number])
@@ -229,7 +232,7 @@ def _place(line: _Line) -> _Place:
 
 
 def _stated_versions(lines: dict[int, _Line], refused: Iterable[Acknowledgement]) -> dict[_Place, int]:
-    """The next versions of documents, as far as the refusals of their lines state the present ones."""
+    """Derive documents' next versions from the current versions that refusals report."""
     found = {}
     for each in refused:
         present = None if each.error is None else parse_refusal(each.error).current_version

@@ -1,4 +1,4 @@
-"""What a source of a bulk load can learn about its table."""
+"""Read the declaration and sample documents of the table that a bulk load writes to."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class BulkTarget(NamedTuple):
 
 @runtime_checkable
 class Following(Protocol):
-    """Lines that take their types from the table, such as `stele.load.Records`."""
+    """A bulk load's input that adapts its field types to the target table, such as `stele.load.Records`."""
 
     def follow(self, target: BulkTarget) -> None: ...
 

@@ -122,7 +122,7 @@ class Approvals:
         return await self._request(Put(table, key, data), expires_in_s)
 
     async def request_delete(self, table: str, key: Key, *, expires_in_s: int | None = None) -> Approval:
-        """As request_put, to delete a document."""
+        """Request approval to delete a document. See `request_put`."""
         return await self._request(Delete(table, key), expires_in_s)
 
     async def request_erasure(
@@ -134,10 +134,7 @@ class Approvals:
         reason: str,
         expires_in_s: int | None = None,
     ) -> Approval:
-        """As request_put, to erase the content of versions.
-
-        By default, of all present ones.
-        """
+        """Request approval to erase versions of a document, by default all. See `request_put`."""
         wanted = {"op": "erase", "table": table, "key": key, "versions": versions, "reason": reason}
         return await self._request(wanted, expires_in_s)
 
@@ -245,7 +242,10 @@ def _check_table(approval: Approval, table_id: str) -> None:
 
 
 def _check_validity(approval: Approval) -> None:
-    """Raise VerificationFailed unless signatures end with a request, and that ends in time."""
+    """Check that an approver's signature cannot outlive the approval request.
+
+    Raises VerificationFailed unless the nonce binds it to the request, which expires within VALIDITY_MAX.
+    """
     if not _is_of_request(approval.nonce or ""):
         raise VerificationFailed(
             "signatures for this request would stay valid after it has ended: make a new one once all nodes "

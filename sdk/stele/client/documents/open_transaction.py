@@ -81,18 +81,18 @@ T = TypeVar("T")
 Sign = Callable[[Sequence[tuple[Operation, int | None]]], Awaitable[list[dict[str, Any]]]]
 
 ANY_KEY = "-"
-"""A key to ask for, whether it exists or not, when only the table matters."""
+"""A placeholder document key, for lookups that only need the proof about the table."""
 
 BUFFERED_PUTS_MAX = 16
 BUFFERED_PUT_SIZE_BYTES_MAX = 2_048
-"""The puts that wait for the next statement or the commit. Others are sent at once."""
+"""Limits on the puts buffered until the next statement or the commit. Other puts are sent at once."""
 
 _BUFFERED_LEVELS_MAX = 50
 _READ_SEQ = "Stele-Read-Seq"
 
 
 class _Call:
-    """Context manager around a read or write of the program."""
+    """Context manager that registers one read or write call with the TransactionState."""
 
     __slots__ = ("_state", "_writes")
 
@@ -150,7 +150,7 @@ class Transaction:
         *,
         typed: bool = True,
     ) -> None:
-        """`written` is called with the block that the commit makes.
+        """Set up a transaction. `written` is called with the number of the committed block.
 
         If `begun` is a TransactHints, the transaction has not begun on the server yet.
 
@@ -166,7 +166,7 @@ class Transaction:
         self.begun_seq = self._read_seq
         self._prepared: Begun | None = None
         self._proposed_id = ""
-        """The id that the function has seen before the transaction began."""
+        """The transaction id that the client chose because `id` was read before the transaction began."""
         self._has_shown_seq = False
         self._steps = count(1)
         self._sending = asyncio.Lock()
@@ -176,16 +176,16 @@ class Transaction:
         self._buffered: dict[tuple[str, str], bytes] = {}
         self._commit_body: bytes | None = None
         self._first: Committed | None = None
-        """In a replay, what the idempotency key has committed."""
+        """The original commit's result, if this transaction repeats an already committed idempotency key."""
         self.look: Callable[[str, str, int], Awaitable[ProvedLookup]] | None = None
         """Proves whether a table exists as of a block, and the content of a document in it.
 
         For statements that are signed.
         """
         self.commit_again: Callable[[dict[str, Any]], Awaitable[None]] | None = None
-        """Commits the signed writes after a conflict, if what has changed does not matter for them.
+        """Callback that commits the signed writes after a conflict, if they are still correct.
 
-        Takes them with the values that another evaluation of the statement needs.
+        Its argument has the signatures, and the values that a node needs to evaluate the statement again.
         """
         self._turn = asyncio.Lock()
         """Serializes writes and statements, because a signed statement takes many requests."""
@@ -198,7 +198,7 @@ class Transaction:
         """The writes to sign, by table and key."""
         self._proved_keys: set[tuple[str, str]] = set()
         self._evaluated: dict[str, Any] = {}
-        """The time and the new keys of the last statement that was evaluated here."""
+        """The `now` and the generated keys of the last statement that the client evaluated."""
 
     @property
     def committed(self) -> Committed | None:
@@ -256,7 +256,7 @@ class Transaction:
             self._hints = self._prepared = None
 
     async def _check_shown_seq(self) -> None:
-        """Spoil the transaction if its snapshot has advanced past the `read_seq` that the function saw."""
+        """Force a rerun if the snapshot has advanced past the `read_seq` that the application read."""
         if self._has_shown_seq and self.state.phase == "open":
             self._has_shown_seq = False
             if (await self._query("SELECT 1")).read_seq != self._read_seq:
@@ -285,7 +285,10 @@ class Transaction:
             self._check_no_replay("aborted", None)
 
     def _check_no_replay(self, what: str, cause: Exception | None) -> None:
-        """Raise CommittedEarlier in a replay, so that its caller does not take the transaction for failed."""
+        """Raise CommittedEarlier if the idempotency key has already committed a transaction.
+
+        Otherwise the caller would mistake a failed replay for a failed transaction.
+        """
         if self._first is not None:
             error = CommittedEarlier(
                 f"the idempotency key has committed block {self._first.seq}. The function ran again on the "
@@ -390,7 +393,7 @@ class Transaction:
         return {"puts": puts} if puts else {}
 
     async def begin_with_key(self, key: str) -> None:
-        """Begin a run of `transact`, as a replay if the key has committed a transaction.
+        """Begin the transaction with an idempotency key; replay it if the key has committed.
 
         Raises IdempotencyKeyReused, IdempotencyKeyExpired, and Invalid if the leader is too old.
         """
@@ -531,7 +534,7 @@ class Transaction:
             return await self._statement(members, lambda answer: answer.decode(kind))
 
     async def send_statement(self, members: dict[str, Any]) -> Answer:
-        """As `run_statement`, without decoding the response."""
+        """Send a statement with the request body `members`, and return the undecoded response."""
         with _Call(self.state, writes=may_change(members["statement"])):
             return await self._statement(members, _whole)
 
@@ -632,10 +635,10 @@ class Transaction:
         return (await self._request(Request("GET", path, query), _whole)).decode(TableInfo).declaration
 
     async def _proved(self, table: str, key: str, shown: dict[str, Any] | None) -> dict[str, Any] | None:
-        """The content of a document in this transaction, None without one.
+        """Return a document's content as this transaction sees it, or None if it is absent.
 
-        With a trust policy, it is that of the own write, or proved. Otherwise it is what the server has
-        `shown`.
+        With a trust policy, the content comes from this transaction's write or from a proof. Without a
+        policy, it is `shown`, which the server sent.
         """
         if self.look is None:
             return shown
@@ -738,10 +741,10 @@ class Transaction:
             await self._send(Request("DELETE", path, repeat=False, only_reads=True))
 
     async def _step(self, method: str, suffix: str, body: bytes | None, read: Callable[[Answer], T]) -> T:
-        """Send a write. The caller holds `_sending`.
+        """Send one write of the transaction with a step number. The caller holds `_sending`.
 
-        The leader ends the transaction if a number comes twice or late. A put may be carried out twice, so
-        each of its attempts takes a new number.
+        The leader ends the transaction if a step number comes twice or late. A put may be carried out twice,
+        so each of its attempts takes a new number.
         """
         numbers = self._steps if method == "PUT" else repeat(next(self._steps))
         return await self._request(

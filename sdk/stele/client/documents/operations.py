@@ -30,7 +30,7 @@ def documents_in(ledger: str, body: bytes) -> list[DocumentName]:
 
 
 def with_encoded_data(operation: Operation) -> Operation:
-    """An operation that later changes of the caller's objects do not affect. Raises Invalid."""
+    """Encode a Put's data now, so that the caller can mutate the original. Raises Invalid."""
     if isinstance(operation, Put):
         return Put(operation.table, operation.key, encoded_now(operation.data))
     return operation

@@ -28,7 +28,7 @@ _current: ContextVar[OutsideWrites | None] = ContextVar("stele outside writes", 
 
 
 class Session(Protocol):
-    """A LedgerSession."""
+    """The attributes of LedgerSession that identify the ledger of a write."""
 
     name: str
     pinned_id: str | None
@@ -36,7 +36,7 @@ class Session(Protocol):
 
 
 class Run(Protocol):
-    """The Transaction of one run of a function."""
+    """The attributes of Transaction needed to track one attempt of `transact`."""
 
     state: TransactionState
     reads: ReadSet
@@ -73,7 +73,10 @@ class _Message(msgspec.Struct):
 
 @dataclass(eq=False)
 class OutsideWrite:
-    """One request. Until its response comes, it may have written all `places`."""
+    """A write request that a `transact` callback sends outside its transaction.
+
+    Until the response arrives, all documents in `places` count as possibly written.
+    """
 
     session: Session
     places: set[Place]
@@ -141,7 +144,10 @@ class ReadSet:
 
 @dataclass
 class _Guard:
-    """Restricts the runs after a conflict with an outside write that may be deliberate."""
+    """Keeps reruns of a `transact` callback from repeating a write outside the transaction.
+
+    Used after such a write, which may be deliberate, has conflicted with the transaction.
+    """
 
     error: OwnWriteConflict
     reads: ReadSet
@@ -155,9 +161,10 @@ class _Guard:
 
 
 class OutsideWrites:
-    """Context manager: collects the outside writes of one run of a function, and of the tasks that it starts.
+    """Context manager: records the writes that a `transact` callback makes outside its transaction.
 
-    The writes of a thread are seen only if it inherits the context, as with `asyncio.to_thread`.
+    It covers one run of the callback, and the tasks that the run starts. The writes of a thread are seen only
+    if it inherits the context, as with `asyncio.to_thread`.
     """
 
     def __init__(
@@ -167,7 +174,10 @@ class OutsideWrites:
         task: asyncio.Task[Any] | None,
         previous: OutsideWrites | None,
     ) -> None:
-        """`task` runs the function; None for a blocking one. `previous` belongs to the previous run."""
+        """Track one run of a `transact` callback.
+
+        `task` runs the callback; None for a blocking callback. `previous` tracked the previous run.
+        """
         self._session, self._transaction, self._task = session, transaction, task
         self._writes: list[OutsideWrite] = []
         self._guard: _Guard | None = None if previous is None else previous._guard
@@ -194,7 +204,7 @@ class OutsideWrites:
         return any(each.places for each in self._writes)
 
     def check_rerun(self, failure: SteleError) -> None:
-        """Raise OwnWriteConflict if the function must not run again after `failure`.
+        """Raise OwnWriteConflict if a write outside the transaction forbids a rerun after `failure`.
 
         A write that may be deliberate, such as creating a missing document, allows further runs. These must
         not repeat it. Nor may they write less, for then the function has mistaken its outside write for
@@ -230,7 +240,7 @@ class OutsideWrites:
 
 
 def note_request(session: Session, request: Request) -> OutsideWrite | None:
-    """Record a request if a function of `transact` writes documents with it. Raises OwnWriteConflict."""
+    """Record a write that a `transact` callback sends outside its transaction. Raises OwnWriteConflict."""
     if _current.get() is None or not request.writes:
         return None
     if request.idempotency_key is None and not request.path.endswith(("/commit", "/batches")):
@@ -241,7 +251,7 @@ def note_request(session: Session, request: Request) -> OutsideWrite | None:
 
 
 def note_load(session: Session, table: str, idempotency_key: str) -> None:
-    """As `note_request`, for a bulk load."""
+    """Record a bulk load that a `transact` callback starts. Raises OwnWriteConflict."""
     _record(OutsideWrite(session, {(table.lower(), None)}, idempotency_key, None), _running())
 
 
@@ -270,7 +280,7 @@ def _record(write: OutsideWrite, runs: list[OutsideWrites]) -> None:
 
 
 def _running() -> list[OutsideWrites]:
-    """The runs in whose context the caller is: several, if calls of `transact` are nested."""
+    """The write trackers of all `transact` callbacks that enclose the caller, outermost first."""
     run = _current.get()
     return [] if run is None else [each for each in (*run._outer, run) if each._is_running]
 

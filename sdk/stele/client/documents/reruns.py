@@ -60,10 +60,10 @@ class Reruns:
 
 
 class Runs:
-    """Context manager: the runs of one call of `transact`, in both clients."""
+    """Context manager that holds the retry state of one `transact` call, async or blocking."""
 
     def __init__(self, session: LedgerSession, task: asyncio.Task[Any] | None) -> None:
-        """`task` runs the function, unless that is blocking."""
+        """Start the retry deadline. `task` runs the `transact` callback; None for a blocking callback."""
         self._session, self._task = session, task
         self._reruns = Reruns(session.transport.timeout_s)
         self._outside: OutsideWrites | None = None
@@ -78,7 +78,7 @@ class Runs:
             error.args = (f"{error}. The function has also written outside the transaction, which stays",)
 
     def watching(self, transaction: Run) -> OutsideWrites:
-        """Context manager around the function."""
+        """Return a context manager that records the callback's writes outside `transaction`."""
         transaction.state.is_run = True
         self._outside = OutsideWrites(self._session, transaction, self._task, self._outside)
         return self._outside

@@ -160,7 +160,7 @@ class SignedWrites:
         payload: bytes,
         salt: bytes,
     ) -> dict[str, Any]:
-        """The member `signed` of an operation that writes this canonical payload as `version`."""
+        """Sign the write of a canonical `payload` as `version`; return the operation's `signed` field."""
         if self._session.signer is None:
             raise Invalid("the ledger was opened without a key to sign with")
         committed = commitment(salt, payload).hex()
@@ -193,7 +193,10 @@ class SignedWrites:
     async def next_revision(
         self, table: str, key: Key, read_seq: int | None = None
     ) -> tuple[NextVersion, Declaration | None]:
-        """As `next_version`, and the declaration by which a document is converted before it is signed."""
+        """Look up a document's next version, as `next_version` does, and its table's declaration.
+
+        The declaration is needed to convert the document to its stored form before signing.
+        """
         key = key_text(key)
         changed_seq = -1
         if self._session.trust is None:
@@ -215,7 +218,7 @@ class SignedWrites:
         return NextVersion(table_id, version, replaces), declaration
 
     async def _reported_next_version(self, table_id: str, table: str, key: str) -> NextVersion:
-        """As `next_version`, without proof."""
+        """Ask the server for a document's next version, without a proof."""
         try:
             found = await self._session.fetch(
                 Request("GET", self._session.document_path(table, key)), dict[str, Any]

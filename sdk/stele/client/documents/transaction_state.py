@@ -45,7 +45,7 @@ class TransactionState:
     def __init__(self) -> None:
         self.phase: Phase = "open"
         self.failure: SteleError | None = None
-        """Why the transaction was spoiled."""
+        """The error that prevents the transaction from committing, if any."""
         self.committed: Committed | None = None
         self.idempotency_key: str | None = None
         self.is_run = False
@@ -54,7 +54,7 @@ class TransactionState:
         self.only_reads = True
         """Whether no call has tried to write."""
         self.writes = 0
-        """The calls that have written."""
+        """The number of calls that have written in this transaction."""
         self.required_writes: tuple[int, SteleError] | None = None
         """(count, error): the transaction fails with `error` if it has fewer than `count` writes."""
         self._id = ""
@@ -67,7 +67,7 @@ class TransactionState:
     # Spoiling
 
     def spoil(self, failure: SteleError) -> SteleError:
-        """Prevent the commit, and return `failure`. The first cause stays."""
+        """Mark an open transaction as unable to commit, and return `failure`. Keeps the first cause."""
         if self.phase == "open":
             self.phase, self.failure = "spoiled", failure
         return failure
@@ -80,7 +80,7 @@ class TransactionState:
         self.spoil(TransactionEnded("a write was interrupted, so the transaction cannot be committed"))
 
     def note_failed_request(self, error: SteleError, *, writes: bool) -> None:
-        """Spoil the transaction if it has ended, or if it is unknown whether it contains a write."""
+        """Prevent the commit if `error` ended the transaction, or left a write's outcome unknown."""
         is_unknown = error.may_have_happened or not is_refusal(error)
         error.may_have_happened = False  # Nothing reaches the ledger before the commit.
         if isinstance(error, Unavailable | TransactionEnded) or (writes and is_unknown):
@@ -123,7 +123,7 @@ class TransactionState:
     # The end
 
     async def close(self) -> None:
-        """Wait for the calls of other tasks, and spoil the transaction if they leave it incomplete."""
+        """Before a commit, wait for other tasks' calls. An unawaited or missing write prevents the commit."""
         closing = self._closing = self._closing or asyncio.Event()
         await asyncio.sleep(0)  # Tasks that the program has just created make their first calls.
         if self._running_calls and self.phase == "open":
@@ -151,7 +151,7 @@ class TransactionState:
             raise self.failure
 
     def begin_commit(self, transaction_id: str) -> bool:
-        """Note that the commit leaves now. Returns whether an earlier commit is in doubt."""
+        """Record that the commit is being sent. Returns whether an earlier attempt's outcome is unknown."""
         self.check_committable()
         is_repeat = self.phase == "in doubt"
         self.phase, self._id = "in doubt", transaction_id
@@ -161,7 +161,7 @@ class TransactionState:
         self.phase, self.committed, self.failure = "committed", committed, None
 
     def note_failed_commit(self, error: SteleError, *, is_repeat: bool) -> SteleError:
-        """Enter the state that the error of a commit shows. Returns the error to raise."""
+        """Update the state after a failed commit request, and return the error to raise."""
         if isinstance(error, OwnWriteConflict):  # An enclosing `transact` has not let it leave.
             self.phase, self.failure = "spoiled", error
         elif _is_outcome(error):
@@ -188,9 +188,9 @@ class TransactionState:
         return self.committed is not None or self.phase == "in doubt"
 
     def explain(self, error: BaseException) -> None:
-        """Name the commit in an error that the program has raised after it.
+        """Add a note about the commit to an error that the application raised after committing.
 
-        Raises another error in place of one that advises to run the transaction again.
+        If `error` would tell the caller to rerun the transaction, raise a different error instead.
         """
         if isinstance(error, TransactionCommitted) or getattr(error, "tx", None) == self._id:
             return
@@ -222,7 +222,7 @@ class TransactionState:
         return error
 
     def _with_advice(self, error: SteleError) -> SteleError:
-        """Say how to settle a commit that is in doubt."""
+        """Add advice to `error` on how to find out whether the commit succeeded."""
         error.idempotency_key = self.idempotency_key
         if self.idempotency_key is None:
             advice = (

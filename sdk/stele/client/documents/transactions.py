@@ -181,7 +181,7 @@ class Transactions:
         return [each if isinstance(each, SteleError) else self._noted(each) for each in found]
 
     async def write_json(self, body: bytes, *, idempotency_key: Key | None = None) -> Committed:
-        """As write, with the request body as JSON text."""
+        """Commit a transaction whose request body is given as JSON text. See `write`."""
         if self._session.signer is not None:
             return await self._write_signed_body(*_parsed(body), idempotency_key)
         return await self._write_body(body, idempotency_key, documents_in(self._session.name, body))
@@ -189,7 +189,7 @@ class Transactions:
     async def _write_signed_body(
         self, members: dict[str, Any], operations: Sequence[Operation], idempotency_key: Key | None
     ) -> Committed:
-        """Write a transaction with these members and its operations signed."""
+        """Sign `operations` and commit them. `members` are the fields of the request body."""
         key = idempotency_key_of(idempotency_key)
 
         async def write() -> Committed:
@@ -242,7 +242,7 @@ class Transactions:
     def bulk_load(
         self, table: str, idempotency_key: Key | None, on_acknowledged: OnAcknowledged | None
     ) -> Load:
-        """A load whose lines are offered explicitly; bulk() is the usual way."""
+        """Create a bulk load that the caller feeds with `Load.offer`. Most callers want `bulk`."""
         if self._session.context_header is not None:
             raise Invalid("a bulk load takes no context: use write_many, or a ledger without one")
         self._session.table_path(table)  # Raises Invalid for a bad name before anything is sent.

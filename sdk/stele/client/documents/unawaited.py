@@ -1,4 +1,4 @@
-"""Notices parts of a transaction that the program has called, but that never run."""
+"""Detect calls on a transaction that the application forgot to await."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ class WatchedTransaction(Transaction):
 
 @cache
 def watch_dropped_coroutines() -> None:
-    """Spoil a transaction when a coroutine that refers to it is dropped before it starts.
+    """Install a hook that prevents a commit if a coroutine using the transaction is never awaited.
 
     After `credit(transaction)` without `await`, no method of the transaction is called. Only the function
     with which CPython warns of such a coroutine sees it. The warning is still issued.
@@ -79,7 +79,10 @@ def watch_dropped_coroutines() -> None:
 
 
 async def finished(call: Awaitable[T], transaction: Transaction) -> T:
-    """Await the call of a function. Raises as `check_finished`."""
+    """Await a `transact` callback.
+
+    Raises Invalid if its result would use the transaction after the commit.
+    """
     if not hasattr(call, "__await__"):
         check_finished(call, transaction)
     result = await call
@@ -104,7 +107,7 @@ def check_finished(result: object, transaction: Transaction) -> None:
 
 
 def _only_formats(code: CodeType) -> bool:
-    """Whether this is a generator expression that needs the transaction for a property, such as its id."""
+    """Whether `code` is a generator expression that only reads transaction properties, such as `id`."""
     names = set(code.co_names)
     return code.co_name == "<genexpr>" and bool(names & _PROPERTIES) and not names & _CALLS
 

@@ -24,7 +24,7 @@ def change_body(add: Mapping[str, Any] | None, set_: Members | None, remove: Seq
 
 
 def signable(operations: Sequence[Operation | Update]) -> list[Operation]:
-    """The operations for a signer. Raises Invalid for an update."""
+    """Return the operations as a list. Raises Invalid for an Update, which cannot be signed."""
     found = [each for each in operations if not isinstance(each, Update)]
     if len(found) < len(operations):
         raise unsignable()

@@ -19,7 +19,7 @@ from stele.wire.inventory import StoredRevision
 
 
 class Contexts:
-    """Plans the erasure of transaction contexts, assuming that the versions in `going` are erased."""
+    """Decides which transaction contexts to erase along with the documents of an erasure plan."""
 
     def __init__(self, survey: Survey, going: Iterable[PlannedDocument]) -> None:
         self._survey = survey
@@ -39,7 +39,10 @@ class Contexts:
         return await concurrently(judged, documents)
 
     async def following(self) -> list[PlannedDocument]:
-        """Plan the contexts, not selected themselves, of blocks whose revisions are or will be erased."""
+        """Plan the erasure of the transaction contexts of revisions that are or will be erased.
+
+        Omits contexts that the selection already includes.
+        """
         table, survey = self._table, self._survey
         if table is None or survey.selection.is_listed:
             return []

@@ -207,7 +207,10 @@ class Inventories:
         return search.found
 
     async def _matching(self, search: _Search) -> AsyncGenerator[Sequence[Any], None]:
-        """Keys and versions that match, by one scan. If the node cannot finish that, by one for each page."""
+        """Yield the keys and versions that match the search, in batches.
+
+        Tries one query over the whole table, and queries page by page if the node cannot finish it.
+        """
         prefix = search.query.get("prefix", "")
         pattern = [re.sub("[%_!]", r"!\g<0>", prefix) + "%"] if prefix else []
         first_seq = min(int(search.query.get("from_seq", 0)), search.read_seq)
@@ -235,7 +238,7 @@ class Inventories:
                     yield found.rows
 
     async def are_all(self, table: str, keys: Collection[str], read_seq: int) -> bool:
-        """Whether no other document of a table has a revision with contents."""
+        """Whether `keys` includes every document of the table that has a revision with content."""
         async with aclosing(self.stored_pages(table, read_seq, {})) as pages:
             async for page in pages:
                 if any(key not in keys for key, _ in _with_contents(page)):
@@ -254,14 +257,18 @@ class Inventories:
 
 
 def _name_condition(error: Invalid, what: str) -> None:
-    """Replace the error's position, which is one in the statement around the condition."""
+    """Prefix the error's message with `what`, and remove the text position from it.
+
+    The position refers to the generated statement, not to the user's condition.
+    """
     error.args = (f"{what}: {_position.sub('', str(error))}",)
 
 
 def _spans_of(page: list[StoredRevision]) -> Iterator[tuple[list[str], Sequence[int]]]:
-    """The keys and blocks of a page's first document, of its last one, and of those between.
+    """Split a page of revisions into up to three groups; yield each group's keys and blocks.
 
-    The outer two may have any number of revisions in other pages, which their own range of blocks excludes.
+    The first and the last document each form a group. They may have any number of revisions on other pages,
+    which the group's own block range excludes.
     """
     outer = page[0].key, page[-1].key
     for _, span in groupby(_with_contents(page), key=lambda each: each[0] if each[0] in outer else None):

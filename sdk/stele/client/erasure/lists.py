@@ -64,21 +64,21 @@ OTHER_KEYS = (
 
 
 class _Claim(NamedTuple):
-    """A listed erasure, and the last block of its list that this journal has too."""
+    """An entry of an erasure list, with the last block that the list and this journal share."""
 
     erased: Erased
     common_seq: int
 
 
 class _Followed(NamedTuple):
-    """Policies with the keys that the cluster had before and after those of the given policies."""
+    """Trust policies for the cluster's keys before (`earlier`) and after (`later`) those the user trusts."""
 
     earlier: list[TrustPolicy]
     later: list[TrustPolicy]
 
 
 LISTED_ERASURES_MAX = 250_000
-"""Erasures in the list of a period, which keeps its file below the verifier's limit."""
+"""The most erasures in a list for a time or block range. Keeps the file below the verifier's size limit."""
 
 _ANY_KEY = "-"
 
@@ -149,7 +149,10 @@ class ErasureLists:
         )
 
     async def blocks_of(self, earlier: bytes | None) -> tuple[set[int], set[int]]:
-        """The erasures and writing blocks of a list of this journal. Raises Invalid and Conflict."""
+        """Return the block numbers in the erasure list `earlier`: of erasures, and of writes.
+
+        Raises Invalid, and Conflict unless the list belongs to this journal.
+        """
         if earlier is None:
             return set(), set()
         try:
@@ -188,7 +191,7 @@ class ErasureLists:
     async def listed(
         self, erasures: Collection[int], written: Iterable[int], kept: list[Kept]
     ) -> SubjectErasure:
-        """Collect and verify the proofs of a list. Without a policy, it trusts the server's key."""
+        """Build and verify an erasure list for these blocks. Without a policy, trust the server's key."""
         note = note_of(msgspec.json.decode(await self._receipt_of_block(max(erasures, default=0)))["proof"])
         checkpoint = checked("the checkpoint", note, lambda: parse_checkpoint_text(split_note(note)[0]))
 
@@ -227,9 +230,9 @@ class ErasureLists:
         return SubjectErasure(report.erased, report.kept, report.rules, text)
 
     async def _hold_terms(self, kept: list[Kept]) -> list[bytes]:
-        """The terms of the concealed holds in `kept`, which open their commitments.
+        """Fetch the terms of the concealed holds in `kept`, to be checked against their hash commitments.
 
-        Their whole blocks could disclose other holds that were plain then.
+        Including the holds' whole blocks could disclose other holds that were not concealed then.
         """
         ids = sorted({each.hold for each in kept if each.hold is not None})
         blocks = await concurrently(lambda seq: self._session.get(f"/blocks/{seq}", ShownBlock), ids)
@@ -237,7 +240,7 @@ class ErasureLists:
         return [*map(msgspec.json.encode, terms)]
 
     async def _rules(self, kept: list[Kept]) -> list[bytes]:
-        """Receipts of the rules that keep documents."""
+        """Fetch receipts that prove the rules which prevented the erasure of the `kept` documents."""
         ruled = {(each.table, each.by) for each in kept if each.by in PROVED_RULES}
         names = sorted({table_name(table) for table, _ in ruled})
         receipts = await concurrently(self._receipt_of_table, names)
@@ -275,7 +278,7 @@ class ErasureLists:
         return await self._unchecked_receipt("current" if withhold(proof) else "absence", members, proof)
 
     async def _majority(self) -> dict[str, str]:
-        """Query parameters for the cosignatures that the usual policy of a later reader demands."""
+        """Query parameters that request cosignatures of a majority of voters, as most policies require."""
         request = Request("GET", "/v1/cluster", headers=routed_to(self._session.name))
         status = (await self._session.transport.call(request)).decode(ClusterStatus)
         return {"cosignatures": str(sum(each.voter for each in status.members) // 2 + 1)}
@@ -338,7 +341,10 @@ class ErasureLists:
         return _Followed([*earlier.values()], [*later.values()])
 
     async def to_repeat(self, reports: Sequence[ListReport]) -> tuple[Only, list[str]]:
-        """The listed versions that this ledger has, and warnings, also of the holds that it lacks."""
+        """Find the versions in this ledger that the erasure lists name, to erase them again.
+
+        Also returns warnings, for example about listed holds that this ledger lacks.
+        """
         inventory = await self._inventories.inventory()
         claims: dict[Place, list[_Claim]] = {}
         for report in reports:
@@ -370,7 +376,10 @@ class ErasureLists:
         return only, [*await self._holds.of_lists(reports), *([warning] if reused else [])]
 
     async def _listed_uploads(self, files: str, claims: dict[Place, list[_Claim]]) -> Only:
-        """The records of the unfinished uploads that listed erasures ended, or whose files they erased."""
+        """Find the unfinished uploads in a restored ledger that must be erased again.
+
+        An upload counts if an erasure in `claims` ended it, or erased the file that it became.
+        """
         found: Only = {}
         for upload in await self._inventories.unfinished_uploads():
             place, owner = (files, upload.record), (upload.table, upload.key)

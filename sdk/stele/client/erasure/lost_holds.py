@@ -23,7 +23,7 @@ from stele.verify.proof_shape import ShownBlock
 
 
 class LostHold(str):
-    """Among the warnings of a plan, one that names a hold which the ledger lacks."""
+    """An erasure plan's warning about a hold that is missing from the restored ledger."""
 
     __slots__ = ()
 
@@ -37,7 +37,7 @@ class LostHolds:
     _retention: Retentions
 
     async def of_lists(self, reports: Sequence[ListReport]) -> list[LostHold]:
-        """The holds of verified lists that this journal never had, and that were not placed again."""
+        """Return warnings about the holds in erasure lists that a restore lost and nobody placed again."""
         tables = {each.id for each in (await self._inventories.inventory()).tables}
         erased: dict[Place, list[Ranges]] = {}
         for each in (each for report in reports for each in report.erased):

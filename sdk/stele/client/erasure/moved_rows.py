@@ -1,4 +1,7 @@
-"""Warn of the other keys of a subject's rows. A new primary key is a delete and an insert in one block."""
+"""Warn that rows to erase may have had other primary keys.
+
+A change of primary key appears as a delete and an insert in one block.
+"""
 
 from __future__ import annotations
 

@@ -125,7 +125,7 @@ class ErasurePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
 
     @property
     def erasable(self) -> list[PlannedDocument]:
-        """The documents and contexts of which it erases something."""
+        """The documents and contexts of which the plan erases at least one version."""
         return [each for each in (*self.documents, *self.contexts) if each.parts]
 
     def statement(self, document: PlannedDocument, part: Ranges, expires: str) -> bytes:
@@ -185,10 +185,11 @@ class PlanApproval(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 @dataclass(frozen=True)
 class SubjectErasure:
-    """What went and what stayed. `rules` describes the proved rule of each entry of `kept`, if one applies.
+    """The result of erasing a subject: the versions that were `erased` and `kept`.
 
-    `proof` is the erasure list, as JSON text. Store it outside the cluster. `warnings` are those of the
-    plan, such as that keys keep data of the subject.
+    `rules` describes the proved rule of each entry of `kept`, if one applies. `proof` is the erasure list, as
+    JSON text. Store it outside the cluster. `warnings` are those of the plan, such as that keys keep data of
+    the subject.
     """
 
     erased: list[Erased]
@@ -199,5 +200,8 @@ class SubjectErasure:
 
     @property
     def missed(self) -> list[Kept]:
-        """What was written or released after the preview. A new plan that resumes this one erases it."""
+        """The versions not erased because they were written or released after the plan was made.
+
+        To erase them, make a new plan with `resume`.
+        """
         return [each for each in self.kept if each.by == "later"]

@@ -53,7 +53,10 @@ PLAN_DOCUMENTS_MAX = 100_000
 PART_VERSIONS_MAX = 500
 PART_SIZE_BYTES_MAX = 4 << 20
 SIGNED_PART_VERSIONS_MAX = 32
-"""Bounds of one erasure. The server also counts the size of each block, and a signed part cannot be split."""
+"""Size limits of one erasure request.
+
+The server also counts the size of each block, and a signed request cannot be split.
+"""
 
 WHOLE_TABLE_WARNED_DOCUMENTS = 3
 WHOLE_TABLE_REFUSED_DOCUMENTS = 100
@@ -79,9 +82,10 @@ class ErasureSearch:
     async def erasure_effects(
         self, table: str, key: Key, versions: Sequence[int] | Literal["all"] = "all"
     ) -> ErasureEffects:
-        """What goes with these versions of a document. Changes nothing, and needs no role to erase.
+        """Preview the side effects of erasing these versions, such as erased attachments.
 
-        A file goes with the version that attached it, even if later versions list it.
+        Changes nothing, and needs no role to erase. A file is erased with the version that attached it, even
+        if later versions list it.
         """
         files = await self.files_of(table, key_text(key))
         if files and versions != "all":
@@ -108,7 +112,7 @@ class ErasureSearch:
 
 
 class Survey:
-    """The documents of a selection, as of the block of one inventory."""
+    """Finds the documents selected for an erasure, and their erasable versions, as of one block."""
 
     def __init__(self, search: ErasureSearch, selection: Selection, inventory: Inventory) -> None:
         self.search = search
@@ -134,9 +138,10 @@ class Survey:
         )
 
     async def documents(self, known: Collection[PlannedDocument], from_seq: int = 0) -> list[PlannedDocument]:
-        """Find the documents. The `known` ones belong to them, though their contents may no longer match.
+        """Find the selected documents, and plan the erasure of each.
 
-        A condition is evaluated only on revisions from block `from_seq` on.
+        The `known` documents are included even if their contents no longer match. A condition is evaluated
+        only on revisions from block `from_seq` on.
         """
         selection = self.selection
         wanted = {each.place for each in known} if selection.only is None else set(selection.only)
@@ -188,7 +193,10 @@ class Survey:
             self.stored[place] = [each for each in revisions if each.version not in versions]
 
     def _is_reassigned(self, place: Place, seq: int) -> bool:
-        """Whether `keep_newer` keeps the version that a document had at block `seq`."""
+        """Whether the document's version at block `seq` is spared as possibly another subject's.
+
+        That applies, with `keep_newer`, to versions after the last version that matches the condition.
+        """
         if not self.selection.keep_newer:
             return False
         others, own = (
@@ -225,7 +233,10 @@ class Survey:
     async def _requests(
         self, tables: list[StoredTable], judged: list[PlannedDocument]
     ) -> list[PlannedDocument]:
-        """Waiting requests to write the subject's contents, unless their document's erasure ends them."""
+        """Find pending approval requests that would write the subject's data.
+
+        Omits requests that the planned erasure of their document ends anyway.
+        """
         for table in tables:
             if (
                 not table.may_read
@@ -351,7 +362,10 @@ class Survey:
         return replace(planned, parts=parts, approval=approval, erased=erased, unmatched=unmatched)
 
     async def keeping(self, table: str, key: str, written: datetime) -> KeptBy | None:
-        """The kind of rule that keeps a revision, which need not be selected."""
+        """Return "hold" or "retention" if such a rule forbids erasing a revision; otherwise None.
+
+        The revision need not be part of the selection.
+        """
         try:
             (await self.protection(table)).check_not_kept(key, _us(written), self._now_us)
         except RuleBroken as error:
@@ -359,7 +373,10 @@ class Survey:
         return None
 
     async def protection(self, table: str) -> Protection:
-        """The rules as the server states them. It enforces them, and the list proves those that keep."""
+        """Fetch a table's retention, holds and approval rule for erasures, without proofs.
+
+        The server enforces these rules, and the erasure list proves those that prevent an erasure.
+        """
         if table not in self._protections:
             rules = await self.search.retention.retention(table, verify=False)
             approvals = await self.search.approvals.approval_rules(table_name(table), verify=False)
@@ -399,7 +416,10 @@ class Survey:
         return documents
 
     async def _warn_of_keys(self, documents: list[PlannedDocument]) -> None:
-        """Warn of keys that keep the subject's data, and of a prefix that a primary key writes otherwise."""
+        """Warn if document keys contain the subject's data, which an erasure does not remove.
+
+        Also warn if the selected prefix may miss documents because the primary key encodes it differently.
+        """
         prefix = self.selection.prefix
         for table in self._chosen():
             keys = [each.key for each in documents if each.table == table.id and (each.parts or each.erased)]

@@ -473,9 +473,10 @@ def to_approve(plan: ErasurePlan, key: SigningKey) -> list[PlannedDocument]:
 
 
 def _approved(plan: ErasurePlan, approvals: Sequence[PlanApproval], observer: Observer) -> _Approved:
-    """The parts that have enough valid signatures. Raises Invalid for a signature of something else.
+    """Return the planned erasures that have enough valid signatures of approvers.
 
-    They may be those of an earlier preview, if the document has been written since.
+    They may be those of an earlier preview, if the document has been written since. Raises Invalid for an
+    expired approval, or a signature of something else.
     """
     documents = {each.place: each for each in plan.erasable}
     signatures: dict[tuple[Place, Ranges, str], dict[bytes, Signature]] = {}

@@ -130,7 +130,10 @@ class Erasures:
         return made
 
     async def _state_before(self, table: str, key: str, verify: bool | None, warn: Warn) -> Proven | None:
-        """The proved document; None if an erasure cannot be proved, and `verify` does not require it."""
+        """Prove a document's state before its erasure.
+
+        If proofs are forbidden or unavailable, warn and return None; with `verify`, raise instead.
+        """
         try:
             # Tests the right to read blocks.
             await self._session.call(Request("GET", self._session.path + "/blocks/0"))

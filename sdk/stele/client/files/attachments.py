@@ -56,7 +56,7 @@ _RESTARTED = ("upload-committed", "check-incomplete")
 _logger = logging.getLogger("stele.client")
 
 OnProgress = Callable[[int, int], object]
-"""Gets the bytes that are done, and all bytes. It must not block."""
+"""A progress callback that takes (bytes transferred, total bytes). It must not block."""
 
 _is_id = re.compile(ID_PATTERN).fullmatch
 
@@ -228,7 +228,7 @@ class Attachments:
     async def _receive(
         self, table: str, key: str, file: Attachment, copy: Staged, progress: OnProgress | None
     ) -> None:
-        """Fill `copy`. After a failure, continue through any node, until nothing has come for too long."""
+        """Download a file into `copy`. After a failure, resume through any node until progress times out."""
         path, query = self._files_path(table, key, file.id)
         clock, failures = asyncio.get_running_loop().time, 0
         until_s = clock() + self._session.transport.timeout_s
@@ -316,7 +316,7 @@ class Attachments:
         idempotency_key: Key | None = None,
         progress: OnProgress | None = None,
     ) -> Attached:
-        """As `attach`, for up to 100 files with one revision, as a write-once table needs."""
+        """Attach up to 100 files in one revision, as a write-once table requires. See `attach`."""
         if self._session.signer is not None:
             raise Invalid("a signature does not cover files: attach without a signer")
         if not 1 <= len(files) <= FILES_PER_COMMIT_MAX or not all(isinstance(each, File) for each in files):

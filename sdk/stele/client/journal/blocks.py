@@ -60,7 +60,7 @@ class Journal:
         return block
 
     async def acts(self, wanted: ChangeFilter) -> ActPage:
-        """A page of the acts that `changes()` omits, without proofs.
+        """Fetch a page of the events that `changes()` omits, such as erasures, without proofs.
 
         Continue with `wanted.resumed(page.next)`. An older node answers route-unknown.
         """
@@ -101,7 +101,7 @@ class Journal:
         return revision["erased"], leaf["table"], leaf["key"], [leaf["version"]]
 
     async def _named_block(self, seq: int) -> dict[str, Any]:
-        """A proved block that the server has named itself, and therefore cannot deny."""
+        """Fetch and prove a block that the server referred to. Raises VerificationFailed if it is missing."""
         try:
             return await self._receipts.proved_block(seq)
         except NotFound as error:

@@ -34,7 +34,7 @@ _BEGINNING = "retry"
 
 
 class Changes:
-    """Following a ledger."""
+    """The methods of Ledger that read its change stream."""
 
     def __init__(self, session: LedgerSession) -> None:
         self._session = session
@@ -72,7 +72,10 @@ class Changes:
     async def changes_as(
         self, kind: type[C], *tables: str, from_seq: int | None = None, after: str | None = None
     ) -> AsyncGenerator[C, None]:
-        """As `changes`, but decodes them as a subclass of Change, which may leave documents as JSON text."""
+        """Stream changes as `changes` does, decoded as `kind`.
+
+        `kind` is a subclass of Change, which may leave documents as JSON text.
+        """
         if after is not None:
             _check_form(after)
         query = {} if from_seq is None else {"from": str(from_seq)}

@@ -38,7 +38,7 @@ class ExportHead(msgspec.Struct):
 
     @classmethod
     def parse(cls, line: bytes) -> ExportHead:
-        """Raises ServerFailed."""
+        """Decode the first line of an export. Raises ServerFailed if it is malformed."""
         try:
             return msgspec.json.decode(line, type=cls)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:

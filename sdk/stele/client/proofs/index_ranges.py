@@ -58,7 +58,7 @@ class ProvedRanges:
         self.index = index
         self.head = head
         self.nodes: list[dict[str, Any]] = []
-        """Those read so far, with `keep`."""
+        """The proof's tree nodes read so far. Filled only if the constructor's `keep` is set."""
         self.is_truncated = False
         self._lines = lines
         self._keep = keep
@@ -107,7 +107,7 @@ class ProvedRanges:
 
 
 class IndexProofs:
-    """Requests range proofs, and admits their checkpoints as verified reads of documents do."""
+    """Fetches proofs of index ranges, and checks that their checkpoints extend those seen before."""
 
     def __init__(self, session: LedgerSession, reads: ProvedReads, retention: Retentions) -> None:
         self._session, self._reads, self._retention = session, reads, retention
@@ -141,7 +141,10 @@ class IndexProofs:
         self._session.table_entries[entry.name] = entry
 
     async def demands_signers(self, table: str) -> bool:
-        """Whether the policy demands signatures of the table's authors, which only rows show."""
+        """Whether the trust policy requires authors' signatures in this table.
+
+        Only proofs of rows show them.
+        """
         return bool((await self._session.guard()).verifier.signers_of(table))
 
     async def read_ranges(

@@ -97,7 +97,7 @@ class ProvedReads:
         self._session = session
 
     async def floor(self, *, strong: bool, min_seq: int | None = None) -> Floor:
-        """The floor for a request sent now."""
+        """Return the oldest ledger state that the response to a request sent now may show."""
         if not strong:
             return Floor(None, min_seq)
         seqs = [seq for seq in (min_seq, self._session.written.get(self._session.name)) if seq is not None]
@@ -134,7 +134,10 @@ class ProvedReads:
     async def get_stored(
         self, path: str, query: dict[str, str], asked: Question, floor: Floor
     ) -> tuple[Document | NotFound, Declaration | None]:
-        """As `get_proved`, but the stored document or its absence, and the declaration of its table."""
+        """Read and verify a document; return its stored form and its table's declaration.
+
+        A proved absence is returned as a NotFound, not raised.
+        """
         found, table = await self._get_with_table(path, query, asked, floor)
         return found, table.declaration
 
@@ -196,9 +199,10 @@ class ProvedReads:
         return _Table.of(proven)
 
     async def check_unproved(self, slug: str | None, moment: Moment | None, floor: Floor) -> None:
-        """Check that the server may deny the ledger or a block, given the problem's slug in `UNPROVED`.
+        """Check an unproved "no such ledger" or "no such block" error against what the client has seen.
 
-        The request must have named the block, and the client must not know of it. Raises VerificationFailed.
+        `slug` is in `UNPROVED`. The request must have named the block, and the client must not know of it.
+        Raises VerificationFailed.
         """
         if slug == "ledger-unknown":
             guard = await self._session.guard()
@@ -346,9 +350,9 @@ class ProvedReads:
         await self.admit_covering(guard, note_of(proof), checkpoint, floor)
 
     async def admit_covering(self, guard: Guard, note: str, checkpoint: Checkpoint, floor: Floor) -> None:
-        """Admit a verified checkpoint that covers the floor.
+        """Accept and remember a verified checkpoint, unless it is older than `floor`.
 
-        Raises Rollback (it does not) and SplitView.
+        Raises Rollback if it is older, and SplitView.
         """
         if floor.seq is not None and checkpoint.size <= floor.seq:
             raise Rollback(
@@ -358,7 +362,10 @@ class ProvedReads:
         await guard.admit(note, checkpoint, floor.remembered)
 
     async def proved_entry(self, table: str, key: str = "-") -> Proven:
-        """A table, even if dropped, and a document's newest revision. Concealed holds are stand-ins."""
+        """Prove a table's catalogue entry, even if dropped, and a document's newest revision.
+
+        Concealed holds appear as placeholders without their terms.
+        """
         return await self._session.with_quorum(lambda: self.prove_entry(table, key))
 
     async def prove_entry(
@@ -437,7 +444,10 @@ def with_contents(proof: dict[str, Any], answer: Answer) -> dict[str, Any]:
 
 
 def withhold(proof: object) -> bool:
-    """Remove the salt of a document from a proof without its content; return whether it shows one."""
+    """Remove the document's salt from a proof that is to omit the content.
+
+    Returns whether the proof shows a put, as opposed to a delete or an absence.
+    """
     document = proof.get("document") if isinstance(proof, dict) else None
     revision = document.get("revision") if isinstance(document, dict) else None
     leaf = revision.get("leaf") if isinstance(revision, dict) else None

@@ -81,7 +81,7 @@ class ChangeFilter:
         return replace(self, last_block=seq) if self.newest else replace(self, first_block=seq)
 
     def acts_query(self) -> dict[str, str]:
-        """The parameters of the route that lists the other acts."""
+        """This filter as query parameters for GET /acts, which lists events such as erasures."""
         texts = {name: getattr(self, name) for name in ("since", "until", "table", "key", "by")}
         query = {name: text for name, text in texts.items() if isinstance(text, str)}
         blocks = replace(self, newest=False).blocks(INTEGER_MAX)
@@ -90,7 +90,7 @@ class ChangeFilter:
 
 
 def coverage(wanted: ChangeFilter, head_seq: int, page: ActPage | None = None) -> str:
-    """Say which blocks a search covers, given its first page of acts."""
+    """Describe for the user which blocks a search covers. `page` is its first response from /acts."""
     blocks = replace(wanted, newest=False).blocks(head_seq)
     if blocks.start > head_seq:
         return f"block {blocks.start} is beyond the journal, which ends with block {head_seq}"

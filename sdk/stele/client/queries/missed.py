@@ -1,4 +1,4 @@
-"""Unproved warnings about the records that the conditions of a receipt miss."""
+"""Warn of log records that the query of a receipt may overlook. The warnings are not proved."""
 
 from __future__ import annotations
 

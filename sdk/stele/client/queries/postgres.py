@@ -130,7 +130,7 @@ class PostgresStatements:
     """If set, the now() of writes and of new transactions."""
 
     def dated(self, request: Request) -> Request:
-        """The request with `now_us`."""
+        """Add the header that fixes the value of now() to a request, if `now_us` is set."""
         if self.now_us is None:
             return request
         return replace(request, headers={**(request.headers or {}), NOW_HEADER: str(self.now_us)})
@@ -249,7 +249,7 @@ class PostgresTransaction:
         self._has_begun = False
 
     async def run(self, statement: Statement) -> AsyncGenerator[Part, None]:
-        """As PostgresStatements.run, on the transaction's state."""
+        """Run a statement in this transaction, and yield its result in parts. See PostgresStatements.run."""
         if self._open.failure is not None:
             raise _lost(self._open.failure)
         if statement.writes:
@@ -270,7 +270,10 @@ class PostgresTransaction:
             raise _lost(error) from error
 
     async def cosigned(self, statement: Statement) -> Part:
-        """As PostgresStatements.cosigned, as of the transaction's block. It lacks uncommitted writes."""
+        """Run a query as of the transaction's block, and verify the replicas' signatures on the result.
+
+        The result lacks the transaction's uncommitted writes.
+        """
         read_seq = None
         # The leader must run the query too, so that the commit conflicts with changes of its rows.
         async with aclosing(self.run(statement)) as parts:
@@ -362,7 +365,10 @@ def _whole(found: TextRows) -> Part:
 
 
 async def _opened(session: LedgerSession, request: Request, stack: AsyncExitStack) -> aiohttp.ClientResponse:
-    """As `open_stream`, with a direct first attempt: its retry loop costs a fifth of a short query."""
+    """Open a streamed response, with retries.
+
+    The first attempt bypasses `open_stream`, whose retry loop costs a fifth of a short query's time.
+    """
     await session.transport.refresh()
     try:
         async with asyncio.timeout(request.attempt_timeout_s):

@@ -278,7 +278,7 @@ class Queries:
         complete: bool,
         timeout_s: float | None,
     ) -> Rows:
-        """The verified rows, without those that it has passed to `emit`."""
+        """Run a query and verify its result. Returns the rows not already passed to `emit`."""
         # Importing the evaluator takes a tenth of a second, so only verified queries do it.
         from stele.client.queries.complete.answering import Answering, Asked
         from stele.client.queries.complete.choice import current_rows, past_rows
@@ -302,7 +302,7 @@ class Queries:
         return await current_rows(statement, answering, by_documents, complete=complete)
 
     async def _unproved_query(self, statement: str, seq: int) -> Rows:
-        """The node's own answer as of a block."""
+        """Run a query on a node as of block `seq`, without verifying the result."""
         return await self.query(statement, as_of_seq=seq, consistency="snapshot", min_seq=seq)
 
     async def _proved_query(
@@ -317,7 +317,7 @@ class Queries:
         complete: bool,
         timeout_s: float | None,
     ) -> Rows:
-        """Prove each document that the server names."""
+        """Ask the server which documents a query reads, prove each, and evaluate the query on them."""
         from stele.client.queries.proved_rows import proved_rows
         from stele.complete.needed_tables import provable_names
         from stele.query.missed import DOTTED
@@ -393,7 +393,7 @@ class Queries:
         timeout_s: float | None = None,
         on_progress: OnProgress | None = None,
     ) -> AsyncGenerator[Any, None]:
-        """As `query`, but yields each row as soon as the node finds it.
+        """Run a PartiQL statement, and yield each row as soon as the node finds it. See `query`.
 
         Their number is not limited. The node pauses the query while the caller does not read, and aborts it
         after 30 seconds without progress. Closing the generator cancels it. An error after some rows means
@@ -434,10 +434,10 @@ class Queries:
         timeout_s: float | None = None,
         on_progress: OnProgress | None = None,
     ) -> AsyncGenerator[Rows, None]:
-        """As `rows`, but yields lists of rows as they arrive. The last list has `erased`.
+        """Run a PartiQL statement, and yield lists of rows as they arrive. See `rows`.
 
-        A verified answer has at least one list. Each says whether the answer is `complete`, unless it breaks
-        off with an error.
+        The last list has `erased`. A verified answer has at least one list. Each says whether the answer is
+        `complete`, unless it breaks off with an error.
         """
         if verify or complete:
             query = statement, parameters, moment_of(as_of_seq, as_of), consistency, min_seq
@@ -468,7 +468,7 @@ class Queries:
         on_progress: OnProgress | None = None,
         on_warnings: Callable[[Sequence[str]], None] = warn,
     ) -> AsyncGenerator[Rows, None]:
-        """The lists of rows that answer the request of a query with `stream_headers`."""
+        """Send a query request that has `stream_headers`, and yield lists of rows as they arrive."""
         count = 0
         types: Types = None
         try:
@@ -542,7 +542,7 @@ class Queries:
         min_seq: int | None = None,
         timeout_s: float | None = None,
     ) -> Any:
-        """As `tabulate`, but returns a DataFrame of pandas or polars.
+        """Run a statement, and return its rows as a pandas or polars DataFrame. See `tabulate`.
 
         Raises ImportError without the library.
         """
@@ -567,9 +567,9 @@ class Queries:
         min_seq: int | None = None,
         timeout_s: float | None = None,
     ) -> Any:
-        """As `tabulate`, but returns a pyarrow.RecordBatchReader, which holds one batch in memory.
+        """Run a statement, and return its rows as a pyarrow.RecordBatchReader. See `tabulate`.
 
-        Raises ImportError without pyarrow.
+        The reader holds one batch in memory. Raises ImportError without pyarrow.
         """
         from stele.client.results.arrow import arrow_reader
 
@@ -621,9 +621,10 @@ class Queries:
         timeout_s: float | None = None,
         on_progress: OnProgress | None = None,
     ) -> ResultTable:
-        """As `query`, but returns any number of rows, with columns and their types even if there is no row.
+        """Run a statement, and return any number of rows as a table with typed columns.
 
-        A large result is kept in a temporary file.
+        The options are as for `query`. The table has columns even if there is no row. A large result is kept
+        in a temporary file.
         """
         columns = await self.columns(
             statement, *parameters, as_of_seq=as_of_seq, as_of=as_of, consistency=consistency, min_seq=min_seq
@@ -676,7 +677,7 @@ def _check_end(end: _Line, count: int) -> None:
 
 
 def _without_progress(lines: list[_Line], on_progress: OnProgress | None) -> list[_Line]:
-    """The other lines. Passes the reports to `on_progress`."""
+    """Pass the progress reports among `lines` to `on_progress`, and return the remaining lines."""
     if on_progress is not None:
         for each in lines:
             if each.documents_read is not None:

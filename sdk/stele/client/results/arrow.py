@@ -25,7 +25,7 @@ _CONVERTED = ("DECIMAL", "OBJECT", "ARRAY")
 
 
 def arrow_reader(table: ResultTable) -> pa.RecordBatchReader:
-    """The rows in batches with one schema. Its metadata has `erased` if documents are."""
+    """Convert a result to Arrow batches. The schema's metadata `erased` counts erased documents, if any."""
     columns = table.columns
     metadata = {"erased": str(table.erased)} if table.erased else None
     schema = pa.schema([(each.name, arrow_type(each)) for each in columns], metadata)

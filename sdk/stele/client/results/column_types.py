@@ -50,7 +50,7 @@ def of_one_class(values: list[Any], column: Field) -> list[Any]:
 
 
 class ColumnSurvey:
-    """Takes the values of a column in parts. Its type is the `declared` one, unless a value needs another."""
+    """Infers a column's type from batches of its values. Keeps the declared type if all values fit it."""
 
     def __init__(self, declared: Field | None, depth: int = 0) -> None:
         self._declared = declared

@@ -79,7 +79,7 @@ def typed_document(read: Read, types: Types) -> Read:
 
 
 def rows_with(rows: Iterable[Any], texts: Iterable[str]) -> Rows:
-    """A result with these warnings, which it issues."""
+    """Build a Rows with the warnings `texts`, and issue them as QueryWarning."""
     found = Rows(rows)
     found.warnings = tuple(texts)
     warn(found.warnings)

@@ -74,7 +74,7 @@ async def _chosen(session: LedgerSession, table: str, kind: Kind, given: str, me
 
 
 def _fault(kind: Kind, text: str) -> InvalidName | None:
-    """Why no key is, or begins with, this text."""
+    """Return the error that makes `text` invalid as a document key or key prefix; None if it is valid."""
     try:
         check_document_key("-" if kind == "prefix" and text in (".", "..") else text)
     except InvalidName as error:

@@ -1,4 +1,4 @@
-"""The keys that a person may mean by the values of a primary key."""
+"""Convert primary key values that a user has typed to candidate document keys."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from stele.rules.values import Unfit, number_in, stored_value
 from stele.wire.ledgers import TableInfo
 
 _READINGS_MAX = 32
-"""Ways to divide a text with further commas among the fields."""
+"""The most ways tried to split a text into primary key values, when the values may contain commas."""
 
 
 async def primary_key(session: LedgerSession, table: str) -> list[Field]:
@@ -70,7 +70,10 @@ def _divided(text: str, fields: int, *, is_prefix: bool) -> Iterator[list[str]]:
 
 
 def _derived(fields: Sequence[Field], texts: Sequence[str], *, is_prefix: bool) -> str | None:
-    """The key for values as texts, of which a prefix has only the beginning. None if they do not fit."""
+    """Derive a document key from primary key values given as text; None if they do not fit `fields`.
+
+    With `is_prefix`, derive a key prefix: later values may be missing, and the last text incomplete.
+    """
     lacking = len(fields) - len(texts)
     if lacking < 0 or (lacking and not is_prefix):
         return None
@@ -85,7 +88,7 @@ def _derived(fields: Sequence[Field], texts: Sequence[str], *, is_prefix: bool) 
 
 
 def _stored(field: Field, value: object) -> str | int:
-    """As `stored_value`, which takes no text for a number or a boolean. Raises Unfit."""
+    """Convert a value to its field's stored form, parsing text for INT and BOOL fields. Raises Unfit."""
     if isinstance(value, str) and field.type == "INT" and (number := number_in(value)) is not None:
         value = number
     elif isinstance(value, str) and field.type == "BOOL":

@@ -60,7 +60,10 @@ class Retentions:
         return replace(rules, keep_days=kept.keep_days, erase_after_days=kept.erase_after_days)
 
     async def proved_table(self, table: str, key: Key = "-") -> Proven:
-        """As `proved_state`, also of a dropped table. Its `holds` have their terms, even if concealed."""
+        """Prove a table's rules and a document's newest revision, even if the table was dropped.
+
+        The result's `holds` have their terms, even if concealed.
+        """
         key = key_text(key)
         for _ in range(_OPEN_ATTEMPTS):
             proven = await self._reads.proved_entry(table, key)
@@ -241,7 +244,7 @@ class Retentions:
 
 
 def _recorded(hold: Hold, proven: Proven) -> RecordedHold:
-    """A hold as the catalogue of this table would have it, if it were plain."""
+    """Convert a hold from a response to its unconcealed form in the table's catalogue entry."""
     former = None if hold.table_id == proven.table else hold.table_id
     release = tuple(hold.release_keys), hold.release_quorum
     return RecordedHold(hold.id, hold.by, hold.reason, hold.key, hold.prefix, *release, former)

@@ -70,7 +70,7 @@ class Batches:
     def queue(
         self, method: str, path: str, size_bytes: int, authorization: str | None, post: Post
     ) -> Queue | None:
-        """The queue for a request; None if it always goes alone."""
+        """The batching queue for a request; None if the request cannot be batched."""
         if size_bytes > BATCHED_WRITE_SIZE_BYTES_MAX or len(path) > BATCHED_PATH_LENGTH_MAX:
             return None
         parts = _LEDGER_PATH.fullmatch(path)
@@ -116,7 +116,7 @@ class QueuedWrite:
 
 
 class Queue:
-    """Decides when the writes to one destination leave."""
+    """Collects the writes to one ledger with one token, and decides when to send them as a batch."""
 
     def __init__(self, batches: Batches, destination: Destination, post: Post) -> None:
         self.batches = batches
@@ -127,7 +127,7 @@ class Queue:
         self._following: dict[Turn, QueuedWrite] = {}
         """Writes that wait for earlier writes of their documents."""
         self._in_flight: dict[object, float] = {}
-        """Requests, and when they left."""
+        """The requests in flight, each with the event loop's time at which it was sent."""
 
         self._latest: object = None
         self._latest_only_commits = False
@@ -180,7 +180,7 @@ class Queue:
         return held
 
     def withdraw(self, turn: Turn) -> None:
-        """Return a following write to its caller, unless it has left in a series."""
+        """Dequeue a write that waited for earlier writes, so that its caller sends it. No effect if sent."""
         held = self._following.pop(turn, None)
         if held is not None and not held.reply.done():
             held.reply.set_result(None)
@@ -224,7 +224,10 @@ class Queue:
                 _Batch(self, writes)
 
     def _packed(self, held: list[QueuedWrite]) -> Iterator[list[QueuedWrite]]:
-        """The writes of each batch. A series ends with its batch, and the remaining writes keep waiting."""
+        """Split the queued writes into batches within the limits on count and size.
+
+        Writes that wait for a queued write join its batch while they fit; the rest keep waiting.
+        """
         writes: list[QueuedWrite] = []
         size_bytes = 0
         for first in held:
@@ -239,7 +242,7 @@ class Queue:
             yield writes
 
     def _series(self, first: QueuedWrite) -> Iterator[QueuedWrite]:
-        """Yield a write, then take each write that waits only for those yielded before."""
+        """Yield `first`, then dequeue and yield each write that waits only for writes already yielded."""
         yield first
         if (
             first.turn is None
@@ -355,7 +358,7 @@ def _is_refused_whole(error: Exception) -> bool:
 
 
 def _own_copy(error: Exception) -> Exception:
-    """An error for one caller, who adds its idempotency key to it."""
+    """Copy a batch's error for one caller, who adds its own idempotency key to the copy."""
     if isinstance(error, retry.RetryLater):
         return retry.RetryLater(copy(error.error), error.after_s)
     return copy(error) if isinstance(error, SteleError) else error

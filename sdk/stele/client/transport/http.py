@@ -74,7 +74,7 @@ _PASSES_SOON = (*_ELSEWHERE, "leader-not-ready", "outcome-unknown")
 
 _CHECK_INCOMPLETE = "check-incomplete"
 _CHECK_PARTS_MAX = 1_000
-"""A node checks documents for 20 seconds in each."""
+"""The most requests used to check a table's existing documents. A node checks for 20 seconds in each."""
 
 _NOT_SENT = (
     "the request was not sent, because it waited for this client's other requests until its deadline: "
@@ -120,15 +120,15 @@ class Request:
     unrepeated: tuple[str, ...] = ()
     """Problems that are raised at once although they are temporary, because the caller handles them."""
     instead_of_cosigners: Callable[[], Mapping[str, str]] = dict
-    """The parameters for a node of the first release, which lacks the parameter `cosigners`."""
+    """Returns query parameters that replace `cosigners`, which nodes of the first release do not know."""
     documents: Collection[DocumentName] = ()
     """The documents that it writes. It commits after this client's earlier writes of them."""
     extra_wait_s: float = 0.0
     """How long an attempt may outlast the call's deadline. No attempt begins after the deadline."""
     checks_table: bool = False
-    """It may check a table's documents. Each part that a node has checked restarts the deadline."""
+    """Whether the node may check a table's documents, in parts. Each finished part restarts the deadline."""
     answer_size_bytes_max: int | None = None
-    """None for the usual limit."""
+    """The largest response body accepted; None for ANSWER_SIZE_BYTES_MAX."""
     step: Callable[[], int] | None = None
     """For a write within a transaction: returns an attempt's number for the header Stele-Step."""
 
@@ -254,7 +254,10 @@ class _Call:
         return final
 
     def answered(self, answer: Answer) -> Answer:
-        """The response, with what its reader must know if it is unusable."""
+        """Add to a write's response its idempotency key, and whether an earlier attempt may have run.
+
+        The error for a malformed response needs both.
+        """
         request = self._request
         if not request.writes:
             return answer
@@ -281,9 +284,10 @@ class Transport:
         batch_writes: bool = True,
         folder: FolderUser | None = None,
     ) -> None:
-        """`learns`: also use nodes that the cluster names, and prefer the leader.
+        """Set up the transport without connecting.
 
-        `token` is called before each request. `folder`: the user of a local endpoint, if one exists.
+        `learns`: also use nodes that the cluster names, and prefer the leader. `token` is called before each
+        request. `folder`: the user of a local endpoint, if one exists.
         """
         self._token = token
         self._batch_writes = batch_writes
@@ -326,7 +330,7 @@ class Transport:
         await self.close()
 
     def _watched(self) -> SilenceWatch:
-        """The monitor of the running event loop's session."""
+        """Return the detector of hung endpoints. A new HTTP session gets a new detector and empty queues."""
         session = self._connections.session()
         if self._watch is None or self._watch.session is not session:
             self._watch = SilenceWatch(session, self.route)
@@ -359,9 +363,10 @@ class Transport:
 
     @asynccontextmanager
     async def write_turn(self, documents: Collection[DocumentName]) -> AsyncIterator[None]:
-        """Context manager: as `Request.documents`, for a write of several requests.
+        """Context manager: wait for this client's earlier writes to `documents`, and block later writes.
 
-        Raises Unavailable at the timeout.
+        For a write that takes several requests; a single request sets `Request.documents`. Raises Unavailable
+        at the timeout.
         """
         self._watched()
         order = self._order
@@ -425,7 +430,10 @@ class Transport:
             raise call.explain(error) from error
 
     async def _attempt(self, call: _Call, request: Request) -> Answer:
-        """Wait for a turn, and send the request. A write that may have happened goes first."""
+        """Send one attempt, after earlier writes to its documents and within the concurrency limit.
+
+        The retry of a write with an unknown outcome gets the next free slot.
+        """
         if call.turn is not None and call.turn.blockers:
             if (answer := await self._in_series(call, request, call.turn)) is not None:
                 return call.answered(answer)
@@ -446,7 +454,10 @@ class Transport:
         return call.answered(answer)
 
     async def _in_series(self, call: _Call, request: Request, turn: Turn) -> Answer | None:
-        """The response to a write that has left with its predecessor; None if it must be sent by itself."""
+        """Try to send a write in one batch with the earlier writes to its documents.
+
+        Returns the response, or None if the write must be sent separately.
+        """
         queue = self._queue(request, await self._authorization())
         if queue is None or not turn.blockers:
             return None
@@ -492,7 +503,7 @@ class Transport:
         return self._batches.queue(request.method, request.path, size_bytes, authorization, self._post_batch)
 
     async def _in_batch(self, call: _Call, request: Request, queue: Queue) -> Reply | None:
-        """The response to a write that has left with others; None if it must be sent alone."""
+        """Send a write as part of a batch, and return its response; None if it must be sent alone."""
         headers = self._request_id | request.all_headers()
         headers.pop("Content-Type", None)
         held = queue.hold(
@@ -551,7 +562,7 @@ class Transport:
     async def _response(
         self, request: Request, body: AsyncIterator[bytes] | None, authorization: str | None
     ) -> aiohttp.ClientResponse:
-        """As `open`; the caller must close the response."""
+        """Try the endpoints in order, and return a 2xx response that the caller must close. See `open`."""
         if authorization is not None:
             self._watched().session.headers["Authorization"] = authorization  # For its probes.
             request = request.copy()

@@ -29,7 +29,7 @@ def endpoint_of(folder: str | os.PathLike[str]) -> str:
 
 
 def user_of(endpoint: str) -> FolderUser:
-    """A user of the endpoint's folder; opens nothing. Raises FolderUnusable."""
+    """Create the FolderUser that connects to a file: endpoint. Opens nothing. Raises FolderUnusable."""
     if not IS_UNIX:
         raise FolderUnusable(needs_unix("a local ledger"))
     from stele.local.user import FolderUser

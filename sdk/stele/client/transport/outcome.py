@@ -88,9 +88,10 @@ def in_doubt(last: SteleError) -> SteleError:
 
 
 class NodeHeaders:
-    """Tells a node's empty success from a proxy's. Other successes are recognized by their bodies.
+    """Uses headers to tell whether an empty 2xx response comes from a node or from a proxy.
 
-    Proxies may remove any header, so an endpoint must show only a header that its last result had.
+    Other successes are recognized by their bodies. Proxies may remove any header, so a header is required
+    only if the endpoint's last result had it.
     """
 
     def __init__(self) -> None:

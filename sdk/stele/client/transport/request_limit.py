@@ -14,7 +14,7 @@ from stele.client.transport import retry
 
 
 class Window:
-    """Lets requests take turns. Belongs to one event loop."""
+    """An adaptive limit on a client's concurrent requests. Belongs to one event loop."""
 
     def __init__(self) -> None:
         self._size = float(WINDOW_REQUESTS_MAX)
@@ -23,7 +23,7 @@ class Window:
         self._waiting: deque[asyncio.Future[None]] = deque()
 
     async def enter(self, *, first: bool) -> int:
-        """Wait for the turn of one attempt. With `first`, it overtakes those that wait.
+        """Wait for a free request slot. With `first`, go to the front of the queue.
 
         The caller must pass the result to `leave`.
         """

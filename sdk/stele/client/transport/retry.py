@@ -27,7 +27,7 @@ _CERTIFICATE_CURES: dict[int | None, str] = {
     62: "use an address that it names, or make one for this address",
     64: "use an address that it names, or make one for this address",
 }
-"""By OpenSSL's verification error: not yet valid, expired, another host name, another IP address."""
+"""Advice by OpenSSL's certificate error code: not yet valid, expired, wrong host name, wrong IP address."""
 
 NEVER_CONNECTED = (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError)
 """No connection was made, so nothing of the request was sent."""

@@ -41,7 +41,7 @@ def is_downgrade(endpoints: Iterable[str], url: str) -> bool:
 
 
 def without_password(url: str) -> str:
-    """A URL as messages may show it: who signs in there, and with what, is left out."""
+    """Remove the user name and password from a URL, so that messages can show it."""
     return re.sub("//[^/@]*@", "//", url)
 
 
@@ -54,7 +54,7 @@ class Route:
     """
 
     def __init__(self, endpoints: Sequence[str], *, learns: bool = True) -> None:
-        """Without `learns`, only the given endpoints are used."""
+        """Parse the endpoints. With `learns`, nodes that the cluster reports are used too. Raises Invalid."""
         given = tuple(endpoints)
         self.is_local = len(given) == 1 and is_folder(given[0])
         unique = (_FOLDERS_NODE,) if self.is_local else tuple(dict.fromkeys(map(parse_endpoint, given)))

@@ -10,7 +10,7 @@ DocumentName = tuple[str, str, str]
 
 
 class Turn:
-    """A write's place behind the unfinished writes of its documents."""
+    """A write's position in the queue behind earlier, unfinished writes to the same documents."""
 
     __slots__ = ("blockers", "documents", "followers", "has_left", "on_ready")
 
@@ -20,7 +20,7 @@ class Turn:
         self.followers: list[Turn] = []
         self.has_left = False
         self.on_ready: Callable[[], None] | None = None
-        """Called when the last blocker has ended."""
+        """Called when all earlier writes to the same documents have ended."""
 
     async def ready(self) -> None:
         """Wait until all earlier writes of the documents have ended."""
@@ -37,7 +37,7 @@ class WriteOrder:
         self._last: dict[DocumentName, Turn] = {}
 
     def join(self, documents: Collection[DocumentName]) -> Turn:
-        """Take the last place for each document. The caller must pass the result to `leave`."""
+        """Queue a write behind earlier writes to `documents`. The caller must pass the result to `leave`."""
         turn = Turn(documents)
         for document in documents:
             previous = self._last.get(document)
@@ -48,7 +48,10 @@ class WriteOrder:
         return turn
 
     def leave(self, turn: Turn) -> None:
-        """End a write. A write that leaves early keeps its place, so that no follower passes its blockers."""
+        """End a write, and wake the writes that waited only for it.
+
+        A write that ends before its predecessors stays queued, so that later writes cannot overtake them.
+        """
         turn.has_left, turn.on_ready = True, None
         ended = [] if turn.blockers else [turn]
         while ended:

@@ -36,7 +36,10 @@ def former_keys(policy: TrustPolicy, replay: KeyReplay) -> tuple[FormerKeys, ...
 
 
 def _is_covered(keys: FormerKeys, required: dict[FormerKeys, int]) -> bool:
-    """Whether a larger set accepts the same receipts, as after the first replicas have joined."""
+    """Whether `keys` is redundant: a set with more replicas in `required` accepts the same receipts.
+
+    This happens, for example, after the first replicas have joined.
+    """
     return any(
         set(keys.replicas) < set(other.replicas)
         and replace(other, replicas=keys.replicas) == keys
@@ -46,9 +49,11 @@ def _is_covered(keys: FormerKeys, required: dict[FormerKeys, int]) -> bool:
 
 
 def _periods(replay: KeyReplay) -> tuple[list[tuple[VerifierKey, _Keys]], dict[VerifierKey, str], _Keys]:
-    """The log's and the replicas' keys after each statement, their ends, and those that were lost or stolen.
+    """Summarize a cluster's key history.
 
-    The loss of a key also ends the trust in the earlier keys of its holder, which may have been beside it.
+    Returns the log key and replica keys after each change, the time at which each key was replaced, and the
+    keys that were lost or stolen. The loss of a key also ends the trust in its holder's earlier keys, which
+    may have been stored beside it.
     """
     periods: list[tuple[VerifierKey, _Keys]] = []
     replaced_at: dict[VerifierKey, str] = {}

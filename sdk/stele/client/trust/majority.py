@@ -1,4 +1,7 @@
-"""Receipts of a client whose policy names no cosigners. Their readers usually demand a majority."""
+"""Get receipts cosigned by a majority of voters, even if the client's policy requires no cosigners.
+
+The people who verify a receipt usually require a majority.
+"""
 
 from __future__ import annotations
 

@@ -42,10 +42,10 @@ class TrustPolicy:
     """
 
     choices: tuple[TrustPolicy, ...] = ()
-    """The policies of `any_of`."""
+    """One policy per cluster, if this policy was made by `any_of`; otherwise empty."""
 
     def __init__(self, *verifier_keys: str) -> None:
-        """Raises NotTrusted for a malformed verifier key, or when there is none."""
+        """Trust these verifier keys. Raises NotTrusted if a key is malformed or none is given."""
         if not verifier_keys:
             raise NotTrusted("a trust policy needs a verifier key")
         self._logs = tuple(parse_key(text) for text in verifier_keys)
@@ -239,7 +239,10 @@ class Guard:
         ledger: str,
         departure: Departure | None = None,
     ) -> None:
-        """`ledger` is the ledger's name. Raises NotTrusted for a malformed ledger id."""
+        """Set up checkpoint verification for the ledger named `ledger`.
+
+        Raises NotTrusted for a malformed ledger id.
+        """
         self.verifier_key = verifier_key
         self.ledger_id = ledger_id
         self.id_is_proved = False
@@ -267,9 +270,9 @@ class Guard:
         self._memory = memory
         self._fetch = fetch
         self._departure = departure
-        """As the server has last stated it."""
+        """The journal's size and root when the ledger moved to another cluster, as last reported."""
         self.former: list[Guard] = []
-        """The ledger's guards in other clusters, until a checkpoint has extended theirs."""
+        """The Guards of clusters that had the ledger before a move, until a checkpoint extends theirs."""
 
     def newest(self) -> Remembered | None:
         """The checkpoint remembered now.
@@ -322,7 +325,10 @@ class Guard:
         return {"cosigners": self._cosigners} if self._cosigners else dict(AWAITED_MAJORITY.get() or {})
 
     def legacy_wait_query(self) -> dict[str, str]:
-        """As `wait_query`, for nodes of the first release: a number of replicas, and names of witnesses."""
+        """Query parameters that make a node of the first release wait for cosignatures.
+
+        They give a number of replicas, and the names of witnesses.
+        """
         signers = self.policy.nearest_signers()
         outside = [each.key.name for each in signers if each.url is not None]
         return {"cosignatures": str(len(signers) - len(outside)), "witnesses": ",".join(outside)}
@@ -361,9 +367,10 @@ class Guard:
                 return
 
     async def _departure_of(self, note: str, seen: Checkpoint, known: Remembered | None) -> Departure | None:
-        """The tree at which the server says the ledger moved, once `seen` is proved to extend it.
+        """Return the size and root at which the ledger reportedly moved, after proving `seen` extends it.
 
-        It is not signed, so it never takes back a block that another cluster already had to continue.
+        The report is unsigned, so it is ignored if it would shorten the part of the journal that another
+        cluster already had to continue.
         """
         stated = self._departure
         if stated is None or not 0 < stated.size < seen.size:

@@ -41,13 +41,16 @@ Emit = Callable[[Rows], Awaitable[None]]
 PLANS_MAX = 20
 ROUNDS_MAX = 40
 NARROW_ROUNDS_MAX = 12
-"""Rounds with gaps after which whole indexes are read, because writes keep changing what a join looks up."""
+"""After this many rounds of fetching proofs that still miss data, a query reads whole indexes.
+
+Concurrent writes can keep changing what a join looks up.
+"""
 
 KEYS_MAX = 1_000
-"""Documents that are proved one by one."""
+"""The most documents that a complete query may read by key, each with its own proof."""
 
 HELD_SIZE_BYTES_MAX = 128 << 20
-"""The documents in memory for a query that cannot be streamed."""
+"""The most bytes of documents held in memory for a query that cannot be streamed."""
 
 _ENTRY_SIZE_BYTES = 300
 _NO_TABLE = ("table-unknown", "table-dropped")
@@ -140,7 +143,7 @@ class Answering:
         raise Unsettled("the tables of the query keep changing their definitions; try again")
 
     async def _check_names(self) -> None:
-        """Raise QueryError if the text means something else to a node, or names no table."""
+        """Raise QueryError for an unknown table, or if a node would resolve a name differently."""
         needed_tables(self._asked.text, [each.name for each in await self._tables.tables()])
 
     async def _entry(self, table: str, *, fresh: bool) -> TableEntry:

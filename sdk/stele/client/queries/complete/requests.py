@@ -18,10 +18,10 @@ FIRST_ROWS = 100
 """Rows requested first without a LIMIT. MIN and EXISTS stop earlier, and a short answer needs no stream."""
 
 FIRST_SCANNED_ROWS = 1_001
-"""A smaller table is scanned in the order of its keys, as without a provable index."""
+"""Rows requested first for a table scan. A smaller table is scanned in key order, as without an index."""
 
 LIMITED_ROWS_MAX = 10_000
-"""A query that needs more rows requests its whole ranges."""
+"""The largest row limit in a proof request. A query that needs more rows requests its ranges whole."""
 
 _GROWTH = 4
 
@@ -39,7 +39,10 @@ class Requests:
         self._limits: dict[IndexName, int] = {}
 
     def after(self, trial: Trial, *, whole: bool) -> list[Wanted]:
-        """The proof requests that cover a trial's reads; with `whole`, all rows of its indexes."""
+        """Return the proof requests for all data that a trial run of the query tried to read.
+
+        With `whole`, request all rows of the indexes that it used.
+        """
         if whole:
             everything = RangeRequest(_in_hex([EVERYTHING]), rows=True)
             names = [*trial.totals, *[name for name, _ in trial.subtotals], *trial.reads]
