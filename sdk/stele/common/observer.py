@@ -1,4 +1,4 @@
-"""How long operations report notices and progress to their caller."""
+"""Callbacks through which long-running operations report warnings and progress."""
 
 import logging
 from collections.abc import Callable
@@ -20,7 +20,10 @@ class Meter:
 
 
 class Observer(NamedTuple):
-    """`warn` gets each notice, and `progress(title, unit, total=…)` surrounds each step."""
+    """The callbacks through which a long-running operation reports to its caller.
+
+    `warn` gets each notice. `progress(title, unit, total=…)` returns a context manager around each step.
+    """
 
     warn: Warn = log_warning
     progress: Callable[..., AbstractContextManager[Meter]] = lambda *_, **__: nullcontext(Meter())

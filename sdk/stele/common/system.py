@@ -30,7 +30,7 @@ _IN_USE_ATTEMPTS_MAX = 20
 
 
 def needs_unix(what: str) -> str:
-    """The sentence that refuses something on Windows."""
+    """The error message that says that the feature `what` is unavailable on Windows."""
     return f"{what} does not run on Windows; use Linux, for example in WSL or a container"
 
 
@@ -51,7 +51,10 @@ def lock_file(path: Path) -> ExitStack:
 
 
 def _lock_with_sqlite(path: Path, stack: ExitStack) -> None:
-    """SQLite takes the kernel's lock on every system, and an empty file is a valid database."""
+    """Lock a file through an exclusive SQLite transaction, until `stack` closes.
+
+    SQLite takes the kernel's lock on every system, and an empty file is a valid database.
+    """
     import sqlite3
 
     try:

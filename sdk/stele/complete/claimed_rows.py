@@ -1,4 +1,4 @@
-"""Check the rows that the receipt of a statement claims."""
+"""Check the rows in a query receipt by evaluating its statement again."""
 
 from __future__ import annotations
 
@@ -27,7 +27,10 @@ _MISTAKEN_NAME = (
 
 
 def checked_rows(report: ReceiptReport, timeout_s: float, *, typed: bool) -> tuple[list[Any], list[str]]:
-    """The rows and warnings that verified ranges give. Raises VerificationError unless the receipt agrees."""
+    """Recompute a query receipt's rows from its verified index ranges; return rows and warnings.
+
+    Raises VerificationError unless the rows equal those in the receipt.
+    """
     receipt = report.receipt
     parameters = msgspec.json.encode({"parameters": receipt.parameters, "types": receipt.types or None})
     entries = {each.index.entry.name: each.index.entry for each in report.ranges}
@@ -58,7 +61,10 @@ def checked_rows(report: ReceiptReport, timeout_s: float, *, typed: bool) -> tup
 
 
 def _claimed_rows(claims: Sequence[msgspec.Raw], outcome: Outcome, *, typed: bool) -> list[Any]:
-    """Return the rows after checking the claims against the outcome. Raises Mismatch."""
+    """Compare the rows in a receipt (`claims`) with the recomputed rows (`outcome`).
+
+    Returns the decoded rows. Raises Mismatch if they differ.
+    """
     if len(claims) != len(outcome.rows):
         raise Mismatch("number of rows", expected=len(outcome.rows), found=len(claims))
     rows = []

@@ -49,7 +49,10 @@ def needed_tables(statement: str, tables: Collection[str]) -> list[str]:
 
 
 def resolving_tables(statement: str, tables: Collection[str]) -> list[str]:
-    """As `needed_tables`, but without checking that a node would read no further tables."""
+    """Return the `tables` that the statement needs to resolve its names. Raises QueryInvalid.
+
+    Unlike `needed_tables`, this does not check that a node would read no further tables.
+    """
     names = {each.at: each for each in names_in(parse(statement).tree)}
     needed: list[str] = []
     while True:

@@ -28,7 +28,10 @@ def entries_of(rows: Iterable[Row]) -> list[Entry]:
 
 
 class Part(msgspec.Struct, dict=True):
-    """The verified answer to one request. `is_cut_short`: its limit has ended the `entries`."""
+    """The verified entries and totals from one request for index ranges.
+
+    `is_cut_short`: the request's row limit was reached, so there may be more entries.
+    """
 
     table: str
     index: str

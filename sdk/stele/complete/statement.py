@@ -54,7 +54,7 @@ class Statement:
         strict: bool,
         uses_v1_rules: bool = False,
     ) -> None:
-        """Raises QueryError."""
+        """Plan the query `text` with the provable indexes that are not `unusable`. Raises QueryError."""
         self.entries = {each.name: each for each in entries}
         self.indexes = {
             name: [each for each in entry.indexes if each.provable and (name, each.name) not in unusable]

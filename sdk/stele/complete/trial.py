@@ -51,10 +51,12 @@ class Trial:
         has_subtotals: bool = False,
         for_receipt: bool = False,
     ) -> None:
-        """Totals of the `signed` tables come from their rows, and without `has_subtotals`, all groups do.
+        """Prepare a run of `statement` on the data in `proved`.
 
-        A receipt must not disclose a whole table only to show that no document has a field. So `for_receipt`
-        looks for the field in the proved documents alone, as any trial does without a provable index.
+        Totals of the `signed` tables are computed from their rows. Without `has_subtotals`, so are the totals
+        of all groups. A receipt must not disclose a whole table only to show that no document has a field. So
+        `for_receipt` looks for the field in the proved documents alone, as any trial does without a provable
+        index.
         """
         self.statement = statement
         self.parameters = parameters
@@ -212,7 +214,7 @@ def _added(wanted: dict[Range, None], ranges: Sequence[Range]) -> bool:
 
 
 class StreamedTrial(Trial):
-    """Repeats a trial that `reads_once`, on entries that it does not keep."""
+    """Reruns a query that needs one pass through an index, on streamed entries that it does not keep."""
 
     def __init__(self, trial: Trial, entries: Iterator[Entry]) -> None:
         super().__init__(trial.statement, trial.parameters, Proved(), trial._signed, trial.context.now)

@@ -62,7 +62,10 @@ class _Buffers:
 
 
 class Cipher:
-    """One stream. The output lags behind the input by a few pieces. It must be closed."""
+    """Encrypts or decrypts one stream in the age format, in a background thread.
+
+    The output lags behind the input by a few pieces. The caller must close the cipher.
+    """
 
     def __init__(
         self, convert: Callable[[_Buffers], None], failure: Callable[[BaseException], EncryptionError]

@@ -19,7 +19,7 @@ _has_secret = re.compile("AGE-SECRET-KEY-|PRIVATE KEY", re.IGNORECASE).search
 
 
 def pyrage() -> Any:
-    """The library. Raises EncryptionUnavailable."""
+    """Import the optional encryption library pyrage. Raises EncryptionUnavailable."""
     try:
         return import_module("pyrage")
     except ImportError as error:

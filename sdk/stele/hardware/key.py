@@ -27,7 +27,10 @@ _ED25519_NAMED: Final = b"\x13\x0cedwards25519"
 """Another encoding of the same curve, allowed by PKCS#11 3.0: a PrintableString."""
 
 SEED_MESSAGE: Final = b"stele: a secret that others derive from this key"
-"""Cannot be mistaken for a note or a cosignature, because these end in a newline."""
+"""The message whose signature is the seed for secrets derived from a hardware key.
+
+It cannot be mistaken for a signed note or a cosignature, because these end in a newline.
+"""
 
 
 class HardwareKey(Ed25519PrivateKey):

@@ -18,7 +18,7 @@ from stele.hardware.errors import KeyRefused, KeyUriInvalid
 _SCHEME: Final = "pkcs11:"
 _PIN_SIZE_BYTES_MAX: Final = 1 << 10
 _TEXTS: Final = {"token": "token", "serial": "serial", "object": "label"}
-"""Text attributes, and their fields."""
+"""Maps the text attributes of a `pkcs11:` URI to the fields of KeyUri."""
 
 _percent_encoded = re.compile(r"(?:[A-Za-z0-9\-._~:\[\]@!$'()*+,=&/?|]|%[0-9A-Fa-f]{2})*").fullmatch
 
@@ -49,7 +49,7 @@ class KeyUri:
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """`pkcs11:token=T;object=LABEL?module-path=FILE&pin-source=file:PATH`.
+        """Parse a URI such as `pkcs11:token=T;object=LABEL?module-path=FILE&pin-source=file:PATH`.
 
         The path may also have `serial`, `id` and `type`. A PIN in the URI itself (`pin-value`) is refused.
         Raises KeyUriInvalid.

@@ -18,7 +18,7 @@ _MFD_CLOEXEC = 1
 
 
 def plain_pem(content: bytes) -> bytes:
-    """The contents of a PEM file with lines that begin with `-----`. Raises NotText."""
+    """Normalize a PEM file to UTF-8 with LF, without byte order marks or indentation. Raises NotText."""
     lines = restored(content).split("\n")
     return "\n".join(line.strip("\ufeff \t") for line in lines).encode("utf-8", "surrogateescape")
 

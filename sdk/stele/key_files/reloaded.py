@@ -39,7 +39,10 @@ class Reloaded(Generic[Made]):
         *,
         invalid: type[Exception],
     ) -> None:
-        """`admit` gets a new result and the current one. It raises `invalid` to keep the current."""
+        """Call `load` for the first time.
+
+        On each reload, `admit(new, current)` may raise `invalid` to keep the current result.
+        """
         self._files = files
         self._load = load
         self._admit = admit

@@ -13,7 +13,7 @@ import msgspec
 from stele.wire.errors import FolderUnusable
 
 KEYS = Path("keys")
-"""All that a restored backup needs besides its database."""
+"""The subfolder with the keys and the identity file. A restore needs only this and the database backup."""
 IDENTITY = KEYS / "identity.json"
 USERS = "users"
 LOG = "node.log"

@@ -166,7 +166,7 @@ class SteleDialect(DefaultDialect):
     def get_foreign_keys(
         self, connection: Connection, table_name: str, schema: str | None = None, **options: Any
     ) -> list[interfaces.ReflectedForeignKeyConstraint]:
-        """The references from columns to columns: not those of nested fields, or to undeclared keys."""
+        """Reflect foreign keys, except those on nested fields or to a table without a primary key."""
         table = self._table(connection, table_name, schema, **options)
         declaration = table.declaration or Declaration()
         found: list[interfaces.ReflectedForeignKeyConstraint] = []

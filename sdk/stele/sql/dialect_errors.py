@@ -36,7 +36,10 @@ _WRAPPERS: dict[type[BaseException], type[exc.DBAPIError]] = {
 
 
 def with_both_classes(context: ExceptionContext) -> exc.DBAPIError | None:
-    """The listener for `handle_error`. None keeps SQLAlchemy's error."""
+    """Wrap an error that has two PEP 249 classes in an SQLAlchemy error that has both too.
+
+    This is the listener for `handle_error`. Returning None keeps SQLAlchemy's own error.
+    """
     error, first = context.original_exception, context.sqlalchemy_exception
     wrapper = _WRAPPERS.get(type(error))
     if wrapper is None or first is None:

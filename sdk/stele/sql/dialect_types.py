@@ -16,7 +16,7 @@ Processor = Callable[[Any], Any]
 
 
 class Nested(types.JSON):
-    """Objects and arrays travel as values, not as texts."""
+    """A JSON type that passes dicts and lists to and from the driver without serializing them."""
 
     def bind_processor(self, dialect: Any) -> Processor:
         return lambda value: None if value is self.NULL else value
@@ -41,7 +41,10 @@ class Date(types.Date):
 
 
 class DateTime(types.DateTime):
-    """Without `timezone`, a time without a zone counts as UTC. Results always have a zone."""
+    """The dialect's type for timestamps.
+
+    Without `timezone`, a time without a zone counts as UTC. Results always have a zone.
+    """
 
     def bind_processor(self, dialect: Any) -> Processor:
         return self._stored
@@ -70,7 +73,10 @@ class Integer(types.Integer):
 
 
 class Numeric(types.Numeric[Any]):
-    """Only declared decimals arrive as Decimal. Other numbers are converted, and never rounded."""
+    """Converts numeric results to Decimal without rounding, or to float if `asdecimal` is off.
+
+    The driver returns only declared decimals as Decimal.
+    """
 
     def result_processor(self, dialect: Any, coltype: Any) -> Processor:
         return self._decimal if self.asdecimal else lambda value: None if value is None else float(value)
@@ -84,7 +90,7 @@ class Numeric(types.Numeric[Any]):
 
 
 class DeclaredDecimal(Numeric, types.DECIMAL[Any]):
-    """Stays a Decimal although pandas asks for floats in every table that it reflects."""
+    """A DECIMAL column type that always returns Decimal, although pandas asks reflected tables for floats."""
 
     def result_processor(self, dialect: Any, coltype: Any) -> Processor:
         return self._decimal

@@ -9,7 +9,7 @@ from stele.sql.errors import NotSupportedError
 
 
 class TypeGroup(frozenset[str]):
-    """Equals each of its type codes, which are the names of declared types."""
+    """A PEP 249 type object: compares equal to each type name that it contains, such as "DECIMAL"."""
 
     def __eq__(self, other: object) -> bool:
         return other in self if isinstance(other, str) else self is other

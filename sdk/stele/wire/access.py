@@ -10,7 +10,7 @@ from stele.wire.members import Omitted, Response, Time
 
 Role = Literal["reader", "writer", "auditor", "eraser", "operator", "admin", "backup"]
 FIRST_ROLES = frozenset(("reader", "writer", "auditor", "eraser", "operator", "admin"))
-"""The roles in a member `grants`. Older clients and nodes cannot decode one with any other."""
+"""The roles allowed in a response's `grants` field. Older clients and nodes cannot decode other roles."""
 
 
 class TokenInfo(Response, frozen=True):

@@ -9,13 +9,19 @@ from msgspec import Meta
 from stele.wire.members import Response
 
 ONLY_READABLE = "changes() lists only the tables that you may read"
-"""The prefix of a warning of `changes()`. A list with acts shows its own omissions instead."""
+"""The start of the warning that `changes()` has left out unreadable tables.
+
+A listing that includes an ActPage shows that page's `omissions` instead.
+"""
 
 FILES_UNMATCHED = "erased and unreadable files have no known table or key: search without these to list them"
 
 
 class Act(Response, frozen=True, kw_only=True):
-    """An act. Its members are named as in `changes()`, and null if the sender may not see them."""
+    """A journal event that `changes()` omits, such as an erasure or a schema change.
+
+    Its members are named as in `changes()`, and null if the sender may not see them.
+    """
 
     block: int
     time: str
@@ -28,7 +34,10 @@ class Act(Response, frozen=True, kw_only=True):
 
 
 class ActPage(Response, frozen=True):
-    """The acts of some whole blocks. The period has the blocks `first_seq` to `last_seq`."""
+    """A page of the journal events that `changes()` omits, such as erasures.
+
+    A page never splits a block. The whole search covers the blocks `first_seq` to `last_seq`.
+    """
 
     acts: list[Act]
     first_seq: int

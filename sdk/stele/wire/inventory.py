@@ -70,7 +70,7 @@ class UnfinishedUpload(Response, frozen=True):
 
 
 class UnfinishedUploads(Response, frozen=True):
-    """A page may be empty without being the last one."""
+    """A page of uncommitted file uploads. A page may be empty without being the last one."""
 
     uploads: list[UnfinishedUpload]
     next: Omitted[str | None] = None

@@ -18,7 +18,10 @@ class Inclusion(Response, frozen=True):
 
 
 class Departure(Response, frozen=True):
-    """The tree with which a ledger has moved. Later blocks differ between the source and the target."""
+    """The size and root of a journal when its ledger moved to another cluster.
+
+    Later blocks differ between the source and the target.
+    """
 
     size: Count
     root: Hash

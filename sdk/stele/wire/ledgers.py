@@ -24,7 +24,10 @@ MoveStep = Literal["live", MoveState]
 
 
 class Move(Response, frozen=True):
-    """A ledger's move to the cluster `target`. It is read-only, and for good unless `paused`."""
+    """A ledger's move to the cluster `target`.
+
+    The ledger is read-only in this cluster: permanently, unless `state` is `paused`.
+    """
 
     state: MoveState
     target: str

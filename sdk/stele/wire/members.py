@@ -1,6 +1,6 @@
-"""Types of members, and the JSON of a response.
+"""Annotated types for the fields of API responses, and the conversion of responses for JSON.
 
-Their constraints only describe the API: clients accept more, since later nodes may send more.
+The types' constraints only describe the API: clients accept more, since later nodes may send more.
 """
 
 from __future__ import annotations

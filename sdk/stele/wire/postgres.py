@@ -16,7 +16,7 @@ USER_HEADER: Final = "Stele-User"
 """The percent-encoded `current_user` of a sender without a principal. Older nodes ignore it."""
 
 NOW_HEADER: Final = "Stele-Now"
-"""The now() of a transaction in parts, in microseconds since 1970. Older nodes ignore it."""
+"""The header that fixes now() across several requests, in microseconds since 1970. Older nodes ignore it."""
 
 SERIALIZATION_FAILURE: Final = "40001"
 """Nothing was written, and running the transaction again may help."""

@@ -25,7 +25,7 @@ def is_unparsable(problem: Problem) -> bool:
 
 
 def _rule_of_0_3_0(problem: Problem) -> str | None:
-    """Nodes up to 0.3.0 send neither rule, so it is read from their fixed texts."""
+    """Infer a problem's `rule` from its message, for nodes up to 0.3.0, which do not send these rules."""
     if problem.detail.startswith("the answer has more than"):
         return ANSWER_RULE
     return GRAMMAR_RULE if problem.detail.startswith("syntax error") else None

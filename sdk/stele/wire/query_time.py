@@ -1,4 +1,4 @@
-"""How a query asks for time, and for reports of its progress."""
+"""Request parameters and headers for a query's timeout and progress reports."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ LONGEST = 0
 
 TIMEOUT_S_DEFAULT = 30.0
 TIMEOUT_S_MAX = 86_400
-"""No node allows more."""
+"""The longest query timeout that any node allows."""
 
 PROGRESS = "Stele-Progress"
 """The header that asks for lines with `documents_read`. Older nodes ignore it."""

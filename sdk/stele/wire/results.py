@@ -11,7 +11,7 @@ import msgspec
 
 class Result(msgspec.Struct, frozen=True):
     ndim: ClassVar[int] = 0
-    """pandas treats an iterable as a list, unless it has no dimensions."""
+    """Makes pandas treat a result as a scalar. It would otherwise treat any iterable as a list."""
 
     __contains__: ClassVar[None] = None
     """`"amount" in document` must raise TypeError. With only `__iter__`, it would always be False."""
@@ -39,7 +39,7 @@ class Result(msgspec.Struct, frozen=True):
 
     @property
     def __pydantic_serializer__(self) -> Any:
-        """Serves a result under the annotation Any, as in `dict[str, Any]`."""
+        """The serializer that pydantic uses for a result annotated as Any, as in `dict[str, Any]`."""
         try:
             return _serializer()
         except ImportError as error:  # `inspect.getmembers` and mocks read every attribute.

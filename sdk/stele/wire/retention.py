@@ -27,10 +27,11 @@ class Hold(Response, frozen=True):
 
 
 class TableRules(Response, frozen=True):
-    """Retention of a table.
+    """The retention periods and holds of a table.
 
-    In days: since a revision was written, and without a change before a document's contents are erased.
-    `holds` include those on dropped tables whose name this one has taken, which have another `table_id`.
+    A revision's content is kept for at least `keep_days`. A document's contents are erased after
+    `erase_after_days` without a change. `holds` include those on dropped tables whose name this one has
+    taken, which have another `table_id`.
     """
 
     keep_days: int | None

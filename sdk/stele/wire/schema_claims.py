@@ -1,6 +1,7 @@
-"""Ties a definition to a version of its file's record, so that the leader refuses an overtaken deployment.
+"""Tag a schema statement with the version of its deployment record.
 
-A claim is a comment after the statement, because older nodes refuse unknown members of a request.
+The leader can then refuse a deployment that another has overtaken. The tag, called a claim, is a comment
+after the statement, because older nodes refuse unknown members of a request.
 """
 
 from __future__ import annotations
@@ -18,6 +19,6 @@ def with_claim(statement: str, key: str, version: int) -> str:
 
 
 def claim_of(statement: str) -> tuple[str, int] | None:
-    """The (key, version) of the deployment record in a statement's claim; None without a claim."""
+    """Parse the (key, version) of a deployment record from a statement's final comment; None if absent."""
     found = _CLAIM.search(statement)
     return None if found is None else (found[1], int(found[2]))

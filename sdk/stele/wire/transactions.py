@@ -103,7 +103,10 @@ class Begun(Response, frozen=True):
 
 
 class SessionCommitted(Response, frozen=True):
-    """Without `seq`, the transaction had no writes and made no block."""
+    """The response to the commit of an interactive transaction.
+
+    Without `seq`, the transaction had no writes and made no block.
+    """
 
     tx: Hex32
     revisions: list[RevisionMade]

@@ -1,4 +1,4 @@
-"""Single writes that travel in one request: POST /v1/ledgers/{ledger}/writes."""
+"""The format of a batch of write requests: POST /v1/ledgers/{ledger}/writes."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ _WRITE = re.compile(
 
 
 def is_write(method: str, target: str) -> bool:
-    """Whether a request may travel with others. `target` is the part after the ledger's path."""
+    """Whether a request is a write that can be batched. `target` is its URL after the ledger's path."""
     return _WRITE.fullmatch(f"{method} {target}") is not None
 
 
 class SingleWrite(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True, gc=False):
-    """A request as it would be sent alone."""
+    """One write in a batch: the HTTP request that would otherwise be sent separately."""
 
     method: str
     target: Annotated[str, Meta(description="Path and query after the ledger's path, percent-encoded.")]
@@ -36,7 +36,7 @@ class Writes(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class WriteResponse(msgspec.Struct, frozen=True, gc=False):
-    """One line of the response: what the write at `index` would have got alone."""
+    """One line of a batch's response: the HTTP response to the write at `index`."""
 
     index: int
     status: int
