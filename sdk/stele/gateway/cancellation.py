@@ -13,7 +13,10 @@ from stele.client.errors import OutcomeUnknown, SteleError
 from stele.gateway.errors import Refusal
 
 CLIENT_CHECK_INTERVAL_S = 1.0
-"""How often to look for a closed connection, which nothing reads during a statement."""
+"""How often to check whether the client has disconnected during a statement.
+
+Nothing else reads the connection while a statement runs.
+"""
 
 
 class Cancellation:
@@ -28,7 +31,7 @@ class Cancellation:
 
     @asynccontextmanager
     async def statement(self, timeout_s: float | None, has_left: Callable[[], bool]) -> AsyncIterator[None]:
-        """Context manager: the work that can be interrupted. Raises Refusal."""
+        """Context manager: let a cancellation, timeout or disconnect interrupt the body. Raises Refusal."""
         self._cause, self._is_asked = "statement timeout", False
         self._check_later(has_left)
         try:
@@ -52,7 +55,10 @@ class Cancellation:
             self._timeout.reschedule(0)
 
     def begin_commit(self) -> None:
-        """Let the statement run to its end: 57014 would promise that nothing was written."""
+        """Disable cancellation and the timeout for the rest of the statement.
+
+        Their error, SQLSTATE 57014, would promise the client that nothing was written.
+        """
         timeout, self._timeout, self.is_committing = self._timeout, None, True
         if timeout is not None:
             timeout.reschedule(None)

@@ -33,12 +33,18 @@ from stele.gateway.session import Session
 from stele.wire.postgres import OUTCOME_UNKNOWN
 
 _COPYING = "dcf"
-"""PostgreSQL ignores these messages outside COPY, because they can follow a refused one."""
+"""The type bytes of CopyData, CopyDone and CopyFail.
+
+PostgreSQL ignores these messages outside COPY, because they can follow a refused COPY.
+"""
 
 _UNAUTHENTICATED = "28P01"
 
 _MESSAGE_COPIES = 4
-"""A message is held as bytes, as decoded values, as statements and as a request to a node."""
+"""How many times a message's size is charged to the memory budget.
+
+A message is held as bytes, as decoded values, as statements and as a request to a node.
+"""
 
 
 class Conversation:
@@ -344,7 +350,7 @@ class Conversation:
 
 
 def _formats(codes: Sequence[int], count: int, what: str) -> Sequence[int]:
-    """A format code for each value."""
+    """Expand a Bind message's format codes (text or binary) to one for each of `count` values."""
     if len(codes) > 1 and len(codes) != count:
         raise Refusal(PROTOCOL_VIOLATION, f"bind message has {len(codes)} formats but {count} {what}")
     if max(codes, default=0) > 1:

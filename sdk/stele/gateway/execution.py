@@ -148,7 +148,7 @@ class Executor:
         return batch
 
     async def fill(self, portal: Portal, *, is_last: bool) -> None:
-        """As `fetch`, but keep the batch in the portal."""
+        """Run or continue the portal's statement, and buffer the next batch of rows in the portal."""
         batch = await self.fetch(portal, is_last=is_last)
         size_bytes = memory_bytes_of(batch.rows)
         self._session.registry.memory.hold(portal.rows, size_bytes, must_fit=not portal.is_committed)
@@ -232,7 +232,7 @@ class Executor:
                 await cursors.read_ahead(each, self._session.registry.memory, must_end=True)
 
     async def _free_transaction(self) -> None:
-        """Read the rest of an open result, which would block the next statement."""
+        """Buffer the unread rows of the transaction's open queries, so that the next statement can run."""
         for each in self._session.registry.unread_portals():
             if each.is_in_transaction:
                 await cursors.read_ahead(each, self._session.registry.memory, must_end=True)

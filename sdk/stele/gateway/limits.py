@@ -10,13 +10,13 @@ One more connection closes the oldest connection that is still logging in.
 """
 
 LOGIN_TIMEOUT_S = 10.0
-"""For the client's part of logging in, including the TLS handshake."""
+"""The time that a client has for its part of logging in, including the TLS handshake."""
 
 LOGIN_MESSAGE_SIZE_BYTES_MAX = 16 << 10
 MESSAGE_SIZE_BYTES_MAX = 4 << 20
 
 STALL_TIMEOUT_S = 30.0
-"""For the rest of a message that has begun, and for a client to accept more of a result."""
+"""How long to wait for the rest of a partial message, or for a client to accept more output."""
 
 QUERY_LENGTH_MAX = 1 << 20
 QUERY_STATEMENTS_MAX = 10_000
@@ -27,10 +27,10 @@ SAVEPOINTS_MAX = 1_000
 SETTINGS_MAX = 100
 SETTING_SIZE_BYTES_MAX = 1_024
 HELD_SIZE_BYTES_MAX = 16 << 20
-"""The texts and parameters of a connection's prepared statements and portals."""
+"""The size limit for the texts and parameters of a connection's prepared statements and portals."""
 
 EARLY_ROWS_MEMORY_BYTES_MAX = 64 << 20
-"""The encoded rows that a cursor or portal reads before its client asks for them."""
+"""The memory limit for the encoded rows that one cursor or portal reads ahead."""
 
 MEMORY_BYTES_MAX = 256 << 20
 """The budget of all connections together.
@@ -42,11 +42,14 @@ RESERVED_MEMORY_BYTES = 512 << 10
 """A connection gets this much even if the others have used up the memory."""
 
 SMALL_SIZE_BYTES = 1 << 10
-"""A message, unnamed statement or unnamed portal of this size always fits, so that ROLLBACK does."""
+"""Messages, unnamed statements and unnamed portals up to this size may exceed the memory budget.
+
+A client can therefore always send ROLLBACK.
+"""
 
 COPY_ROW_SIZE_BYTES_MAX = 4 << 20
 COPY_BATCH_LENGTH_MAX = 512 << 10
-"""The characters in one statement of COPY FROM. A node takes a request of 2 MiB."""
+"""The limit of characters in one batch of COPY FROM. A node accepts requests of up to 2 MiB."""
 
 COPY_ATOMIC_LENGTH_MAX = 4 << 20
 """A COPY FROM with more characters does not fit in a transaction."""

@@ -26,7 +26,10 @@ ClientOf = Callable[[str | None, Mapping[str, str]], Client]
 _CANCEL, _SSL, _GSS = 80877102, 80877103, 80877104
 _VERSION = 3 << 16
 _ACCESS_CONTROL_KNOWN_S = 60.0
-"""Nodes count each request without a token as a denial, so the gateway rarely asks whether it needs one."""
+"""How long to remember that the cluster requires a token.
+
+Finding out takes a request without a token, which nodes count as a denial.
+"""
 _OPTION = re.compile(r"(?:[^\s\\]|\\.)+", re.DOTALL)
 
 

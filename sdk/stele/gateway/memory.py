@@ -11,11 +11,14 @@ from stele.gateway.errors import Refusal
 @dataclass
 class Budget:
     used_bytes: int = 0
-    """The sum of all open accounts. Reserves, and sizes that need not fit, can take it above the limit."""
+    """The memory charged to all connections.
+
+    It can exceed the limit, through each connection's guaranteed minimum and charges with `must_fit=False`.
+    """
 
 
 class Account:
-    """A connection's part of the budget."""
+    """Tracks one connection's use of the gateway's memory budget."""
 
     def __init__(self, budget: Budget) -> None:
         self._budget, self._used_bytes = budget, 0
@@ -27,7 +30,7 @@ class Account:
         return not (added_bytes > 0 and is_over_budget and is_over_reserve)
 
     def hold(self, owner: object, size_bytes: int, *, must_fit: bool = True) -> None:
-        """Count this size for `owner`, in place of its former size. Raises Refusal."""
+        """Set the memory charged for `owner`. With `must_fit`, raises Refusal if over the budget."""
         added_bytes = size_bytes - self._sizes_bytes.get(id(owner), 0)
         if must_fit and not self.fits(added_bytes):
             raise Refusal(
@@ -42,7 +45,7 @@ class Account:
         self._budget.used_bytes += added_bytes
 
     def add(self, owner: object, size_bytes: int) -> None:
-        """As `hold`, but in addition to the former size."""
+        """Increase the memory charged for `owner`. Raises Refusal if over the budget."""
         self.hold(owner, self._sizes_bytes.get(id(owner), 0) + size_bytes)
 
     def release(self, owner: object) -> None:

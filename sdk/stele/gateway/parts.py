@@ -1,4 +1,4 @@
-"""What `stele.commit_in_parts` needs: a tally of writes, and the parts of a long INSERT."""
+"""Splits long INSERTs into several commits, and counts the writes, for `stele.commit_in_parts`."""
 
 from __future__ import annotations
 
@@ -32,13 +32,16 @@ _VERBS = {"INSERT": "inserted", "UPDATE": "updated", "DELETE": "deleted"}
 
 @dataclass
 class Tally:
-    """Counts the statements that have written. `counts` has the rows or definitions, by command."""
+    """Counts write statements, to report how much of a split transaction is committed.
+
+    `counts` has the number of affected rows or of schema changes, by SQL command.
+    """
 
     statements: int = 0
     counts: Counter[str] = field(default_factory=Counter)
     failure: str = ""
     is_uncertain: bool = False
-    """Whether the outcome of a further part is unknown."""
+    """Whether a commit had an unknown outcome, so that more may be committed than is counted."""
 
     def note(self, tag: str) -> None:
         verb, *rest = tag.split()
@@ -110,7 +113,7 @@ def parts_of(insert: Statement) -> list[Statement]:
 
 
 def proposed_keys(upsert: Insert, columns: Sequence[str], parameters: Sequence[str | None]) -> set[object]:
-    """The keys that a part of an upsert gives as constants or parameters, as they are written."""
+    """The ON CONFLICT keys of an upsert's rows, if they are constants or parameters; not normalised."""
     conflict = upsert.on_conflict
     if conflict is None or not conflict.assignments or conflict.where or not isinstance(upsert.rows, tuple):
         return set()

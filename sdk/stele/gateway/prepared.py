@@ -110,7 +110,10 @@ class Portal:
     is_in_transaction: bool = False
     """Whether `batches` come from the ledger's transaction, which runs one statement at a time."""
     scope: Literal["portal", "cursor", "held", "session"] = "portal"
-    """A cursor WITH HOLD is "held" until its transaction has committed."""
+    """The portal's kind, which decides its lifetime.
+
+    A cursor WITH HOLD is "held" until its transaction commits, and then "session".
+    """
     sent: Statement | None = None
     read_seq: int | None = None
     erased: int = 0

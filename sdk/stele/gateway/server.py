@@ -54,7 +54,7 @@ class Gateway:
         self.metrics.connections_max.set(connections_max)
 
     async def listen(self, address: Address) -> asyncio.Server:
-        """Raises OSError and TlsMissing."""
+        """Open the listening sockets at `address`. Raises OSError and TlsMissing."""
         if isinstance(address, socket.socket):
             server = await asyncio.start_server(
                 self._accept, sock=address, backlog=BACKLOG, start_serving=False

@@ -58,7 +58,10 @@ class Session:
             self.notify("WARNING", "01000", f"{COSIGNED} is now off, so reads are not verified: {advice}")
 
     async def ping(self) -> None:
-        """Raise Unauthenticated if the token has ended. Pools test a connection with an empty query."""
+        """Raise Unauthenticated if the connection's token is no longer valid.
+
+        Connection pools test a connection with an empty query.
+        """
         if self._has_token:
             with suppress(TimeoutError, Unavailable):  # A new connection would not help in an outage.
                 async with asyncio.timeout(_PING_TIMEOUT_S):

@@ -1,4 +1,4 @@
-"""A connection's settings. A value that would change answers is honoured or refused."""
+"""A connection's SET and SHOW settings. A value that affects results is never silently ignored."""
 
 from __future__ import annotations
 
@@ -18,14 +18,17 @@ from stele.wire.query_time import LONGEST, TIMEOUT_S_DEFAULT
 COSIGNED = "stele.cosigned"
 COMMIT_IN_PARTS = "stele.commit_in_parts"
 HAS_TIMEOUT = "stele.statement_timeout_is_set"
-"""Tells a statement_timeout of 0, which asks for all the time that nodes allow, from the default."""
+"""The name of the setting that records whether the client has set statement_timeout.
+
+Unlike the default, an explicit 0 asks for all the time that nodes allow.
+"""
 
 ISOLATION_LEVELS = ("serializable", "repeatable read", "read committed", "read uncommitted")
 OF_TRANSACTION = ("transaction_isolation", "transaction_read_only", "transaction_deferrable")
 """Per-transaction settings. Each starts with the value of the setting `default_<name>`."""
 
 _Check = Callable[[str], str | None]
-"""Returns the value as SHOW has it, or None to refuse it."""
+"""Validates a setting's value: returns it as SHOW prints it, or None to refuse it."""
 
 _UNITS_MS = {"d": 86_400_000, "h": 3_600_000, "min": 60_000, "s": 1000, "ms": 1}
 _DURATION = re.compile(r"\+?((?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]+)?) *(d|h|min|s|ms|us)?")
@@ -150,7 +153,7 @@ _REPORTED = (
 
 
 class Values(NamedTuple):
-    """The values now, and after a commit. The dictionaries are never changed, so this is a snapshot."""
+    """An immutable snapshot of the settings: the `current` values, and those `lasting` past a commit."""
 
     current: Mapping[str, str]
     lasting: Mapping[str, str]
@@ -182,7 +185,10 @@ class Settings:
 
     @property
     def query_timeout_s(self) -> float | None:
-        """The time to ask a node for. The gateway enforces statement_timeout itself."""
+        """The query timeout to request from a node: its longest, or None for its default.
+
+        The gateway enforces statement_timeout itself.
+        """
         wants_more = (
             self[HAS_TIMEOUT] == "on"
             and (self.duration_s("statement_timeout") or math.inf) > TIMEOUT_S_DEFAULT

@@ -32,7 +32,10 @@ _NOW_US = Statement("SELECT (extract(epoch FROM now()) * 1000000)::bigint")
 class _Savepoint(NamedTuple):
     name: str
     writes: int
-    """The value of `_written` at the savepoint. A rollback to the savepoint requires the same value."""
+    """The transaction's number of write statements at the savepoint.
+
+    A rollback to the savepoint is refused once that number has changed.
+    """
     settings: Values
     cursors: Mapping[str, Portal]
 
@@ -56,9 +59,15 @@ class Transactions:
         self._registry, self._notify = registry, notify
         self._settings_before = settings.values
         self._savepoints: list[_Savepoint] = []
-        """Oldest first. Emptied when a part fails to commit, or a rollback would have to undo a write."""
+        """The open savepoints, oldest first.
+
+        Emptied when a part of a split transaction fails to commit, or a rollback would have to undo a write.
+        """
         self._open: PostgresTransaction | None = None
-        """Begun on first use. It is cleared before its commit or abort is awaited, so it ends only once."""
+        """The open ledger transaction, begun on first use.
+
+        It is cleared before its commit or abort is awaited, so it ends only once.
+        """
         self.status = TransactionStatus.IDLE
         self._uncommitted = Tally()
         self.committed = Tally()
@@ -145,7 +154,7 @@ class Transactions:
         return commit
 
     async def fix_time(self) -> None:
-        """Give all parts of the transaction one now(), by the cluster's clock."""
+        """Pin now() to the cluster's time, so that it is the same across stele.commit_in_parts' commits."""
         if self._settings.commits_in_parts and self._statements.now_us is None:
             [[now_us]] = [
                 row async for part in (self._open or self._statements).run(_NOW_US) for row in part.rows
@@ -159,7 +168,7 @@ class Transactions:
         return part
 
     async def write(self, statement: Statement) -> Part:
-        """Run a write in the transaction, or in its next part if the present part is full."""
+        """Run a write in the transaction. With stele.commit_in_parts, commit first if it would not fit."""
         is_full = self._uncommitted.counts["INSERT"] >= PART_ROWS_MAX
         if is_full and self._settings.commits_in_parts and first_word(statement.text) == "INSERT":
             await self._commit_part()  # An attempt that fails would use up numbers of identity columns.

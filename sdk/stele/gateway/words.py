@@ -37,7 +37,7 @@ class Words:
         return self.next is _END
 
     def accept(self, *phrases: str) -> str:
-        """Skip and return the first phrase that follows, or return the empty text."""
+        """Consume and return the first of `phrases` that matches the next tokens; "" if none does."""
         for phrase in phrases:
             wanted = phrase.split()
             ahead = self._tokens[self._at : self._at + len(wanted)]

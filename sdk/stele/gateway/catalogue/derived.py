@@ -41,7 +41,7 @@ def _add_spellings(rows: Rows) -> None:
 
 
 def _add_statistics(rows: Rows) -> None:
-    """All counts are 0, as in PostgreSQL with track_counts off."""
+    """Add each table to the statistics views. All counts are 0, as with track_counts off."""
     for each in rows.of["pg_class"]:
         if each["relnamespace"] == _PUBLIC and each["relkind"] == "r":
             row = {"relid": each["oid"], "schemaname": "public", "relname": each["relname"]}
@@ -76,7 +76,11 @@ def _add_constraint_views(rows: Rows) -> None:
 
 
 def _add_sequences(rows: Rows) -> None:
-    """The results of pg_get_serial_sequence, under the function "sequence of COLUMN". Most are empty."""
+    """Precompute pg_get_serial_sequence for every column.
+
+    The results go into `rows.texts` under "sequence of COLUMN". They are empty for columns without a
+    sequence.
+    """
     for each in rows.of["pg_attribute"]:
         name = rows.texts.get(("sequence", each["attrelid"], each["attnum"]), "")
         rows.texts[f"sequence of {each['attname']}", each["attrelid"], 0] = name

@@ -113,7 +113,7 @@ def only(node: exp.Expr, *known: str) -> None:
 
 
 def heading(node: exp.Expr) -> str:
-    """The name that PostgreSQL takes from a column or function in an expression; otherwise empty."""
+    """The output column name that PostgreSQL derives from an expression: "max" for `max(a)`, or ""."""
     match node:
         case exp.Column() | exp.Dot():
             return heading(node.args.get("expression") or node.this)

@@ -19,7 +19,7 @@ class _Dialect(Postgres):
 
 
 class _Parser(PostgresParser):
-    """Leaves calls as `Anonymous`, and the names of types as written."""
+    """A sqlglot parser that keeps function calls (as `Anonymous`) and type names untranslated."""
 
     FUNCTIONS: ClassVar[Any] = {}
     FUNCTION_PARSERS: ClassVar[Any] = {

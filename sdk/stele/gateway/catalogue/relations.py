@@ -125,7 +125,7 @@ class Relation(NamedTuple):
     schema: str
     oid: int
     columns: dict[str, str]
-    """The types by name."""
+    """Each column's PostgreSQL type, by column name."""
 
 
 def _relations() -> Iterator[tuple[str, Relation]]:

@@ -68,7 +68,10 @@ _may_concern = re.compile(
 ).search
 _writes = re.compile(r"\s*(?:insert|update|delete)\b", re.IGNORECASE).match
 _TOKENS_MAX = 20_000
-"""A longer statement goes to the ledger, so that it does not hold up the gateway here."""
+"""The approximate limit of tokens scanned to recognise a catalogue query.
+
+A longer statement goes to the ledger, so that scanning it does not block the gateway.
+"""
 
 Token = tuple[str, str]
 """The kind ("word", "quoted" or "sign") and the text. Constants and operators are signs without a text."""
@@ -77,7 +80,7 @@ _END: Token = ("sign", "")
 
 @dataclass
 class _Level:
-    """The state within one pair of brackets."""
+    """The state of the scan for FROM items, at one level of nested parentheses."""
 
     is_query: bool = False
     in_from: bool = False

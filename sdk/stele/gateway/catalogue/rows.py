@@ -26,7 +26,7 @@ NO_MODIFIER = -2
 
 _PUBLIC, _OWNER, _HEAP, _BTREE = SCHEMAS["public"], 10, 2, 403
 _OIDS = range(16_384, 1 << 31)
-"""JDBC reads an OID as a signed integer."""
+"""The OIDs available for user objects. They stay below 2**31, because JDBC reads them as signed."""
 _COLLATIONS = {"text": 100, "varchar": 100, "bpchar": 100, "name": 950}
 _BITS = {"int2": 16, "int4": 32, "int8": 64, "float4": 24, "float8": 53}
 _SETTINGS = {"default_table_access_method": "heap", "max_identifier_length": "63", "max_index_keys": "32"}
@@ -34,7 +34,7 @@ _CONSTRAINTS = {"p": "PRIMARY KEY", "f": "FOREIGN KEY", "c": "CHECK", "u": "UNIQ
 _GENERATIONS = {"always": "ALWAYS", "default": "BY DEFAULT"}
 
 Row = dict[str, Any]
-"""An omitted column is false, 0, an empty "char", or null."""
+"""A catalogue row, by column name. An omitted column is false, 0, an empty "char", or null."""
 
 
 class _Column(NamedTuple):

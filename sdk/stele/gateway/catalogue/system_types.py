@@ -76,7 +76,7 @@ def input_and_output(kind: str) -> dict[str, str]:
 
 
 def stored_as(kind: str) -> str | None:
-    """DuckDB's type, if catalogue queries can have such values."""
+    """The DuckDB type for PostgreSQL type `kind`; None if catalogue queries do not support it."""
     if (element := element_of(kind)) is not None:
         return f"{_STORED[element]}[]" if element in _STORED else None
     return _STORED.get(kind)

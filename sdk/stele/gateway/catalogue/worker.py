@@ -27,9 +27,9 @@ from stele.gateway.catalogue.values import UNKNOWN, quoted, text_form, unsupport
 MEMORY_BYTES = 1 << 30
 """The memory limit of the process. DuckDB's own limit does not cover all that it allocates."""
 RESULT_LENGTH_MAX = 32 << 20
-"""Characters in all rows, with one more for each value."""
+"""The limit of characters in a query's result. Each value counts one extra character."""
 _ORPHAN_TIMEOUT_S = 60
-"""Ends a query whose gateway has died, and so cannot kill this process."""
+"""The worker exits if a query takes this long, in case the gateway has died and cannot kill it."""
 _FETCH_ROWS = 2048
 _CONFIG: dict[str, Any] = {
     "threads": 1,
@@ -114,7 +114,7 @@ def _parameter_type(given: str | int | None) -> str:
 
 
 class Worker:
-    """Keeps the last database for as long as requests have the same contents."""
+    """Answers catalogue requests. Reuses its DuckDB database while the catalogue is unchanged."""
 
     def __init__(self) -> None:
         self._database: Database | None = None

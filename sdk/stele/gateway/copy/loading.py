@@ -108,7 +108,7 @@ class Loader:
         await self._advance([])
 
     async def close(self) -> None:
-        """Abort the parts that are not committed."""
+        """Abort this COPY's uncommitted background transactions."""
         while self._parts:
             await self._parts.pop()[0].abort()
 
@@ -118,7 +118,7 @@ class Loader:
         await (self._advance(lines) if is_in_parts else self._write_all(lines))
 
     async def _advance(self, lines: list[_Line]) -> None:
-        """Commit the part that has begun, while a node evaluates `lines` as the next one."""
+        """Commit the previous batch of rows, while a node evaluates the INSERT for `lines`."""
         if self._parts:
             part, earlier = self._parts[0]
             if await part.is_valid():

@@ -10,9 +10,9 @@ from stele.gateway.session import Session
 
 
 class NextPart:
-    """Runs one part's INSERT in the background, in a transaction of its own.
+    """Inserts one batch of a long COPY FROM in a background transaction.
 
-    The transaction does not see the previous part, but conflicts with that part if it matters. A failure is
+    The transaction does not see the previous batch, but conflicts with that batch if it matters. A failure is
     not raised: the caller writes the rows again, and gets any error that remains.
     """
 
@@ -31,7 +31,7 @@ class NextPart:
         return await self._tag is not None
 
     async def commit(self) -> bool:
-        """Commit a valid part, and return whether that succeeded. Raises OutcomeUnknown."""
+        """Commit this batch, which must be valid. Returns whether it committed. Raises OutcomeUnknown."""
         await asyncio.sleep(0)  # An interruption that has waited for the last commit gets its turn.
         with self._session.cancellation.committing_part():
             try:

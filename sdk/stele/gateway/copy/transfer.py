@@ -31,7 +31,10 @@ from stele.rules.declaration import Declaration
 from stele.wire.postgres import QUERY_CANCELED
 
 _MEMORY_BYTES_PER_CHARACTER = 16
-"""Two batches are held as texts, as arrays' literals, and as requests to a node."""
+"""The estimated memory that COPY FROM needs for each buffered character.
+
+Two batches are held as texts, as array literals, and as requests to a node.
+"""
 
 
 @dataclass
@@ -157,7 +160,7 @@ class Transfer:
         await loader.flush()
 
     async def _piece(self) -> bytes | None:
-        """Some of the client's data, or None at its end."""
+        """Read the next chunk of COPY data from the client; None after CopyDone."""
         while (kind := await self.channel.next_kind()) in "HS":  # Drivers send them after every Execute.
             await self.channel.skip()
         if kind == "d":
