@@ -254,7 +254,7 @@ class Catalogue:
         return is_earlier and all(int(each) % _XIDS != xid for each in running.split(",") if each)
 
     def table(self, followed: Followed) -> Table:
-        """Build the `Table` for an entry, whose OID must be in this catalogue."""
+        """Describe the columns and key of a followed table, whose OID must be in this catalogue."""
         found = self.tables[followed.oid]
         columns = tuple(
             Column(each.name, each.type_oid, each.modifier)

@@ -42,7 +42,7 @@ def server_advice(connection: Connection, new_slots: int) -> list[str]:
 
 
 def standby_advice(connection: Connection) -> list[str]:
-    """The remedy if PostgreSQL could count the stream as a synchronous standby."""
+    """The SQL fix if PostgreSQL could count the source's connection as a synchronous standby."""
     ((setting, own),) = query(
         connection, "SELECT current_setting('synchronous_standby_names'), current_setting('application_name')"
     )

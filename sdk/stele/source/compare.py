@@ -49,7 +49,7 @@ _PASSES_MAX = 4
 _LOOKS_MAX = 50
 _POLL_S = 0.2
 _GRACE_S = 2.0
-"""How long a snapshot may wait for short transactions, and a running source may lag, after --wait-s."""
+"""The extra time after --wait-s for short transactions to end, or a running source to catch up."""
 
 # Version 14 also sends transactions without changes.
 _LAST_COMMIT = """
@@ -292,7 +292,7 @@ def _classify(look: _Readiness, catalogue: Catalogue, name: str, known: Followed
 
 
 def _is_same(first: Followed | None, second: Followed | None) -> bool:
-    """Whether two entries of a table are equal. None equals an entry that was never recorded."""
+    """Whether two saved states of a table are equal. None equals a table that is not in the ledger."""
     if first is None or second is None:
         return not any(each and each.is_recorded for each in (first, second))
     return first == second
@@ -327,7 +327,10 @@ def _copy_of(connection: Connection, slot: str) -> Iterator[str]:
 
 
 class _JournalCutoff:
-    """Finds the first block with a change after a snapshot, and the settings before that block."""
+    """Finds the journal block at which a comparison with a PostgreSQL snapshot must stop.
+
+    That is the first block with a change after the snapshot. `settings` are the source's settings before it.
+    """
 
     def __init__(self, before: State, lsn: int) -> None:
         self.settings: Settings | None = None

@@ -39,7 +39,7 @@ async def create(ledger: Ledger, name: str, table: Table) -> None:
 
 
 async def relax(ledger: Ledger, name: str, table: Table) -> None:
-    """Undeclare the fields that the table lacks or has with another type, so that its rows fit."""
+    """Undeclare the ledger's fields whose PostgreSQL column is gone or retyped, so that new rows fit."""
     wanted = {
         each.name: (each.type, each.precision, each.scale, each.items) for each in table.declaration.fields
     }

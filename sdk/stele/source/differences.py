@@ -117,7 +117,10 @@ def placed_key(lsn: int, number: int, row_hash: str) -> str:
 
 
 def copied_key(snapshot: Snapshot, number: int, row_hash: str) -> str:
-    """The `placed_key` of a snapshot's row. Its LSN is odd, so it cannot equal a commit's."""
+    """The document key for a row that is copied from a snapshot of an insert-only table.
+
+    The LSN in the key is odd, so it cannot equal the commit LSN in a streamed row's key.
+    """
     return placed_key(snapshot.lsn - 1, number, row_hash)
 
 

@@ -15,7 +15,10 @@ _RELEASED = whole("schema", "the table was dropped, and --no-keep-dropped was gi
 
 
 def with_choice(settings: Settings, keeps_dropped: bool | None) -> Settings:
-    """Apply --keep-dropped or --no-keep-dropped. The latter also makes kept tables pending."""
+    """Apply --keep-dropped or --no-keep-dropped to the settings.
+
+    The latter also schedules a reconcile of the dropped tables whose documents were kept.
+    """
     if keeps_dropped is None:
         return settings
     if keeps_dropped:
@@ -29,7 +32,10 @@ def with_choice(settings: Settings, keeps_dropped: bool | None) -> Settings:
 
 
 async def recalled(ledger: Ledger, settings: Settings) -> Settings:
-    """Take `on_drop` and `is_kept` from the history, if an earlier release has written the settings."""
+    """Restore the settings about dropped tables, if an earlier release has saved without them.
+
+    `on_drop` and `is_kept` are taken from the history of the settings document.
+    """
     if settings.on_drop:
         return settings
     async with aclosing(ledger.history(STATE_TABLE, SETTINGS, verify=False)) as revisions:

@@ -41,7 +41,10 @@ def assigned(catalogue: Catalogue, entries: Entries) -> dict[str, Definition]:
 
 
 def enter(entries: Entries, table: Definition, *, is_removed: bool = False) -> str:
-    """Add an entry for `table` and return its ledger table name. `identified` sets its OID later."""
+    """Add `table` to the source's table settings, and return its ledger table name.
+
+    `identified` sets its OID later.
+    """
     name = stele_name(table.schema, table.name)
     while name in entries:
         name = f"{name[:100]}_{table.oid}"
@@ -50,9 +53,9 @@ def enter(entries: Entries, table: Definition, *, is_removed: bool = False) -> s
 
 
 def identified(catalogue: Catalogue, settings: Settings) -> Entries:
-    """Update each entry's table and exclusions, and add entries for new tables in followed schemas.
+    """Match each ledger table to its current PostgreSQL table, and update its excluded columns.
 
-    The OID of an entry without a table is 0.
+    New tables in followed schemas are added. The OID is 0 if no PostgreSQL table matches.
     """
     before = {name: _with_exclusions(catalogue, each) for name, each in settings.tables.items()}
     entries = dict(before)
@@ -100,7 +103,10 @@ def _without_table(entry: Followed) -> Followed:
 
 
 def _successor(name: str, entry: Followed, table: Definition, before: Entries) -> Followed:
-    """Add to `entry` the excluded columns and the relatives of the entries that had `table`'s rows."""
+    """Let `entry` inherit from the ledger tables that mirrored `table`'s rows before.
+
+    It gets their excluded columns, and lists them as `relatives`, so that their erasures apply to it too.
+    """
     excluded, relatives = {*entry.excluded}, [*entry.relatives]
     is_known = any(each.has_had(table.oid) for each in before.values())
     for other_name, other in before.items():

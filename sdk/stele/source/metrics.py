@@ -11,7 +11,10 @@ from stele.runner.metrics import RunMetrics
 from stele.source.reasons import CAUSES
 
 GAP_SCRAPE_WAIT_S = 20.0
-"""Longer than the scrape interval in deploy/monitoring and the chart."""
+"""How long a source that has lost changes waits for a last Prometheus scrape before it exits.
+
+Longer than the scrape interval in deploy/monitoring and the chart.
+"""
 
 _POLL_S = 0.25
 

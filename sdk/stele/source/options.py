@@ -92,7 +92,7 @@ def with_options(connection: Connection, settings: Settings, options: Options) -
 
 
 class _EntryEditor:
-    """Applies table and column options to a copy of the entries. Methods take quoted table names."""
+    """Applies command options to a copy of the per-table settings. Methods take quoted table names."""
 
     def __init__(self, catalogue: Catalogue, settings: Settings) -> None:
         self.entries = dict(settings.tables)
@@ -134,7 +134,10 @@ class _EntryEditor:
         )
 
     def upgrade_types(self) -> None:
-        """Switch all entries to the current type map. The next reconcile writes the declarations."""
+        """Switch all tables to the newest mapping of PostgreSQL's types to field types.
+
+        The next reconcile writes the declarations.
+        """
         reason = Reason("schema", ("the types were upgraded",))
         for name, entry in self.entries.items():
             if entry.type_map != TYPE_MAP:

@@ -34,7 +34,10 @@ from stele.source.watcher import Watcher
 
 _POLL_S = 0.1
 _GAPS_MAX = 3
-"""How many gaps one reconcile accepts. A slot may prove unreadable only after its publication is restored."""
+"""How many gaps in the replication stream one reconcile tolerates.
+
+There can be several: a slot may prove unreadable only after its publication is restored.
+"""
 
 _REQUEST = whole("request", "`stele source reconcile` was run")
 
@@ -61,8 +64,9 @@ class Source:
         self._notices: set[str] = set()
 
     async def run(self, mode: Mode = "follow", timeout_s: float = float("inf")) -> None:
-        """Follow until cancelled, or else until caught up. "reconcile" also accepts a gap.
+        """Record the database's changes: until cancelled in mode "follow", otherwise until caught up.
 
+        Mode "reconcile" also continues after a gap in the replication stream.
         Raises Gap, NotReady, and Unavailable after failures without progress for `timeout_s`.
         """
 
@@ -98,12 +102,12 @@ def _check_reconciled(state: State) -> None:
 
 
 class _Run:
-    """The work of a source while one connection holds its lock."""
+    """One attempt to run a source. It lasts while one connection holds the slot's advisory lock."""
 
     _recorder: Recorder
     _watcher: Watcher
     _until_us: int
-    """The commits up to this time lie before `until_lsn`."""
+    """A time on the database's clock. A run that only catches up records all commits up to this time."""
 
     def __init__(self, source: Source, connection: Connection, mode: Mode) -> None:
         self._source, self._connection, self._mode = source, connection, mode

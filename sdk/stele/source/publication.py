@@ -68,7 +68,8 @@ def gaps_of(catalogue: Catalogue, settings: Settings) -> list[Gap]:
 def reason_of(catalogue: Catalogue, settings: Settings) -> Reason | None:
     """A reason to reconcile all tables if a publication's owner has changed.
 
-    That change hides other changes to the publication. The reason explains no difference.
+    That change hides other changes to the publication. It changes no rows itself, so any difference that the
+    reconcile finds counts as unexplained.
     """
     for name, known in settings.publications.items():
         if (found := catalogue.publications.get(name)) and known.owner not in (0, found.owner):
@@ -77,7 +78,7 @@ def reason_of(catalogue: Catalogue, settings: Settings) -> Reason | None:
 
 
 def states(catalogue: Catalogue, settings: Settings) -> dict[str, Published]:
-    """The value for `Settings.publications`. Omits publications whose options were narrowed."""
+    """The state to save for each publication. Omits publications whose options were narrowed."""
     found = {}
     for name, each in catalogue.publications.items():
         known = settings.publications.get(name)

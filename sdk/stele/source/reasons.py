@@ -1,4 +1,7 @@
-"""Why a table must be reconciled, and which differences that explains. Journals depend on these forms."""
+"""Why a table must be reconciled, and which row differences are then expected.
+
+These structures are stored in journals, so their format must stay compatible.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,10 @@ import msgspec
 from msgspec.structs import replace
 
 Cause = Literal["copy", "gap", "request", "resumed", "schema"]
-"""Of several causes, the first in this order marks the revisions."""
+"""The kind of event that led to a reconcile.
+
+If several apply, the reconcile's revisions are labelled with the first in this order.
+"""
 
 CAUSES: tuple[Cause, ...] = get_args(Cause)
 Hold = Literal["", "possible", "held", "lifted"]
@@ -42,7 +48,7 @@ class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
         return self.texts == PARTITION_WRITTEN.texts and not self.explains_deletes
 
     def after(self, other: Reason) -> Reason:
-        """This reason, with its hold lifted if `other` is a user's request to reconcile."""
+        """This reason, with its stopped reconcile allowed to proceed if `other` is a user's request."""
         return replace(self, hold="lifted") if (self.hold, other.cause) == ("held", "request") else self
 
     def __str__(self) -> str:
@@ -50,12 +56,15 @@ class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 PARTITION_WRITTEN = Reason("schema", ("a partition was attached",), explains_deletes=True)
-"""The stream had rows of a new partition, which may have been truncated or detached since."""
+"""The reason to reconcile after rows of a new partition were streamed.
+
+The partition may have been truncated or detached since.
+"""
 PARTITION_REMOVED = Reason("schema", ("a partition was detached or dropped",), explains_deletes=True)
 
 
 def whole(cause: Cause, text: str) -> Reason:
-    """A reason that explains every difference."""
+    """A reason to reconcile under which any row is expected to differ."""
     return Reason(cause, (text,), explains_all=True)
 
 
@@ -190,8 +199,9 @@ def _of_partitions(before: Shape, after: Shape) -> Iterator[Reason]:
 
 
 def withholding(before: Shape, after: Shape, names: Collection[str]) -> Reason | None:
-    """A reason that withholds the `names` that an excluded column may have had between two shapes.
+    """A reason to reconcile that keeps possibly excluded columns out of the ledger until then.
 
+    It lists the `names` that an excluded column may have had between the two table definitions.
     The stream has column names but no numbers. A name can only pass between columns if both were altered.
     """
     if before.excluded.items() <= after.excluded.items():

@@ -1,4 +1,4 @@
-"""Make pending tables equal to a snapshot of the database, with marked revisions."""
+"""Make ledger tables equal to a snapshot of PostgreSQL, and label the writes with the reason."""
 
 from __future__ import annotations
 

@@ -62,8 +62,9 @@ def _read_block(
 async def read_present(
     ledger: Ledger, differences: Differences, name: str, relatives: Iterable[str], has_erasures: bool
 ) -> None:
-    """Load a table's current documents and its own and its relatives' erasures, without proofs.
+    """Load a ledger table's current documents and erasures into `differences`, without proofs.
 
+    The erasures of `relatives`, the tables that have mirrored the same rows, are loaded too.
     The cost grows with the size of these tables, not of the journal.
     """
     for table in (name, *relatives) if has_erasures else ():

@@ -27,7 +27,10 @@ class Rekeyed(NamedTuple):
     is_strict: bool
 
     async def key(self, texts: Texts, previous: Previous, own_key: str | None = None) -> str:
-        """The key of a row's document. `own_key` is known to belong to the row."""
+        """The row's document key, or a provisional key if another row's document already has that key.
+
+        `own_key` is known to belong to the row.
+        """
         key = self.converter.key(texts)
         if key == own_key or not (document := await previous(key)):
             return key

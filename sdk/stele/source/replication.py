@@ -22,7 +22,10 @@ from stele.source.pgoutput import lsn_text
 
 STATUS_INTERVAL_S = 0.5
 SILENCE_S_MAX = 120.0
-"""Twice the session's wal_sender_timeout: a busy server reads our requests only after half of it."""
+"""How long the server may send nothing before the connection counts as dead.
+
+Twice the session's wal_sender_timeout: a busy server reads our requests only after half of that timeout.
+"""
 
 _DATA_HEAD_SIZE_BYTES = 25
 _UNDEFINED_OBJECT = b"42704"
@@ -40,7 +43,10 @@ _libpq.PQresultErrorField.argtypes = ctypes.c_void_p, ctypes.c_int
 
 
 def unreadable_slot(message: str | None) -> Gap:
-    """The gap for a change that was made while the publication did not exist. No retry gets past it."""
+    """The error for a slot that is stuck at a change made while the publication did not exist.
+
+    No retry gets past that change.
+    """
     return Gap(f"the replication slot cannot be read, because of a change at a time when {message}")
 
 

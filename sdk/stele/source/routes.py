@@ -169,7 +169,7 @@ def _table_of(
 
 
 def _rekeyed(entry: Followed, relation: Relation, converter: Converter) -> Rekeyed | None:
-    """A `Rekeyed` if streamed rows and stored documents may use different keys; otherwise None."""
+    """A guard against key collisions if the table's key columns may have changed; otherwise None."""
     recorded, key = entry.recorded_key or entry.key, converter.table.key
     columns = relation.key if relation.key and relation.identity != "f" else entry.key
     if entry.is_insert_only or (key == recorded == entry.key and {*columns} == {*key}):
@@ -197,7 +197,11 @@ def _permitted(entry: Followed, relation: Relation, is_seen: bool) -> tuple[Colu
 
 
 def _precedes_exclusions(entry: Followed, relation: Relation) -> bool:
-    """Whether the rows have only the table's first columns, none of which is dropped or excluded."""
+    """Whether a Relation message is known to contain no excluded column.
+
+    That holds if its n columns have the names of the table's recorded columns number 1 to n, in order. Any
+    dropped or excluded column then comes after them.
+    """
     columns = entry.shape.columns if entry.shape and relation.oid == entry.oid else {}
     numbers = {name: each.number for name, each in columns.items()}
     return all(numbers.get(each.name) == number for number, each in enumerate(relation.columns, 1))

@@ -1,4 +1,7 @@
-"""Convert rows of PostgreSQL's texts to keys and stored documents. Journals depend on these forms."""
+"""Convert PostgreSQL's rows from text format to ledger keys and documents.
+
+The results are stored in journals, so their format must stay compatible.
+"""
 
 from __future__ import annotations
 

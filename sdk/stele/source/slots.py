@@ -178,7 +178,7 @@ def check_slot(state: State, slot: Slot | None) -> Slot:
 
 
 def wait_for_lock(connection: Connection, name: str) -> bool:
-    """As `try_lock`, but waits a moment for a source that has just ended."""
+    """Take the slot's advisory lock, waiting briefly for a source that has just ended. True if taken."""
     return _soon(lambda: try_lock(connection, name))
 
 

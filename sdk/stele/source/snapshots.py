@@ -36,7 +36,10 @@ _OF_ONE_TABLE = ("3F000", "42501", "42703", "42809", "42P01", "55P03")
 """SQLSTATEs that affect only one table: it is locked, or has changed since the snapshot."""
 
 OnBlocked = Callable[[str, int], Awaitable[None]]
-"""A callback for a delayed snapshot. It gets the blocking transaction's description and an earlier LSN."""
+"""A callback for when an open transaction delays a snapshot.
+
+It gets the transaction's description, and an LSN that the snapshot will come after.
+"""
 
 
 class Unread(DatabaseDown):
@@ -57,7 +60,10 @@ class Snapshot:
         self._present = present
 
     def table(self, entry: Followed) -> Table:
-        """An entry's table in this snapshot. Raises Unread if it is gone, or a change needs a reconcile."""
+        """Describe a followed table as of this snapshot.
+
+        Raises Unread if the table is gone, or a change of its definition needs another reconcile.
+        """
         if entry.oid in self.catalogue.tables and entry.shape is not None:
             table = self.catalogue.table(entry)
             if between(entry.shape, self.catalogue.shape(table)) is None:
@@ -65,7 +71,7 @@ class Snapshot:
         raise Unread("its definition has just changed")
 
     def new_partitions(self, entry: Followed) -> list[Definition]:
-        """The partitions that `read` confines itself to; empty if it reads the whole table."""
+        """The newly attached partitions, if a reconcile can read them instead of the whole table; else []."""
         reason = entry.reason
         # Without the excluded columns, rows of two partitions can be equal.
         if not (reason and reason.only_adds_partitions) or (entry.is_insert_only and entry.excluded):

@@ -1,4 +1,7 @@
-"""The two documents in which a source keeps its state. Journals depend on these forms."""
+"""The two ledger documents with a source's state: its settings and its WAL position.
+
+They are stored in journals, so their format must stay compatible.
+"""
 
 from __future__ import annotations
 
@@ -61,7 +64,7 @@ class Followed(msgspec.Struct, frozen=True, omit_defaults=True):
     excluded_numbers: tuple[int, ...] = ()
     former_excluded_numbers: dict[int, tuple[int, ...]] = {}
     columns: tuple[str, ...] = ()
-    """Only with exclusions: the names that columns have had since the last reconcile."""
+    """All column names seen since the last reconcile. Kept only if the table has excluded columns."""
     type_map: int = 1
     is_insert_only: bool = False
     is_removed: bool = False
@@ -153,7 +156,7 @@ class Settings(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def reconcilable(self) -> list[str]:
-        """The pending tables that the source can read, or that no longer exist."""
+        """The tables that await a reconcile, and that the source can read or that no longer exist."""
         return [name for name in self.pending if self._is_reconcilable(self.tables[name])]
 
     def _is_reconcilable(self, entry: Followed) -> bool:
@@ -187,7 +190,7 @@ class Settings(msgspec.Struct, frozen=True, omit_defaults=True):
         return replace(self, publications={**self.publications, name: known})
 
     def with_reason(self, reason: Reason) -> Settings:
-        """A copy in which `reason` makes every followed, recorded table pending."""
+        """A copy in which every followed table that exists in the ledger awaits a reconcile for `reason`."""
         tables = {
             name: replace(each, reason=merged(each.reason and each.reason.after(reason), reason))
             for name, each in self.tables.items()

@@ -29,7 +29,10 @@ from stele.source.unchanged import completed, previous_document
 IDLE_WAL_BYTES = 16 << 20
 IDLE_INTERVAL_MIN_S = 10.0
 IDLE_INTERVAL_MAX_S = 3600.0
-"""An idle source saves its position after this long, or after the minimum if IDLE_WAL_BYTES have passed."""
+"""How often an idle source saves its WAL position.
+
+IDLE_INTERVAL_MIN_S applies instead once the WAL has grown by IDLE_WAL_BYTES.
+"""
 
 _MESSAGES_PER_TURN = 200
 _BUSY_WAIT_S = 0.005
@@ -124,7 +127,10 @@ class Stream:
         return True
 
     async def advance(self, lsn: int, complete_us: int = 0) -> None:
-        """Record `lsn` as the position, after `read` has reached it. `complete_us` as in `_advance`."""
+        """Save `lsn` as the source's position in the ledger, after `read` has reached it.
+
+        Unless it is 0, `complete_us` is a time up to which the ledger has all commits.
+        """
         if lsn > self._queued_lsn:
             await self._advance(lsn, complete_us)
         await self._recorder.flush()
@@ -307,7 +313,7 @@ class Stream:
         return completed(converter, update, columns, previous)
 
     async def _truncate(self, truncate: pgoutput.Truncate) -> None:
-        """Delete every document. After a restart, the same steps delete those that are left."""
+        """Delete all documents of the truncated tables. A replay after a restart deletes the remainder."""
         for name in [
             target.name for oid in truncate.oids if (target := await self._target(oid, is_row=False))
         ]:
@@ -328,7 +334,10 @@ class Stream:
 
 
 def _commit_time(begin: Begin) -> str | None:
-    """None for a time that a replication origin has omitted, or that is not in the years 1 to 9999."""
+    """A transaction's commit time as text.
+
+    None if a replication origin has omitted the time, or it is not in the years 1 to 9999.
+    """
     try:
         return None if begin.committed_us == pgoutput.EPOCH_US else format_time(begin.committed_us)
     except InvalidTime:

@@ -65,7 +65,10 @@ def codec_of(connection: Connection) -> str:
 
 
 def may_differ_from_python(connection: Connection) -> bool:
-    """Whether release 0.3.0, which used Python's codecs, may have stored other texts of this database."""
+    """Whether Python's codec for the server's encoding may differ from PostgreSQL's conversion.
+
+    Release 0.3.0 used Python's codecs, and so may have stored different texts.
+    """
     return connection.get_parameter_status("server_encoding") in euc.PLANES
 
 

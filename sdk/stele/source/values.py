@@ -1,4 +1,7 @@
-"""PostgreSQL's types as declared fields, and its texts as stored values. Journals depend on these forms."""
+"""Map PostgreSQL's types to declared fields, and its text output to stored values.
+
+The results are stored in journals, so their format must stay compatible.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,10 @@ _EXPONENT_FROM = 1e21
 
 
 class Derived(NamedTuple):
-    """A domain over the type `oid`, or an array of it. Enums are over `anyenum`, composites over `record`."""
+    """A PostgreSQL type that is based on the type `oid`: a domain or an array.
+
+    Enums count as based on `anyenum`, and composite types on `record`.
+    """
 
     oid: int
     modifier: int

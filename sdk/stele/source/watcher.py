@@ -38,7 +38,10 @@ _FILES_INTERVAL_S = 600.0
 
 _VISIBLE_WAIT_S = 1.0
 _ASYNCHRONOUS_COMMIT_US_MAX = 30_000_000
-"""PostgreSQL flushes an asynchronous commit within three times wal_writer_delay, which is at most 10 s."""
+"""The longest time until an asynchronous commit is flushed to the WAL.
+
+PostgreSQL flushes it within three times wal_writer_delay, which is at most 10 s.
+"""
 _RESUMED_NAMES_MAX = 16
 _LOCK_NOT_AVAILABLE = "55P03"
 

@@ -16,7 +16,10 @@ from stele.runner.retries import DatabaseDown
 from stele.source.database import connect
 
 _POLL_S = 0.15
-"""Far below PostgreSQL's deadlock_timeout, so that the application is never a deadlock's victim."""
+"""How often to check whether the source's locks block another session.
+
+Far below PostgreSQL's deadlock_timeout, so that the application is never a deadlock's victim.
+"""
 
 # A cancel would not do: a backend that waits for us to read its rows ignores it.
 _YIELD = """
