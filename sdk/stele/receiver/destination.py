@@ -36,7 +36,10 @@ class Destination:
         await self._anonymous.close()
 
     async def ledger(self, token: str | None, *, cached: bool = True) -> Ledger:
-        """The ledger to write to. In this task, its calls send the token. Raises Refusal and SteleError."""
+        """Find the ledger to write to, and make the current asyncio task's requests use `token`.
+
+        Raises Refusal and SteleError.
+        """
         if token is not None:
             try:
                 _token.set(checked_token(token))

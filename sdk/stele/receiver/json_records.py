@@ -67,7 +67,10 @@ def _record(
 def _batch_fields(
     fields: Mapping[str, object], rules: KeyRules, *, has_time: bool, levels: int = 3
 ) -> Iterator[str]:
-    """The paths of arrays of objects. In a record with a time, only objects with their own time count."""
+    """Yield the paths of arrays of objects, which may be batches of log records.
+
+    If the enclosing record has a time, an array counts only if its first object has a time too.
+    """
     for name, value in fields.items():
         if isinstance(value, dict) and levels > 1:
             inner = _batch_fields(value, rules, has_time=has_time, levels=levels - 1)
@@ -79,7 +82,7 @@ def _batch_fields(
 
 
 def _key_fields(text: bytes, rules: KeyRules) -> dict[str, object]:
-    """The members with the id and the time of an object that cannot be a document."""
+    """Extract the id and time fields from a JSON object that cannot be stored as a document."""
     names, decoder = _key_decoder((rules.id_field, *rules.time_fields))
     try:
         values = msgspec.structs.astuple(decoder.decode(without_surrogates(text)))
@@ -94,7 +97,10 @@ def _key_fields(text: bytes, rules: KeyRules) -> dict[str, object]:
 
 @cache
 def _key_decoder(paths: tuple[str, ...]) -> tuple[list[str], msgspec.json.Decoder[Any]]:
-    """The names with which the paths can begin, and a decoder that skips all other members."""
+    """Build a JSON decoder for only the top-level members that the dotted `paths` may start with.
+
+    Returns the members' names and the decoder.
+    """
     starts = {path.rsplit(".", dots)[0] for path in paths for dots in range(path.count(".") + 1)}
     # msgspec has no field names that need escapes.
     names = [name for name in starts if name.isprintable() and not {'"', "\\"} & set(name)]

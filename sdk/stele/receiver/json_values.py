@@ -103,7 +103,7 @@ def _parse_leniently(text: bytes) -> tuple[dict[str, object], bytes] | None:
 
 
 def readable_fields(text: bytes) -> dict[str, Any]:
-    """The fields that can be read from an object that cannot be a document."""
+    """Salvage the readable fields of a JSON object that cannot be stored whole as a document."""
     if (fields := _repaired(text)) is not None:
         return fields
     return _readable_members(text, 0, limits.READABLE_SIZE_BYTES_MAX)

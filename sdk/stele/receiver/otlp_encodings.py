@@ -27,7 +27,7 @@ from stele.receiver.texts import Texts
 M = TypeVar("M", bound=Message)
 
 _RECORD_LEVEL = 3
-"""A request has resources, which have scopes, which have records."""
+"""The nesting level of log records in an OTLP request: resources, then scopes, then records."""
 _VARINT, _FIXED_64, _DELIMITED, _FIXED_32 = 0, 1, 2, 5
 _CHILD_NUMBERS = (1, 2, 2)
 _CHILD_NAMES = (
@@ -37,7 +37,7 @@ _CHILD_NAMES = (
 )
 _HEAD_NUMBERS = (1, 3)
 _HEAD_NAMES = (b'"resource"', b'"scope"', b'"schemaUrl"', b'"schema_url"')
-"""The other fields of a resource or scope."""
+"""The known JSON members of an OTLP resource or scope, apart from its list of children."""
 _TIME_NUMBERS = (1, 11)
 # The first byte of the tag of a nested message, also of a tag that is longer than it needs to be.
 _MESSAGE_TAGS = bytes(number << 3 | _DELIMITED | more for number in range(1, 7) for more in (0, 0x80))
@@ -54,7 +54,7 @@ class Group(NamedTuple):
 
 
 class Encoding:
-    """Splits one request."""
+    """The base class for splitting and decoding one OTLP request, in protobuf or JSON."""
 
     content_type: str
     success: bytes

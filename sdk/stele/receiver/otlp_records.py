@@ -104,7 +104,7 @@ def _encoded(fields: dict[str, Any]) -> bytes | None:
 
 
 def _shared(fields: dict[str, Any]) -> dict[str, Any] | None:
-    """The fields as JSON, which all their records then reuse."""
+    """Encode a resource's or scope's fields as JSON once, for all its records; None if that fails."""
     if _encoded(fields) is None:
         return None
     return {name: msgspec.Raw(encode_parsed(value)) for name, value in fields.items() if value}
@@ -154,7 +154,7 @@ def _time(time_ns: int) -> str:
 
 
 def _attributes(pairs: Sequence[KeyValue]) -> object:
-    """An object, or a list of pairs if a key is repeated."""
+    """Convert OTLP attributes to a JSON object, or to a list of pairs if a key is repeated."""
     members = [(pair.key, pair.value.string_value or _value(pair.value)) for pair in pairs]
     fields = dict(members)
     return fields if len(fields) == len(members) else [{"key": key, "value": value} for key, value in members]

@@ -59,7 +59,11 @@ class Record(msgspec.Struct, gc=False):
 def record_of(
     key: str, document: bytes | None, source: bytes, readable: Mapping[str, object] | None = None
 ) -> Record:
-    """The record as its document, or else as its readable fields beside raw text or an attachment."""
+    """Choose how to store a log record: as `document`, if there is one and it is small enough.
+
+    Otherwise the `readable` fields are stored, with the original bytes (`source`) as raw text or an
+    attachment.
+    """
     if document is not None and len(document) <= DOCUMENT_SIZE_BYTES_MAX:
         return Record(key, "document", document, source)
     fields = {name: value for name, value in (readable or {}).items() if name not in RESERVED_FIELDS}
@@ -175,7 +179,7 @@ def key_by_position(time: datetime, batch_id: str, position: int) -> str:
 
 
 class Arrival:
-    """The time and the random batch id for the records of a request that have no identity."""
+    """A request's arrival time and a random batch id, to make keys for records without an id."""
 
     def __init__(self) -> None:
         self.time, self.batch_id = datetime.now(UTC), secrets.token_hex(_DIGEST_SIZE_BYTES)

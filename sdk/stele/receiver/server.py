@@ -63,7 +63,7 @@ class Receiver:
         self.metrics.waiting_bytes.set_function(lambda: self._bodies.waiting_bytes)
 
     async def listen(self, address: Address) -> Listener:
-        """Raises OSError and TlsMissing."""
+        """Open the listening sockets at `address`. Raises OSError and TlsMissing."""
         return Listener(listening_sockets(address, self._tls))
 
     async def serve(self, listener: Listener) -> None:

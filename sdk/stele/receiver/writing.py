@@ -122,7 +122,7 @@ class Writing:
         return records
 
     async def _write_each(self, ledger: Ledger, records: list[Record]) -> None:
-        """One request, with a transaction for each record."""
+        """Write the records in one request, each in a transaction of its own."""
         outcomes = await ledger.write_many(self._transaction([record]) for record in records)
         failure = None
         for record, outcome in zip(records, outcomes, strict=True):
@@ -134,7 +134,11 @@ class Writing:
             raise failure
 
     def _settle(self, record: Record, error: SteleError | None) -> None:
-        """Count a record as stored, or replace it by its raw form, or raise."""
+        """Handle the outcome of writing one record.
+
+        A success or a duplicate counts as stored. Refused content is queued again as raw text. Other errors
+        are raised.
+        """
         if error is None or _is_duplicate(error):
             del self._pending[record.key]
             self._metrics.records.labels(record.form if error is None else "duplicate").inc()

@@ -16,7 +16,7 @@ _EQUAL_AT = "stele_compare_equal_timestamp_seconds"
 
 
 class LastComparison:
-    """A file of metrics. Its methods raise InputError."""
+    """A Prometheus text file with the last result of `stele source compare`. Methods raise InputError."""
 
     def __init__(self, path: Path, ledger: str) -> None:
         """Check the file, or create it, so that an alert also follows if no comparison ever ends."""

@@ -14,7 +14,7 @@ class ServedMetrics:
         self.registry = CollectorRegistry()
 
     async def flush(self) -> None:
-        """Wait until Prometheus has seen why the process ends, if a metric says so."""
+        """A hook before exit, in which a subclass can wait for Prometheus to scrape a failure metric."""
 
 
 class RunMetrics(ServedMetrics):

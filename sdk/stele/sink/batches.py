@@ -14,9 +14,10 @@ from stele.sink.destination import Progress
 
 
 class Batches:
-    """The changes after `progress`, up to block `last_seq` or without an end.
+    """Reads a ledger's change stream in the background, and groups whole blocks into batches.
 
-    Reading pauses while a batch is full. A batch consists of whole blocks.
+    It starts after the sink's position, and stops at a last block if one is given. Reading pauses while a
+    batch is full.
     """
 
     def __init__(self, ledger: Ledger, progress: Progress, size_bytes: int, last_seq: int | None) -> None:
@@ -49,7 +50,10 @@ class Batches:
             self._is_full.set()
 
     async def _classified(self, ledger: Ledger, change: RawChange) -> RawChange:
-        """Set `erases_context`. The block that created the table may be before the sink's position."""
+        """Set `erases_context` if the change erases from the system table of transaction contexts.
+
+        This fetches the block that created the table, which may be before the sink's position.
+        """
         if change.erasure is None or not is_of_context(change.erasure):
             return change
         table_id = change.erasure.table_id

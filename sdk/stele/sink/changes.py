@@ -44,13 +44,13 @@ class RawChange(Change, frozen=True):
     erases_context: bool = False
 
     def size_bytes(self) -> int:
-        """Approximate memory, if each revision gets a copy of the context."""
+        """The change's approximate size in memory, counting the transaction's context once per revision."""
         contents = sum([len(each.data) + 2 * len(each.key) for each in self.revisions])
         return contents + (len(self.revisions) + 1) * (_OVERHEAD_SIZE_BYTES + len(self.context))
 
 
 def seq_of(position: str | None) -> int:
-    """The block of a position; -1 before the first."""
+    """The block number in a change stream position; -1 for None."""
     return -1 if position is None else int(position.partition("-")[0])
 
 

@@ -67,7 +67,7 @@ class KafkaDestination:
     _producer: Producer
 
     def __init__(self, topic: str, properties: Mapping[str, str], position: PositionFile) -> None:
-        """Raises Invalid."""
+        """Configure the producer for `topic`. Raises Invalid."""
         if not _is_topic(topic):
             raise Invalid("a topic's name has 1 to 249 letters, digits, dots, underscores and hyphens")
         if not properties.get("bootstrap.servers"):

@@ -34,7 +34,10 @@ class Metrics(RunMetrics):
             self._gauge(name, text, read)
 
     def begin_ledger(self, position_seq: int = -1, newest_seq: int = -1, other_blocks: int = 0) -> None:
-        """Measure another period. `other_blocks` are undelivered blocks in the rest of its series."""
+        """Reset the position and lag when the sink switches to another period's ledger.
+
+        `other_blocks` counts the undelivered blocks in the rest of the series.
+        """
         self.position_seq, self._newest_seq, self._other_blocks = position_seq, newest_seq, other_blocks
         self._timed_seq: int | None = None
 

@@ -1,4 +1,4 @@
-"""The progress of a destination that cannot store it."""
+"""A local file with a sink's position, for destinations that cannot store it."""
 
 from __future__ import annotations
 
@@ -42,7 +42,10 @@ class PositionFile:
 
     @contextmanager
     def advancing(self, position: str) -> Iterator[None]:
-        """Record a batch before and after it is sent, so that a recovery that loses a part is noticed."""
+        """Context manager: save `position` as begun before a batch is sent, and as delivered afterwards.
+
+        The sink can then notice if a recovery of the cluster loses blocks of a partly sent batch.
+        """
         self._save(msgspec.structs.replace(self._progress, begun=position))
         yield
         self._save(Progress(self._progress.tables, position))

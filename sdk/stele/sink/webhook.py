@@ -39,7 +39,7 @@ class WebhookDestination:
     _session: aiohttp.ClientSession
 
     def __init__(self, url: str, secrets: Sequence[str], position: PositionFile) -> None:
-        """Raises Invalid."""
+        """Check the URL and the signing secrets. Raises Invalid."""
         if not _is_http(url):
             raise Invalid("a webhook needs a URL such as https://example.com/events")
         self._url = url

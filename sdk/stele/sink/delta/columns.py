@@ -40,7 +40,10 @@ PARTS = {"revisions": REVISIONS, "current": CURRENT}
 """The two Delta tables for each table of a ledger."""
 
 INDEXED = ("_key", "_seq", "_tx")
-"""The first columns. Only these have statistics in the log, which an erasure cannot change."""
+"""The leading columns, for which the Delta log keeps minimum and maximum values.
+
+Other columns have no statistics, because an erasure cannot remove values from the log.
+"""
 
 _FIELDS_KEY = b"stele.fields"
 _DECODED_SIZE_BYTES = 512 << 10
@@ -51,7 +54,10 @@ _FORBIDDEN = re.compile(r"[\x00-\x20,;{}()=]")
 
 
 def schema_of(own: pa.Schema, fields: tuple[Field, ...]) -> pa.Schema:
-    """The schema of a table. It records the fields, from which the typed columns can be computed again."""
+    """A Delta table's schema: the sink's `own` columns, and a typed column for each declared field.
+
+    Its metadata records `fields`, from which the typed columns can be computed again.
+    """
     key, *others = own
     typed = [(each.name, arrow_type(each)) for each in _renamed(fields, REVISIONS.names)]
     return pa.schema(
@@ -129,7 +135,7 @@ def _is_not(kind: type, values: list[Any]) -> pa.Array:
 
 
 def _converted(field: Field, value: Any) -> Any:
-    """The stored form of a value that is older than its declaration, or None."""
+    """Convert a value that was written before its field was declared; None if it does not fit."""
     try:
         return stored_value(field, value)
     except Unfit:

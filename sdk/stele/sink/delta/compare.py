@@ -45,7 +45,10 @@ SELECT 'extra', part, key, version FROM copy c WHERE EXISTS (
 
 
 class Difference(NamedTuple):
-    """A row that is missing, extra or altered; without a `key`, the table, its columns or a file."""
+    """A row of the Delta copy that is missing, extra or altered.
+
+    Without a `key`, the difference concerns a whole table, its columns or a file.
+    """
 
     kind: str
     table: str

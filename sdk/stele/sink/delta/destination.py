@@ -32,14 +32,17 @@ OPEN_TABLES_MAX = 128
 
 
 class DeltaDestination:
-    """A directory or s3://bucket/folder. Of two sinks that write to it, one stops."""
+    """Writes a ledger's changes to Delta tables in a directory or s3://bucket/folder.
+
+    If two sinks write to the same location, one stops.
+    """
 
     batch_size_bytes = 16 << 20
     _catalogue: Table
     _progress: Progress
 
     def __init__(self, location: str) -> None:
-        """Raises Invalid."""
+        """Use a directory or s3://bucket/folder. Raises Invalid for a bad location."""
         self._root = folder_at(location)
         self._writer = uuid4().hex
         self._known_version: int | None = None

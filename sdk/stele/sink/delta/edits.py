@@ -55,7 +55,7 @@ class Erasures:
     def __init__(self, changes: Sequence[RawChange], table_id: str, *, is_current: bool) -> None:
         self._is_current = is_current
         self.documents: dict[str, list[tuple[int, int, int]]] = defaultdict(list)
-        """By key: the first and last version, and the erasing block."""
+        """The erased ranges of each document key, as (first version, last version, erasing block)."""
         self.contexts: dict[str, int] = {}
         for change in changes:
             if (erasure := change.erasure) is None:
@@ -86,9 +86,10 @@ class Erasures:
 
 
 class Edit:
-    """One commit: adds the `rows` that the table lacks, erases, changes the schema, and merges small files.
+    """Applies a batch of changes to one Delta table in one commit.
 
-    `is_current`: a row replaces the one with its key, and a delete or erasure removes it, as in queries.
+    It adds missing rows, erases, changes the schema, and merges small files. In a table of current documents
+    (`is_current`), a row replaces the row with its key, and a delete or erasure removes it, as in queries.
     """
 
     def __init__(

@@ -26,7 +26,10 @@ _logger = logging.getLogger("stele.sink")
 
 
 class SeriesSink:
-    """Follows the newest period, and leaves it for a moment when another period has new blocks."""
+    """Copies each period of a series to its own Delta Lake folder.
+
+    It streams the newest period, and pauses that stream to copy new blocks of other periods.
+    """
 
     def __init__(
         self,
@@ -38,7 +41,10 @@ class SeriesSink:
         interval_s: float = 1.0,
         accepted_gaps: Iterable[str] = (),
     ) -> None:
-        """`accepted_gaps` are periods whose ends may be missing from the copy. Raises Invalid."""
+        """Set up the copy of `series` to `location`. Raises Invalid.
+
+        `accepted_gaps` are periods whose last blocks may be missing from the copy.
+        """
         folder_at(location)
         self.metrics = Metrics(series)
         self._client, self._location = client, location.rstrip("/")
@@ -53,7 +59,10 @@ class SeriesSink:
         self._unlisted: set[str] = set()
 
     async def run(self, *, once: bool = False, timeout_s: float = float("inf")) -> None:
-        """As `Sink.run`. Also raises PeriodMissed."""
+        """Copy all periods until cancelled, or with `once` until caught up.
+
+        Raises PeriodMissed, and the errors of `Sink.run`.
+        """
         await self._survey(timeout_s)
         while True:
             for name in self._behind():
@@ -143,7 +152,7 @@ class SeriesSink:
             self._lost = set(lost)
 
     async def _read_list(self) -> list[LedgerInfo]:
-        """Read the list if it has changed, and return the ledgers of the same moment."""
+        """Reload the series' list of periods if it has changed, and return the ledgers as of that list."""
         name = list_name(self._series.name)
         for _ in range(_LIST_READS_MAX):
             ledgers = await self._client.ledgers()

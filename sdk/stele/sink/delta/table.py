@@ -24,7 +24,7 @@ from stele.sink.delta.folders import Folder
 from stele.sink.errors import DestinationRefused
 
 FILE_SIZE_BYTES = 16 << 20
-"""The size of a file's rows in memory. A file with less than half of it is small."""
+"""The target size of a data file, measured in memory. Files under half of it may be merged."""
 
 KEEP_REPLACED_S = 600.0
 """How long replaced files stay for running queries, unless something is erased."""
@@ -40,7 +40,7 @@ _SETTINGS = {
 
 
 class Stamp(NamedTuple):
-    """The last block of a commit, and the members for its `commitInfo`."""
+    """What the sink records in a Delta commit: the last ledger block, and entries for `commitInfo`."""
 
     seq: int
     metadata: Mapping[str, str]
