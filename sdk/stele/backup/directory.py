@@ -18,7 +18,7 @@ from typing import BinaryIO, NamedTuple
 
 
 class StoredFile(NamedTuple):
-    """A file in a place. `modified_s` is seconds since the epoch."""
+    """A file in a backup directory or object store. `modified_s` is seconds since the epoch."""
 
     path: str
     size_bytes: int

@@ -31,7 +31,7 @@ def histories_of(backups: list[Backup], lineages: Mapping[str, Lineage]) -> list
 
 
 def _position(backup: Backup) -> int:
-    """How much of the log a backup has; 0 if the manifest does not say whose log."""
+    """The last Raft log index applied in a backup; 0 if the manifest has no cluster id."""
     return backup.applied_index if backup.cluster_id else 0
 
 
@@ -68,7 +68,7 @@ def _namesakes(earlier: Backup, later: Backup) -> list[tuple[BackupFile, BackupF
 
 
 def _was_replaced(earlier: Backup, later: Backup) -> bool:
-    """Whether a node's files were written anew, by a restore or by a harmless snapshot."""
+    """Whether a node's database was replaced between two backups, by a restore or a Raft snapshot."""
     return earlier.database != later.database or any(
         old.modified_us != new.modified_us for old, new in _namesakes(earlier, later)
     )
@@ -111,7 +111,10 @@ def record_divergence(repository: Repository, kept: list[History], lineages: Map
 def compared(
     lineage: Lineage, client: BlockingClient, earlier: list[Backup], repository: Repository
 ) -> Lineage:
-    """Add the cluster's journals to a new backup's lineage, and the histories that they do not continue."""
+    """Record in a new backup's `lineage` where the journals end, and which backups have diverged.
+
+    Earlier backups have diverged if the cluster's journals do not extend theirs, as after a restore.
+    """
     lineages, diverged = repository.lineages(), []
     for history in histories_of(earlier, lineages):
         known = [each.id for each in history if lineages.get(each.id, _UNKNOWN).journals]

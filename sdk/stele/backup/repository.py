@@ -32,7 +32,10 @@ _logger = logging.getLogger("stele.backup")
 FORMAT = "stele-backup-1"
 ENCRYPTED_FORMAT = "stele-backup-age-1"
 _NOTICE = b'{"this backup is encrypted, and needs Stele 0.3.0 or later": true}\n'
-"""Stored under a plain manifest's name, so that version 0.2.0 does not silently restore an older backup."""
+"""The placeholder that an encrypted backup stores in place of an unencrypted manifest.
+
+It keeps version 0.2.0 from silently restoring an older backup.
+"""
 _BACKUPS = "backups"
 _FILES = "files"
 _LINEAGE = "lineage"
@@ -152,8 +155,9 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
 
 class Lineage(msgspec.Struct, frozen=True):
-    """Places a backup in a history. Earlier versions refuse new members in a manifest.
+    """Metadata that shows which earlier backups a backup continues, and which it has diverged from.
 
+    It is stored apart from the manifest, because earlier versions refuse new members there.
     `restores`: when the cluster was started on a backup, in the form of ids; None if unknown. `concurrent`:
     the backups that ended while this one was made. `diverged_from`: earlier backups of other histories.
     `journals`: where the cluster's journals ended just after the backup.
@@ -226,7 +230,10 @@ def mixed(origins: dict[Origin, list[Backup]]) -> list[Origin]:
 
 
 def _decode(content: bytes, path: str) -> Backup:
-    """Raises ValueError for another format or a changed manifest, and MsgspecError for any other file."""
+    """Decode and check a backup's manifest.
+
+    Raises ValueError for another format or a changed manifest, and MsgspecError for any other file.
+    """
     found = msgspec.json.decode(content, type=Backup)
     is_encrypted = bool(found.recipients)
     expected = ENCRYPTED_FORMAT if is_encrypted else FORMAT
@@ -451,7 +458,10 @@ class Repository:
         return {each.path: each for each in listed if (each.path, each.size_bytes) in wanted}
 
     def _available(self, backups: Sequence[Backup]) -> dict[str, StoredFile]:
-        """The present files that are not archived. A listing does not show that."""
+        """The backups' files that exist and can be read now, by path.
+
+        Each object is probed, because a listing does not show whether it is in archive storage.
+        """
         present = self._present(backups)
         if self._root:
             return present

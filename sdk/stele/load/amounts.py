@@ -107,7 +107,7 @@ class Notation(NamedTuple):
     has_credits: bool = False
 
     def including(self, amounts: Iterable[Amount]) -> Notation:
-        """The notation after further amounts. The first currency counts."""
+        """This notation, updated with the currency and CR marks of `amounts`. The first currency wins."""
         currency, has_credits = self
         for each in amounts:
             currency, has_credits = currency or each.currency, has_credits or each.sign == "CR"

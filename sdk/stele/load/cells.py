@@ -22,11 +22,17 @@ DecimalMark = Literal[".", ",", "unknown"]
 """The point or comma in numbers; unknown if the file's form suggests a comma and the user did not say."""
 
 EMPTY_TEXT = "\ud800"
-"""The cell that holds an empty text, whereas "" holds nothing. No decoded file has a lone surrogate."""
+"""A sentinel for a cell that holds an empty string, since "" means a cell without a value.
+
+It cannot occur in input: no decoded file has a lone surrogate.
+"""
 
 TIMESTAMP = Field("TIMESTAMP")
 _EXPONENT_FROM = 1e21
-"""Canonical JSON writes numbers from here on with an exponent. It has no integers beyond INTEGER_MAX."""
+"""The magnitude from which canonical JSON writes numbers with an exponent.
+
+Numbers between INTEGER_MAX and this value cannot be written.
+"""
 
 is_numeral = re.compile(
     r"[+-]?(?:[0-9]{1,400}(?:\.[0-9]{0,400})?|\.[0-9]{1,400})(?:[eE][+-]?[0-9]{1,3})?"

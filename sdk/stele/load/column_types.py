@@ -83,9 +83,10 @@ class Chooser:
         keys: Sequence[str],
         is_exact: bool,
     ) -> None:
-        """`fields` has the field of each column, and `keys` are the fields in keys.
+        """Collect the column types that the options and the target table already determine.
 
-        `is_exact`: for a proposed declaration, which holds any number.
+        `fields` maps column names to field names, and `keys` are the fields in keys. `is_exact` is for
+        proposing a declaration, which can hold any number exactly.
         """
         self._table, self._options, self._keys, self._is_exact = table, options, keys, is_exact
         self._fields = fields

@@ -211,7 +211,10 @@ def _rows(
 
 
 def _are_rows(lines: Sequence[str], delimiter: str, width: int, spaced: bool) -> bool:
-    """Whether each line of one record has the cells of a whole row. A comma before a blank is prose."""
+    """Whether every line of a multi-line record has enough delimiters to be a row by itself.
+
+    Unless the file is `spaced`, a comma or semicolon before a space counts as prose, not as a delimiter.
+    """
     is_prose = delimiter in ",;" and not spaced
     counts = [
         line.count(delimiter) - (line.count(delimiter + " ") if is_prose else 0)

@@ -19,7 +19,10 @@ class DateFormat:
     """A format of strptime, which also obeys AM, PM and the names of zones."""
 
     def __init__(self, form: str, zone: tzinfo | None) -> None:
-        """Raises UsageError unless the format gives a whole date, and the hour if it has one."""
+        """Check the strptime format `form`.
+
+        Raises UsageError unless it determines a whole date and, if it has a time, the hour.
+        """
         self.form, self._zone = form, zone
         self._has_time = re.search("%[HIcX]", form) is not None
         # With %H, strptime ignores PM. The format itself remains for 18:50 PM.
@@ -76,7 +79,7 @@ class DateCells:
         """The first cell that has neither the format nor that of ISO 8601."""
 
     def add(self, column: Sequence[str], cells: set[str]) -> None:
-        """Look at further cells. `cells` are the distinct ones in `column` that are not empty."""
+        """Check more cells against the date format. `cells` are the distinct non-empty ones in `column`."""
         for cell in filter(cells.__contains__, dict.fromkeys(column)):
             if self.are_found and self.misfit is not None:
                 return

@@ -29,7 +29,10 @@ from stele.load.cells import (
 from stele.load.dates import DateCells, DateFormat
 
 Verdict = Literal["integer", "number", "text", "doubtful", "long"]
-"""doubtful: all cells are numerals, but they may be codes. long: numbers, not all of which a float holds."""
+"""The type that a column's cells suggest.
+
+"doubtful": all cells are numerals, but may be codes. "long": numbers, some too precise for a float.
+"""
 
 ROWS_AT_ONCE = 2_000
 _SHORT_LENGTH_MAX = 15
@@ -50,7 +53,10 @@ _AMOUNT_WORDS = frozenset(
 
 
 def meaning_of(name: str) -> Literal["amount", "code"] | None:
-    """What the last telling word in a column's name suggests. It decides where the cells cannot."""
+    """Guess from a column's name whether it holds amounts or codes, for cells that could be either.
+
+    The last recognised word of the name decides.
+    """
     for word in map(str.lower, reversed(_words(name))):
         if word in _CODE_WORDS:
             return "code"
@@ -110,7 +116,10 @@ class Profile:
 
     @property
     def follows_mark(self) -> bool:
-        """Whether --decimal makes numbers of all cells. Without a comma they may be codes, as 10.200.100."""
+        """Whether the column should be read as numbers with the decimal mark of --decimal.
+
+        That takes a comma, a currency or an amount's column name, because cells like 10.200.100 may be codes.
+        """
         if self._mark is None or meaning_of(self.name) == "code" or self.verdict == "integer":
             return False
         has_marks = self._has_commas or self.notation.currency or meaning_of(self.name) == "amount"
@@ -141,7 +150,7 @@ class Profile:
         return not self._scales or (self._has_last_zero and len(self._scales) > 1)
 
     def add(self, column: Sequence[str], cells: set[str]) -> None:
-        """Look at further cells. `cells` are the distinct ones in `column` that are not empty."""
+        """Update the profile with more cells. `cells` are the distinct non-empty ones in `column`."""
         if not cells:
             return
         is_first, self.has_values = not self.has_values, True
@@ -179,7 +188,7 @@ class Profile:
         return has_leading_zero(cell) is None
 
     def _add_amounts(self, cells: Sequence[str]) -> set[str]:
-        """Look at cells that are not numerals. Returns those that have a sign or a currency."""
+        """Update the profile with the money amounts in `cells`. Returns those with a sign or a currency."""
         amounts = {cell: amount for cell in cells if (amount := amount_of(cell))}
         self.notation = self.notation.including(amounts.values())
         for digits, _, _ in amounts.values():

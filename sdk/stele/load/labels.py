@@ -78,7 +78,7 @@ def names_total(cell: str, above: Collection[str], least: Label) -> bool:
 
 
 def maybe_labelled(rows: Sequence[Sequence[str]]) -> set[int]:
-    """The indexes of the rows that may have a label. It costs much less than `label_of` for each cell."""
+    """The indexes of the rows that may have a label such as "Total". A cheap filter before `label_of`."""
     texts = list(map(str.lower, map("\n".join, rows)))
     stems = filter("\n".join(texts).__contains__, _STEMS)
     return {index for stem in stems for index, text in enumerate(texts) if stem in text}
@@ -87,7 +87,10 @@ def maybe_labelled(rows: Sequence[Sequence[str]]) -> set[int]:
 def remarks_among(
     rows: Sequence[Sequence[str]], width: int, totals: Collection[int], summed: Collection[int]
 ) -> list[int]:
-    """The indexes of the closing remarks: final non-record rows, and notes below them or `totals`."""
+    """The indexes of a report's footer rows.
+
+    These are the final rows that are not records, and notes below such rows or below `totals`.
+    """
     notes: list[int] = []
     count, has_record = 0, False
     for index in reversed(range(1, len(rows))):

@@ -105,7 +105,7 @@ class LoadOptions:
     """How to load an empty cell: absent leaves the member out, null writes null."""
 
     def __post_init__(self) -> None:
-        """Raises UsageError."""
+        """Validate the options. Raises UsageError."""
         for name, kind in get_type_hints(LoadOptions).items():
             value, first = getattr(self, name), next(iter(get_args(kind)), None)
             if get_origin(kind) is tuple:

@@ -164,7 +164,10 @@ class _Column:
 
 
 def _type_of(kind: Any) -> tuple[ColumnType, Field | None]:
-    """The type in an undeclared table, and the declaration if the values alone do not show it."""
+    """Map an Arrow type to a column type for undeclared tables, and a field to propose.
+
+    The field is only given for DECIMAL and FLOAT, which the values alone do not reveal.
+    """
     types = pa.types
     if types.is_decimal(kind):
         fits = 0 <= kind.scale <= kind.precision <= PRECISION_MAX

@@ -73,7 +73,10 @@ class Records:
         self.reasons: dict[int, str] = {}
         """Why the first records were refused before they were sent, by their numbers from 1."""
         self.inferred: tuple[str, ...] = ()
-        """The option `inferred` for a repetition, because a correction may change the types of columns."""
+        """The inferred column types, such as "price=number", to pass as `inferred` when repeating the load.
+
+        Otherwise a correction to the file could change the types.
+        """
         self.left_out = 0
         """How many rows the last complete reading left out as totals or closing remarks."""
         self._keys: set[int] | None = set()

@@ -39,7 +39,10 @@ class Sums:
         yield self._count, self._sums
 
     def stops(self, values: Sequence[float], marked: set[int]) -> Iterator[int]:
-        """Yield the rows that may be totals: `marked`, or with a value near the group's or whole sum."""
+        """Yield the indexes of the rows that may be totals.
+
+        Such a row is in `marked`, or its value is near the running sum of its group or of all rows.
+        """
         whole, start, limit = self._sums[0], self._starts[-1][1][0], _ROUNDING_MAX
         for index, value in enumerate(values):
             rest, whole = whole - value, whole + value

@@ -128,7 +128,7 @@ class _Padding:
     """Tells a row with more or fewer empty cells at its end from one whose cells have shifted."""
 
     def __init__(self, sample: Sequence[list[str]], needed: int, width: int) -> None:
-        """The columns from `needed` to `width` have neither names nor cells."""
+        """Learn the usual row length from `sample`. Columns `needed` to `width` are unnamed and empty."""
         self._needed, self._width = needed, width
         full = [row for row in sample if len(row) >= width]
         full = [row for row in full if not any(map(label_of, row))] or full

@@ -1,4 +1,4 @@
-"""Leave the totals out of a table's rows, and name the rows that are in doubt. Pure."""
+"""Leave total rows out of an input table, and warn of rows that may be totals. Pure."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ _BLANK = frozenset({"", EMPTY_TEXT, "-", "--", "–", "—"})
 
 
 class _Judge:
-    """Applies the rule of "Titles and totals" in docs/develop/bulk.md to consecutive portions of rows."""
+    """Decides which rows are totals, one batch of rows at a time.
+
+    "Titles and totals" in docs/develop/bulk.md has the rule.
+    """
 
     def __init__(self, names: Sequence[str], summed: list[int], has_comma: bool) -> None:
         width = len(names)
@@ -120,7 +123,7 @@ class _Judge:
         return bool(gaps) and any(numbers) and not (whole or is_instalment or (figures and is_round))
 
     def _is_doubted(self, row: list[str], numbers: list[float], label: Label) -> bool:
-        """Whether a row lacks what identifies the records, or is nearly the sum of several."""
+        """Whether a row may be a total: it lacks the records' text, date or id, or is nearly their sum."""
         gaps, texts = self._gaps(row, 2), [row[place] for place in self._others]
         if texts and not any(texts) and not row[0]:
             return True

@@ -37,7 +37,7 @@ class Sheet:
     """The cells of a sheet as texts. Raises InputError and UsageError."""
 
     def __init__(self, file: BinaryIO, name: str, options: LoadOptions, known: Collection[str]) -> None:
-        """`known` are the names that the header is likely to have."""
+        """Read the chosen sheet of a workbook. `known` are the column names that help to find its header."""
         self._name, self._options = name, options
         try:
             with ZipFile(file) as archive:
@@ -77,7 +77,7 @@ class Sheet:
         self._rows = list(self._texts())
 
     def table(self, totals: Totals, refuse: Refuse) -> Table:
-        """The table. Its types are those of the rows that are not yet known as totals."""
+        """The sheet as a `Table`. Rows already known to be totals do not affect the column types."""
         table = table_of(self._name, iter(self._rows), self._options, refuse, totals.sifted)
         types: dict[str, ColumnType] = {}
         mixed = []
@@ -228,7 +228,7 @@ def _names_currencies(column: Sequence[Any]) -> bool:
 
 
 def _type_of(kinds: set[type]) -> ColumnType | None:
-    """None for a column of several types, which is inferred from its texts."""
+    """The column type for cells of these Python types; None if it must be inferred from their texts."""
     if datetime in kinds and kinds <= {datetime, date}:  # calamine returns midnight as a date.
         return "time"
     if kinds and kinds <= {int, float}:

@@ -15,7 +15,10 @@ _ZEROS_MIN = 4
 """The zeros required between an amount's decimals and the digits that count as noise."""
 
 _REMAINDER_BITS_MAX = 40
-"""The most significant bits in the difference of two nearly equal floats. A truly small number has more."""
+"""The limit of significant bits up to which a tiny value counts as a rounding error.
+
+Subtracting nearly equal floats leaves few significant bits. A truly small number has more.
+"""
 
 
 def is_computed(value: float) -> bool:

@@ -40,7 +40,7 @@ class Survey:
     uncomputed: Place | None = None
     """A formula whose result is not in the file."""
     padded: dict[Place, int] = field(default_factory=dict)
-    """The digits that a format such as 00000 shows."""
+    """The width of each cell whose number format pads with zeros: 5 for the format 00000."""
     misread: dict[Place, float] = field(default_factory=dict)
     """Numbers in a format such as 0.00 USD, whose letters calamine takes for parts of a date."""
     negative: set[Place] = field(default_factory=set)

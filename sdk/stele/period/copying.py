@@ -25,7 +25,7 @@ FIRST_TABLE = "events"
 
 
 def define_first(target: BlockingLedger) -> None:
-    """Define the first period. It keeps the tables that an administrator has created in it."""
+    """Create the write-once table `events` in a series' first period. Existing tables are kept."""
     if FIRST_TABLE not in {table.name for table in _active_tables(target)}:
         target.create_table(FIRST_TABLE, write_once=True)
 
@@ -138,7 +138,10 @@ def _compare(table: TableInfo, copy: TableInfo, source: str, target: str) -> Non
 def _copy_retention(
     source: BlockingLedger, target: BlockingLedger, table: str, keep_days: int | None, reset_days: int | None
 ) -> None:
-    """Copy a table's own retention, unless it is `reset_days`. The plan sets the series' `keep_days`."""
+    """Copy a table's retention rule to the next period, without shortening `target`'s retention.
+
+    A retention of `reset_days` is not inherited. The series' `keep_days` is applied separately, by `Plan`.
+    """
     rules, present = source.retention(table, verify=False), target.retention(table, verify=False)
     inherited_days = keep_days if reset_days and rules.keep_days == reset_days else rules.keep_days
     days = max(inherited_days or 0, present.keep_days or 0)

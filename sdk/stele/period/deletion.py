@@ -60,7 +60,10 @@ class Archive:
     def remove_prefixes(
         self, period: Period, record: Deletion, ledger: BlockingLedger, observer: Observer
     ) -> None:
-        """Remove the exports that the recorded export contains. They may have contents erased since."""
+        """Remove a period's earlier exports whose blocks are a prefix of its final export.
+
+        They may have contents that were erased since.
+        """
         folder = ExportFolder(self.folder)
         for name in folder.names():
             parts = EXPORT_NAME.fullmatch(name)
@@ -80,7 +83,7 @@ class Archive:
                 observer.warn(f"warning: the earlier export {name} is kept: {error}")
 
     def tidy(self, deleted: Iterable[Period]) -> None:
-        """Remove the drafts of periods that were exported and deleted."""
+        """Remove the temporary export folders left by periods that were exported and deleted."""
         folder = ExportFolder(self.folder)
         names = set(folder.names())
         stems = {_stem(period) for period in deleted if period.deletion and period.deletion.export in names}

@@ -24,7 +24,10 @@ EXPORT_NAME = re.compile(r"(?P<stem>[^.]+\.\w+)\.(?P<size>\d+)(\.(?P<root>\w{32}
 
 
 class ExportFolder:
-    """A path or a URL. `path` is None in an object store. Raises UsageError and InputError."""
+    """The directory or object store folder with a series' exports.
+
+    `path` is None in an object store. Raises UsageError and InputError.
+    """
 
     def __init__(self, place: Path | str) -> None:
         self._place = str(place)

@@ -1,6 +1,7 @@
-"""The holds of a series. Each is a hold on its list, with a copy in every period.
+"""Holds that prevent erasure in all periods of a series.
 
-The reason of the hold on the list names the table, and the reason of a copy names the hold on the list.
+Each is placed on the ledger that lists the periods, and copied to every period. The original's reason text
+names the held table, and each copy's reason text names the original.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from stele.rules.changes import HOLD_REASON_LENGTH_MAX
 
 @dataclass(frozen=True)
 class SeriesHold:
-    """A hold on the list. Without a `table`, it covers all tables of the periods."""
+    """A hold that prevents erasure in every period of a series: in one `table`, or else in all tables."""
 
     hold: Hold
     table: str | None
@@ -54,7 +55,7 @@ class SeriesHold:
 
 
 def list_reason(table: str, reason: str) -> str:
-    """The reason of the hold on the list."""
+    """The reason text under which a series-wide hold is stored: "table TABLE: REASON"."""
     return f"table {table}: {reason}"
 
 
@@ -64,7 +65,7 @@ def copy_mark(hold_id: int) -> str:
 
 
 def series_holds(client: BlockingClient, series: str) -> list[SeriesHold]:
-    """The holds on the list, without proof."""
+    """Read the holds that apply to a whole series, without proof."""
     listed, found = client.ledger(list_name(series)), []
     for table in (RECORDS_TABLE, SUMMARIES_TABLE):
         for hold in listed.retention(table, verify=False).holds:
@@ -87,7 +88,7 @@ def holds_in(period: BlockingLedger) -> list[Hold]:
 
 
 def missing_holds(period: BlockingLedger, holds: Sequence[SeriesHold]) -> list[tuple[SeriesHold, str]]:
-    """The copies that a period lacks, each with the id of its table."""
+    """The series-wide holds that are not yet placed in a period, each with the id of its table."""
     if not holds:
         return []
     present = holds_in(period)

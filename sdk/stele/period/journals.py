@@ -32,9 +32,10 @@ def block_of(line: bytes) -> shape.Block:
 
 
 class Tally:
-    """Reads consecutive blocks, and notes the documents that are written from `from_seq` on.
+    """Counts the document writes and erasures in consecutive blocks of a journal.
 
-    `roots` has the journal's root in hex at each of `sizes`, if it is read from its first block.
+    Writes count from block `from_seq` on. If reading starts at the first block, `roots` maps each requested
+    journal size to its root hash in hex.
     """
 
     def __init__(self, from_seq: int | None, sizes: Iterable[int] = (), system: Iterable[str] = ()) -> None:
@@ -44,7 +45,7 @@ class Tally:
         self.writes = 0
         self.written_at: datetime | None = None
         self.changed_at: datetime | None = None
-        """As `written_at`, for revisions of any table, including the catalogue, but not for roots."""
+        """The time of the last counted revision in any table, even the catalogue, except index roots."""
         self.erasures = 0
         self.erased: list[tuple[datetime, datetime]] = []
         """When contents were written and erased, for each erasure in a table without expiry."""

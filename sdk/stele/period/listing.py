@@ -26,11 +26,11 @@ class Step(NamedTuple):
 
 
 class Overtaken(Exception):
-    """Another run has changed the list, so decisions that rest on its former state are void."""
+    """A concurrent rotation has changed the list of periods, so this run's decisions are out of date."""
 
 
 def refuse_erased(ledger: str, count: int) -> None:
-    """Raise VerificationFailed, because a list without some of its records can hide a period."""
+    """Raise VerificationFailed for erased records in a list of periods: they could hide a period."""
     raise VerificationFailed(
         f"{count} of the records in {ledger} were erased, so the series cannot go on: see "
         "stele period verify, and begin another series"

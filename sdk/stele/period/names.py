@@ -18,7 +18,10 @@ CLOSED_QUOTA_SIZE_BYTES = 1
 LIST_SUFFIX = "-periods"
 RECORDS_TABLE = "period_records"
 SUMMARIES_TABLE = "period_summaries"
-"""Repeats each record in a key of the same block, because the role auditor sees keys and no contents."""
+"""The table that repeats each record of a series' list as a document key, in the same block.
+
+The role auditor needs it, because that role sees keys and no contents.
+"""
 
 Unit = Literal["day", "month", "year"]
 
@@ -80,7 +83,7 @@ def periods_among(series: str, ledgers: Iterable[LedgerInfo]) -> list[LedgerInfo
 
 
 def is_open(ledger: LedgerInfo) -> bool:
-    """False while a period is being prepared, and after its end."""
+    """Whether a period's ledger accepts documents: not while it is prepared, nor after its end."""
     return ledger.quota_size_bytes != CLOSED_QUOTA_SIZE_BYTES
 
 

@@ -20,7 +20,7 @@ _ROTATION_DELAY_MAX = timedelta(hours=3)
 
 
 class Change(NamedTuple):
-    """One request that strengthens a period. `text` is an imperative."""
+    """One request that gives a period a protection it lacks. `text` describes it as an imperative."""
 
     text: str
     apply: Callable[[], object]
@@ -79,7 +79,10 @@ class Plan:
 def warn_of_long_retentions(
     client: BlockingClient, period: str, settings: Settings, observer: Observer
 ) -> None:
-    """Warn of the tables to which a rotation by 0.4.0 may have given the days of the deletion."""
+    """Warn of tables that forbid erasure for longer than their series requires.
+
+    A rotation by 0.4.0 may have set their retention to the days after which a period is deleted.
+    """
     ledger, days = client.ledger(period), settings.keep_days or 0
     for table in ledger.tables() if days > settings.retention_days else ():
         if table.state == "active" and ledger.retention(table.name, verify=False).keep_days == days:
@@ -91,7 +94,7 @@ def warn_of_long_retentions(
 
 
 def warn_of_differences(client: BlockingClient, series: Series, observer: Observer) -> None:
-    """Warn of each promise of a series that is not in force, and of a late rotation."""
+    """Warn of periods that lack their series' settings or holds, or are overdue for rotation."""
     try:
         plan, ledgers = Plan(client, series), {info.name: info for info in client.ledgers()}
         for period in series.periods.values():

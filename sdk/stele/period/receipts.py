@@ -19,7 +19,10 @@ PERIOD_COLUMN = "_period"
 
 
 class SeriesReceipt(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`records` prove each record of the list, and then the absence of the next record."""
+    """The receipt of a query over a series: a proof of its list of periods, and a receipt per period.
+
+    `records` prove each record of the list, and then the absence of the next record.
+    """
 
     kind: Literal["series"]
     series: str
@@ -39,7 +42,7 @@ def record_key(number: int) -> str:
 
 
 def with_period(period: str, row: Any) -> dict[str, Any]:
-    """A row that names its period. A field with the column's name gets further underscores."""
+    """Add the column `_period` to a result row. An existing `_period` gets trailing underscores."""
     fields = dict(row) if isinstance(row, dict) else {"_1": row}
     if PERIOD_COLUMN in fields:
         names = (PERIOD_COLUMN + "_" * count for count in range(len(fields) + 1))

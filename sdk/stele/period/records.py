@@ -27,7 +27,7 @@ class _Record(msgspec.Struct, frozen=True, tag_field="kind", tag=str.lower):
 
 
 class Settings(_Record, frozen=True):
-    """The settings from now on. Without `keep_days`, no period is deleted.
+    """Records a series' settings, which replace earlier ones. Without `keep_days`, no period is deleted.
 
     `erasable_after_days` is the retention of tables, where it is set apart from `keep_days`.
     """
@@ -44,7 +44,11 @@ class Settings(_Record, frozen=True):
         return (self.keep_days or 0) if self.erasable_after_days is None else self.erasable_after_days
 
     def may_follow(self, former: Settings) -> bool:
-        """Whether the unit is the same, and no promise is weaker."""
+        """Whether these settings may replace `former`.
+
+        The unit must be the same, no retention may be shorter, and exports and encryption may not be turned
+        off.
+        """
         return (
             self.unit == former.unit
             and (self.keep_days or 0) >= (former.keep_days or 0)
@@ -168,13 +172,13 @@ def series_of(name: str, documents: Iterable[Stored]) -> Series:
 
 
 def summary_key(key: str, data: dict[str, Any]) -> str:
-    """The key that repeats a record, without its signed note."""
+    """Encode a record, without its checkpoint, as a document key for auditors, who see only keys."""
     members = {name: value for name, value in data.items() if name != "checkpoint"}
     return f"{key} {msgspec.json.encode(members, order='sorted').decode()}"
 
 
 def _apply(series: Series, record: Record, at: datetime) -> str | None:
-    """Change the series, or return why the record does not count."""
+    """Apply a record of the list of periods to `series`, or return why the record is ignored."""
     if isinstance(record, Settings):
         former = series.settings
         if former and record.erasable_after_days is None and record.keep_days == former.keep_days:

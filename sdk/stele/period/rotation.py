@@ -133,7 +133,7 @@ class _Rotation:
         raise Unavailable(f"other runs keep changing series {self._name!r}: repeat the command")
 
     def _confirm_pass(self) -> None:
-        """Raise Overtaken, or warn of the differences that the pass has found."""
+        """Raise Overtaken if another run has changed the list of periods; else emit the saved warnings."""
         self._list.confirm()
         for warning in self._differences:
             self._observer.warn(warning)
@@ -359,7 +359,11 @@ class _Rotation:
             ExportFolder(self._archive.folder).warn_of_unrecorded(series, Observer(self._differences.append))
 
     def _remove_if_abandoned(self, info: LedgerInfo) -> None:
-        """A failed run can leave a closed ledger without documents, or an open ledger without tables."""
+        """Delete the ledger of a past period that a failed rotation created and never used.
+
+        Such a ledger is closed without documents, or open without tables. A ledger that is in use gets a
+        warning.
+        """
         settings, newest = self._list.settings, max(self._list.series.periods, default="")
         present = max(newest, period_name(self._name, settings.unit, self._list.cluster_time()))
         has_unit = is_period_name(self._name, settings.unit, info.name)

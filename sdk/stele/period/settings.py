@@ -64,7 +64,10 @@ def describe(settings: Settings) -> str:
 
 
 def warnings_of(settings: Settings, other_ledgers: int) -> Iterator[str]:
-    """Why these settings cannot work, in a cluster with so many ledgers besides the periods."""
+    """Yield warnings about series settings that cannot work.
+
+    `other_ledgers` is the number of ledgers in the cluster besides the periods.
+    """
     room = CLUSTER_LEDGERS_MAX - other_ledgers
     if settings.keep_days is None:
         if settings.exports:

@@ -89,7 +89,10 @@ class _ListReader:
 
 
 def proved_series(ledger: BlockingLedger, observer: Observer = LOGGING) -> Series:
-    """The series in the whole journal of its list. Raises as `verify_journal`."""
+    """Verify the whole journal of a series' list ledger, and return the series that it records.
+
+    Raises as `verify_journal`.
+    """
     reader = _ListReader()
     return reader.series(verify_journal(ledger, observer=observer, on_block=reader.read))
 
