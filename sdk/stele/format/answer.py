@@ -21,17 +21,23 @@ def answer_text(checkpoint_text: str, claim: Mapping[str, object], result: bytes
 
 
 def digest_text(checkpoint_text: str, claim: Mapping[str, object], result_digest: str) -> str:
-    """As `answer_text`, with the result's SHA-256 in hex."""
+    """Build the text that replicas sign for a query result, from its SHA-256 in hex."""
     return f"stele.answer/v1\n{checkpoint_text}{sha256(canonicalize(claim)).hexdigest()}\n{result_digest}\n"
 
 
 def tables_text(answer: str, tables: bytes) -> str:
-    """The text that replicas sign for the list of the tables that an `answer_text` has read."""
+    """Build the text that replicas sign to confirm which tables a query read.
+
+    `answer` is the query's `answer_text`.
+    """
     return f"{_TABLES}\n{sha256(answer.encode()).hexdigest()}\n{sha256(tables).hexdigest()}\n"
 
 
 def tables_lines(tables: bytes, signatures: Iterable[str]) -> str:
-    """A list of tables and the lines of `sign_answer` for it, as lines that older verifiers ignore."""
+    """Encode the tables that a query read, and their signatures, for a receipt.
+
+    `signatures` come from `sign_answer`. The result is signature lines that older verifiers ignore.
+    """
     signed = "".join(each.replace(" ", f" {_TABLES}:", 1) for each in signatures)
     return f"\u2014 {_TABLES} {base64.b64encode(tables).decode()}\n{signed}"
 
@@ -43,14 +49,20 @@ def sign_answer(signer: Cosigner, text: str) -> str:
 
 
 def answer_receipt(claim: Mapping[str, object], result: bytes, checkpoint: str, signatures: str) -> bytes:
-    """The receipt. It begins with its format, so that older verifiers ask for an upgrade."""
+    """Encode the JSON receipt of a cosigned query result.
+
+    The format number comes first, so that older verifiers ask for an upgrade.
+    """
     return b"".join(receipt_pieces(claim, [result], checkpoint, signatures))
 
 
 def receipt_pieces(
     claim: Mapping[str, object], result: Sequence[bytes], checkpoint: str, signatures: str
 ) -> list[bytes]:
-    """As `answer_receipt`, for a result in pieces, none of which is empty."""
+    """Encode the JSON receipt of a cosigned query result as a list of chunks.
+
+    `result` is the result's canonical JSON in non-empty chunks.
+    """
     inner = [*result]
     inner[0] = inner[0][1:]
     inner[-1] = inner[-1][:-1]

@@ -124,17 +124,26 @@ class FileKeys(NamedTuple):
 
 
 def owner_part(table_number: int, key: str) -> str:
-    """The part of keys that names the owner. Its length is bounded, so every document can have files."""
+    """Encode the owning document for an attachment's keys: `TABLE_NUMBER.SHA256_OF_KEY`.
+
+    The length is bounded, so every document can have files.
+    """
     return f"{table_number}.{hashlib.sha256(key.encode()).hexdigest()}"
 
 
 def manifest_reason(superseded_id: str | None) -> str:
-    """The reason for erasing a manifest, given the newest earlier file of its name."""
+    """Build the reason that is recorded when an attachment's manifest is erased.
+
+    It names `superseded_id`, the newest earlier file with the same name, which must not become current again.
+    """
     return _MANIFEST_ENDED + (superseded_id or "none")
 
 
 def superseded_ids(reason: str) -> list[str] | None:
-    """The files that a `manifest_reason` names; None for any other reason."""
+    """Extract the ids of superseded files from the reason of a manifest's erasure.
+
+    Returns None unless `manifest_reason` made the reason.
+    """
     found = _superseded_in(reason)
     return None if found is None else list(filter(None, found.groups()))
 
@@ -145,7 +154,7 @@ def chunk_payload(content: bytes) -> bytes:
 
 
 def chunk_content(payload: bytes) -> bytes:
-    """The inverse of `chunk_payload`."""
+    """Decode the file bytes in the JSON document of an attachment's chunk."""
     return _decode_chunk(payload).data
 
 

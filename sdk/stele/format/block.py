@@ -66,7 +66,7 @@ def leaf_end(
 
 
 def leaf_with_end(commitment_hex: str, key: str, end: str) -> bytes:
-    """As `leaf_bytes`, with the result of `leaf_end` in place of the other arguments."""
+    """Encode a revision leaf from its commitment, its key and a suffix from `leaf_end`."""
     return f'{{"commitment":"{commitment_hex}","key":{_json_text(key)}{end}'.encode()
 
 

@@ -47,7 +47,10 @@ _Plain1 = dict[str, _Plain2] | list[_Plain2] | _Scalar
 _Plain0 = dict[str, _Plain1] | list[_Plain1] | _Scalar
 
 PlainObject = dict[str, _Plain3]
-"""A type for msgspec. An object decoded as one from ASCII text without points is plain (`plain_values`)."""
+"""The msgspec type of a shallow JSON object without floats or oversized integers.
+
+If it was decoded from ASCII text without ".", `plain_values` can encode it canonically.
+"""
 
 NUMBER_ERRORS = ("number-rounded", "number-out-of-range")
 """The codes of errors after which `read_digits` can parse the text."""
@@ -115,7 +118,7 @@ def parse(data: bytes, *, size_bytes_max: int = DOCUMENT_SIZE_BYTES_MAX) -> tupl
 def parse_object(
     data: bytes, size_bytes_max: int = DOCUMENT_SIZE_BYTES_MAX
 ) -> tuple[dict[str, object], bytes]:
-    """As `parse`, for text whose outermost value must be an object."""
+    """Parse a JSON object and return (value, canonical bytes). Raises CanonicalError."""
     value, canonical = parse(data, size_bytes_max=size_bytes_max)
     if not isinstance(value, dict):
         raise CanonicalError("", "not-an-object", f"must be a JSON object, not {_kind(value)}")
@@ -153,11 +156,11 @@ def encode_parsed(value: object) -> bytes:
 
 
 def plain_values(text: bytes, values: Sequence[object], colons: int) -> list[bytes] | None:
-    """The canonical bytes of many plain values, as `parse` would return for each.
+    """Encode many decoded values as canonical JSON in one call of msgspec.
 
-    msgspec decoded the values from `text`. `colons` is the number of colons in `text` outside of them. A
-    value is plain if it was decoded as a `PlainObject` from text for which `may_be_plain` is true, or if
-    `may_write` is true for it. Returns None unless the result is proven to be correct.
+    msgspec decoded the values from `text`. `colons` is the number of colons in `text` outside of them. Each
+    value must pass `may_write`, or have been decoded as a `PlainObject` from text that passes `may_be_plain`.
+    Returns None unless the result is proven to equal that of `parse`.
     """
     if _BACKSLASH in text and b"\\u" in text:
         return None
@@ -171,13 +174,13 @@ def plain_values(text: bytes, values: Sequence[object], colons: int) -> list[byt
 
 
 def may_be_plain(text: bytes) -> bool:
-    """Whether decoding as `PlainObject` can prove that the text is plain."""
+    """Whether JSON text is ASCII without ".", as fast decoding as `PlainObject` needs."""
     # A point may belong to a fraction, which the decoder would refuse; failing costs more than it saves.
     return _POINT not in text and text.isascii()
 
 
 def _is_plain(value: dict[object, object] | list[object], depth: int) -> bool:
-    """Whether both paths are known to write the value alike."""
+    """Whether msgspec is known to encode the value exactly as RFC 8785 requires."""
     if depth > JSON_DEPTH_MAX:
         return False
     items: Iterable[object] = value
@@ -217,7 +220,7 @@ def _parse_fast(data: bytes) -> tuple[object, bytes] | None:
 
 
 def _read_plain(data: bytes) -> object:
-    """The value, if decoding proves that it is plain; None otherwise."""
+    """Decode shallow ASCII JSON without floats or oversized integers; else return None."""
     if not data.isascii():
         return None
     # A fraction makes the decoder fail, which costs more than it saves. A point after an odd number of quotes
@@ -255,7 +258,10 @@ _fast_decode = msgspec.json.Decoder(float_hook=read_fraction).decode
 
 
 def _read_settled(data: bytes) -> object:
-    """The value, with integral floats as integers. None if it needs the reference path."""
+    """Decode JSON with msgspec, turning integral floats into integers.
+
+    Returns None if the text needs the slower reference parser.
+    """
     try:
         value = _fast_decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
@@ -279,7 +285,10 @@ def may_write(members: dict[str, object], depth: int, is_ascii: bool) -> bool:
 
 
 def _may_write_each(values: Iterable[object], depth: int, is_ascii: bool) -> bool:
-    """As `may_write`, for the values in an object or array. Ignores member names."""
+    """Whether msgspec can encode all values of an object or array canonically.
+
+    The object's own member names are not checked.
+    """
     for value in values:
         kind = type(value)
         if kind is str or kind is float:
@@ -302,7 +311,7 @@ def _settled_float(number: float) -> float | int | None:
 
 
 def _is_written_alike(number: float) -> bool:
-    """Whether msgspec writes a settled float as ECMA-262 does."""
+    """Whether msgspec formats a float from `_settled_float` as ECMA-262 does."""
     size = abs(number)
     return size < _SPELLED_FRACTION_MIN or _SPELLED_FRACTION_END <= size < _EXPONENT_FROM
 
@@ -410,7 +419,7 @@ def _write(value: object) -> bytes:
 
 
 def _checked(value: object, path: str, depth: int) -> object:
-    """A copy of `value` in which every rule holds and integral floats are integers."""
+    """Validate a value for canonical JSON, and copy it with integral floats as integers."""
     if value is None or isinstance(value, bool):
         return value
     if isinstance(value, _LongInteger):

@@ -12,7 +12,7 @@ from typing import Any, cast
 
 
 def warn_replaced(old: str, new: str) -> None:
-    """Warn the caller of the function that calls this one."""
+    """Issue a DeprecationWarning at the line that called the deprecated function."""
     warnings.warn(f"{old} is deprecated: use {new}", DeprecationWarning, stacklevel=3)
 
 
@@ -46,7 +46,10 @@ def find_moved(old: str, name: str, homes: Sequence[str] = (), renamed: Mapping[
 
 
 def _moves(old: str) -> tuple[list[str], dict[str, tuple[str, str]]]:
-    """The successors of a module, and the present module and name of each listed name."""
+    """Look up where the names of the module `old` have moved.
+
+    Returns the modules to search for unlisted names, and a map from old name to (module, new name).
+    """
     successors, listed = [], {}
     for home, names in _table().get(old.removeprefix("stele."), {}).items():
         for entry in names.split():

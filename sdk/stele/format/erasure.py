@@ -21,7 +21,7 @@ from stele.format.limits import INTEGER_MAX
 from stele.format.signed_write import Signed, erasure_statement
 
 CONTEXT_REASON = "the contents of its transaction are erased"
-"""The reason that nodes record when a context goes with the last content of its transaction."""
+"""The reason recorded when a context is erased with its transaction's last content."""
 
 _Version = Annotated[int, msgspec.Meta(ge=0, le=INTEGER_MAX)]
 
@@ -43,7 +43,7 @@ class Erasure(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return any(first <= version <= last for first, last in self.versions)
 
     def statement(self, ledger: str, signed: Signed) -> bytes:
-        """The statement that these signatures must be of."""
+        """The bytes to sign for this erasure, with the expiry and nonce of `signed`."""
         return erasure_statement(
             ledger, self.table, self.key, self.versions, self.reason, signed.expires, signed.nonce
         )

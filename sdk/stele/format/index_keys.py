@@ -72,7 +72,7 @@ def encode(values: Sequence[Any], size_bytes_max: int = sys.maxsize) -> bytes:
 
 
 def encode_all(columns: Sequence[Sequence[Any]], size_bytes_max: int) -> list[bytes]:
-    """As `encode`, for many keys, given one list of values per field. An oversized key becomes b""."""
+    """Encode many index keys from one list of values per field. An oversized key becomes b""."""
     try:
         parts = [
             [_text(each) if type(each) is str else _encoded(each, size_bytes_max) for each in column]
@@ -92,7 +92,7 @@ def _key_or_empty(values: Sequence[Any], size_bytes_max: int) -> bytes:
 
 
 def _elements(values: Sequence[Any], size_bytes_max: int) -> bytes:
-    """Like `encode`, for many values: stops as soon as they are too large."""
+    """Encode and concatenate values. Raises KeyTooLarge as soon as they exceed the limit."""
     found, left = list[bytes](), size_bytes_max
     for value in values:
         found.append(_encoded(value, left))
@@ -127,7 +127,10 @@ def _encoded(value: Any, size_bytes_max: int = sys.maxsize) -> bytes:
 
 
 def _text(text: str) -> bytes:
-    """UTF-8 sorts by code point. 00 ends it, so 00 is written 01 01, and 01 is written 01 02."""
+    """Encode a string as UTF-8, which sorts by code point, with the terminator 00.
+
+    Within the string, 00 is escaped as 01 01, and 01 as 01 02.
+    """
     encoded = text.encode()
     if 0x00 in encoded or 0x01 in encoded:  # Numbers are found five times as fast as bytes.
         encoded = encoded.replace(b"\x01", b"\x01\x02").replace(b"\x00", b"\x01\x01")
@@ -135,15 +138,19 @@ def _text(text: str) -> bytes:
 
 
 def _number(number: float) -> bytes:
-    """Doubles sort like their bits with the sign flipped or, if negative, all bits."""
+    """Encode a number as 8 bytes that sort in numeric order.
+
+    Doubles sort like their bits with the sign flipped or, if negative, all bits.
+    """
     bits: int = _BITS.unpack(_double(number + 0.0))[0]  # -0.0 + 0.0 is 0.0
     return _BITS.pack(bits ^ _ALL if bits & _SIGN else bits | _SIGN)
 
 
 def _decimal(number: Decimal) -> bytes:
-    """The sign, the exponent, and the digits without trailing zeros; inverted for a negative number.
+    """Encode a decimal as bytes that sort in numeric order.
 
-    Only the bound of a range can exceed `_EXPONENT_MAX`, which is far beyond all values of documents.
+    The sign is followed by the exponent and the digits without trailing zeros, both inverted for a negative
+    number. Only a range's bound can exceed `_EXPONENT_MAX`, which is far beyond all values of documents.
     """
     if not number:
         return _ZERO

@@ -22,7 +22,7 @@ from stele.format.limits import TREE_BUCKET_ENTRIES_MAX
 Read = Callable[[str], bytes | None]
 """Returns the row of the node at a path."""
 Changes = Mapping[bytes, tuple[int, bytes] | None]
-"""By key: the new amount and tag, or None to remove the entry if there is one."""
+"""Changes to index entries: by key, (amount to sum, `tag_of` hash), or None to remove."""
 
 _BUILT_AT_ONCE = 4_096
 _DIGITS = "0123456789abcdef"
@@ -36,7 +36,7 @@ class TreeDamaged(FormatError):
 
 
 class Summary(NamedTuple):
-    """What a parent knows of a child."""
+    """The entry count, sum and hash of a subtree, as stored in its parent node."""
 
     entries: int
     sum: int
@@ -47,7 +47,10 @@ class Summary(NamedTuple):
 
 
 class Bucket(msgspec.Struct, array_like=True, tag=0, gc=False):
-    """Entries in the order of their keys. An item is an amount and the hash of tag and key."""
+    """A leaf node of the index tree, with its entries sorted by key.
+
+    Each of `items` is an entry's amount, followed by the hash of its tag and key.
+    """
 
     keys: list[bytes]
     tags: list[bytes]
@@ -97,7 +100,7 @@ class Inner(msgspec.Struct, array_like=True, tag=1, gc=False):
 
     @property
     def children(self) -> dict[str, Summary]:
-        """By hex digit, in order."""
+        """The count, sum and hash of each child, by the child's hex digit, in order."""
         return {
             _DIGITS[each[0]]: Summary(
                 int.from_bytes(each[1:9]), int.from_bytes(each[9:41], signed=True), each[41:]
@@ -153,7 +156,10 @@ def root_of(top: bytes | None) -> bytes:
 
 
 class _Visit(msgspec.Struct, gc=False):
-    """A node that is being changed, with the count and sum of its entries: now, and in its parent's slot."""
+    """A tree node during an update, with the current count and sum of its entries.
+
+    `linked_entries` and `linked_sum` are the values that its parent still records.
+    """
 
     path: str
     node: Node
@@ -178,7 +184,7 @@ class IndexTree:
         return root_of(self.read(""))
 
     def take_changed(self) -> dict[str, bytes | None]:
-        """The rows that the caller must now store, or delete, by path."""
+        """Return and clear the changed nodes, by path, for the caller to store. None means delete."""
         changed, self._changed = self._changed, {}
         return changed
 
@@ -226,7 +232,10 @@ class IndexTree:
         return _Visit(path, node_of(self.read(path)), entries, total, entries, total)
 
     def _leave(self, visit: _Visit, above: _Visit, parent: Inner) -> _Visit:
-        """Store a node, and link it to `parent`, the node of `above`. Returns `above`."""
+        """Store an updated node, and update its parent's slot, count and sum.
+
+        `above` is the visit of `parent`, and is returned.
+        """
         path, entries = visit.path, visit.entries
         parent.set_slot(_PLACES[path[-1]], entries, visit.sum, self._store(path, visit.node, entries))
         above.entries += entries - visit.linked_entries

@@ -20,7 +20,10 @@ from typing import Final
 KEY_STATEMENT_HEADER: Final = "stele-keys/v1"
 
 ROUTINE: Final = "stele-keys/routine"
-"""The log's key also signs under this name if the keys that a statement ends were neither lost nor stolen."""
+"""The signature name that marks a key change as routine.
+
+The log key also signs a key statement under this name if the outgoing keys were neither lost nor stolen.
+"""
 
 
 def set_log_text(verifier_key: str) -> str:
@@ -34,13 +37,13 @@ def reset_log_text(verifier_key: str) -> str:
 
 
 def set_replica_text(node_id: str, verifier_keys: Sequence[str]) -> str:
-    """This replica cosigns with these keys from now on.
+    """The statement that sets or replaces a replica's cosigning keys.
 
-    One is of type 04, an optional one of type 06.
+    One key is Ed25519 (type 04); an optional second key is ML-DSA-44 (type 06).
     """
     return "\n".join([KEY_STATEMENT_HEADER, f"set replica {node_id}", *verifier_keys, ""])
 
 
 def retire_replica_text(node_id: str, verifier_keys: Sequence[str]) -> str:
-    """These keys of this replica are invalid for new checkpoints from now on."""
+    """The statement that makes a replica's keys invalid for new checkpoints."""
     return "\n".join([KEY_STATEMENT_HEADER, f"retire replica {node_id}", *verifier_keys, ""])

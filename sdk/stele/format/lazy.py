@@ -11,9 +11,10 @@ from stele.format.deprecation import find_moved
 
 
 def export_lazily(package: str, **modules: Sequence[str]) -> None:
-    """Let `package` find its modules, their names in `modules`, and its old names.
+    """Give `package` a `__getattr__` that imports submodules and exports on first use.
 
-    Importing one module then need not import the others, although programs use them as attributes.
+    `modules` maps each submodule to the names that it exports. Deprecated names are resolved too. Importing
+    one submodule then need not import the others, although programs use them as attributes.
     """
     homes = {name: module for module, names in modules.items() for name in names}
     members = vars(sys.modules[package])

@@ -66,7 +66,7 @@ def check_document_key(key: str) -> str:
 
 
 def check_document_keys(keys: Sequence[str]) -> None:
-    """As `check_document_key`, for many keys at once."""
+    """Raise InvalidName unless all `keys` are valid document keys."""
     # Most keys are printable ASCII, which can be checked quickly for all keys together.
     joined = "/".join(keys)
     lengths = [*map(len, keys)]

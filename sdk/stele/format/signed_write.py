@@ -84,10 +84,10 @@ class Signature(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_de
 
 
 class Signed(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The signatures of one statement, and its expiry time (RFC 3339, UTC), if any.
+    """The signatures of one operation, and their expiry time (RFC 3339, UTC), if any.
 
-    Replicas accept signatures with a `nonce` only while a request with it waits, in the copy of the ledger
-    that has it as its id, or in the transaction that it identifies (`transaction_nonce`).
+    A `nonce` restricts where replicas accept the signatures. It identifies a pending approval request, one
+    copy of the ledger (its copy id), or one transaction (`transaction_nonce`).
     """
 
     signatures: tuple[Signature, ...]
@@ -324,10 +324,10 @@ def write_statement(
 
 
 def transaction_nonce(statements: Iterable[bytes]) -> str:
-    """The nonce with which the writes of a transaction are signed, if there are several.
+    """Compute the nonce that binds the signed writes of one transaction together.
 
-    `statements` are those of the writes without `expires`, and with the nonce that one alone would have. So
-    each signature is valid only together with the others.
+    If there are several writes, each is signed with this nonce, and so is valid only with the others. Build
+    `statements` without `expires`, and with the nonce that a single write would have.
     """
     return hashlib.sha256(b"".join(sorted(statements))).hexdigest()[:_NONCE_LENGTH]
 
@@ -439,11 +439,11 @@ def disagreeing(
     at_us: int,
     demanded: Sequence[ApprovalRule] | None = None,
 ) -> tuple[ApprovalRule, int] | None:
-    """The first rule whose approvers have not approved a change of the rules.
+    """Find the first approval rule that lacks signatures for a change of a table's rules.
 
-    `demanded` are those that must have; by default the ones that it alters or removes. Returned with the
-    number of missing signatures. `ledger` is the ledger's id in hex, `table` the table's id, `at_us` as in
-    `signers_of`. Raises InvalidSignedWrite.
+    Returns the rule and the number of missing signatures, or None. `demanded` are the rules to satisfy; by
+    default, those that the change alters or removes. `ledger` is the ledger's id in hex, `table` the table's
+    id, `at_us` the commit time. Raises InvalidSignedWrite.
     """
     check_rules(after.rules)
     signers: tuple[SignerKey, ...] = ()

@@ -73,18 +73,21 @@ class Field(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     digits: int | None = None
     """The most decimals of a second in a timestamp or timestamptz."""
     default: str = ""
-    """An expression for INSERT in the PostgreSQL dialect, after the field's notes. Other writes ignore it."""
+    """The default expression for INSERT in the PostgreSQL dialect. Other writes ignore it.
+
+    Leading comments, called notes, hold extra properties of the field (stele.rules.field_notes).
+    """
 
     def notes(self, name: NoteName) -> list[str]:
-        """The values of the notes with this name (stele.rules.field_notes)."""
+        """All values of the extra property `name`, which are stored as comments in `default`."""
         return [value for each, value in split_notes(self.default)[0] if each == name]
 
     def note(self, name: NoteName) -> str:
-        """The value of a note that occurs at most once, or "" if the field lacks it."""
+        """The single value of the extra property `name` (a comment in `default`), or ""."""
         return next(iter(self.notes(name)), "") if self.default else ""
 
     def with_note(self, name: NoteName, *values: str) -> Field:
-        """The field with these values in place of its notes of this name. Empty values are left out."""
+        """Copy the field with its extra property `name` set to the non-empty `values`."""
         notes, expression = split_notes(self.default)
         kept = [each for each in notes if each[0] != name]
         return replace(self, default=join_notes(kept + [(name, each) for each in values if each], expression))

@@ -65,7 +65,10 @@ class DocumentRules:
                 raise self._failed(check)
 
     def check_payload(self, payload: bytes) -> Document:
-        """As `check`, for the JSON of a document. Returns the document."""
+        """Decode a document's JSON, check it against the declaration, and return it.
+
+        Raises ConstraintViolated.
+        """
         try:
             document = _decode(payload)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):

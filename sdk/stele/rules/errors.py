@@ -71,7 +71,7 @@ class ConstraintViolated(RuleBroken):
 
 
 class Waiver(Flag):
-    """Violations that earlier versions wrote or imported."""
+    """Rule violations that a check may tolerate, because earlier versions wrote or imported them."""
 
     NONE = 0
     UNRECORDED_RELEASE = auto()

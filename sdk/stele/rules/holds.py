@@ -18,7 +18,10 @@ from stele.format.hold import Hold
 from stele.rules.errors import RuleBroken
 
 _NO_KEY = "/"
-"""No document has this key, so a released verifier does not refuse erasures because of a stand-in."""
+"""The document key in the catalogue's placeholder for a concealed hold.
+
+No document has this key, so a released verifier does not refuse erasures because of the placeholder.
+"""
 
 _parse_reason = re.compile("concealed [0-9a-f]{64}(?:, replaces ([1-9][0-9]{0,15}))?").fullmatch
 _VERB = "HOLD "
@@ -41,12 +44,15 @@ class _Information(msgspec.Struct):
 
 
 def is_concealed(hold: Hold) -> bool:
-    """Whether a hold of the catalogue is a stand-in, which covers nothing until it is opened."""
+    """Whether a hold in the catalogue is only a placeholder that hides the real terms.
+
+    The placeholder covers no document; `open_hold` returns the real hold.
+    """
     return hold.key == _NO_KEY and _parse_reason(hold.reason) is not None
 
 
 def replaced_id(hold: Hold) -> int | None:
-    """The id of the plain hold that a stand-in replaces, if any."""
+    """The id of the earlier, unconcealed hold that this concealed hold replaces, if any."""
     found = _parse_reason(hold.reason) if hold.key == _NO_KEY else None
     return int(found[1]) if found and found[1] else None
 
@@ -70,7 +76,7 @@ def opening_of(hold: Hold, salt: str) -> bytes:
 
 
 def stands_for(recorded: Hold, hold: Hold, salt: str | None) -> bool:
-    """Whether a hold of the catalogue is `hold`, or its stand-in with this salt."""
+    """Whether the catalogue's `recorded` equals `hold`, or is `hold` concealed with `salt`."""
     if not is_concealed(recorded):
         return recorded == hold
     return salt is not None and recorded == conceal(hold, salt, replaced_id(recorded))

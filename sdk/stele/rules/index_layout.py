@@ -80,7 +80,7 @@ class Layout:
         return columns, sorted(left)
 
     def typed(self, values: list[Any]) -> list[Any]:
-        """The values of a document's fields as its key has them."""
+        """Convert stored decimals, dates and times among indexed values, to sort by value."""
         if self.declared:
             values = values.copy()
             for place, field in self.declared.items():
@@ -169,7 +169,7 @@ def key_of(fields: tuple[str, ...], payload: bytes, declaration: Declaration | N
 
 
 def key_in(layout: Layout, payload: bytes) -> bytes:
-    """As `key_of`, for an index with this layout."""
+    """Encode the index key of a document, given as canonical JSON."""
     document = Document(payload)
     return encode(layout.typed([document.value_at(path) for path in layout.paths]))
 
@@ -226,7 +226,7 @@ def _types(field: Field) -> object:
 
 
 def key_value(field: Field, value: Any) -> Any:
-    """The value of a declared field as a key has it."""
+    """Convert a field's stored value for an index key: to Decimal or Instant, where declared."""
     kind = type(value)
     if kind is dict:
         return value | {

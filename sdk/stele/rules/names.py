@@ -12,14 +12,20 @@ from stele.rules.table import Table
 
 
 class ProtectedTable(NamedTuple):
-    """A table that keeps its name until `until_us`; None: as long as its rules stay."""
+    """A table whose name no new table may take before `until_us`.
+
+    If `until_us` is None, the name is reserved for as long as the table's rules stay.
+    """
 
     id: str
     until_us: int | None
 
 
 def name_protection(table: Table, changed_us: int, has_revisions: bool) -> ProtectedTable | None:
-    """How long a table keeps its name, if at all. `changed_us` is the time of its entry."""
+    """Compute how long a table's rules reserve its name; None if they do not.
+
+    `changed_us` is the time of the table's entry in the catalogue.
+    """
     entry = table.entry
     is_kept = entry.keep_days and entry.state == "active"
     if entry.rules or entry.has_own_holds or entry.write_once_seq or is_kept:

@@ -1,4 +1,4 @@
-"""What a changed declaration keeps of the former one: the parts that its text cannot state."""
+"""Preserve the properties that a table's new declaration cannot state, such as defaults."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from stele.rules.declaration import Declaration, Field, field_named, folded
 
 
 def pruned(declaration: Declaration, ended_indexes: Collection[str] = ()) -> Declaration:
-    """The declaration without the notes of constraints that it no longer has.
+    """Remove the fields' metadata (notes) about constraints that no longer exist.
 
-    Call it before adding constraints, which would inherit the notes of former ones with their names.
+    Call it before adding constraints, which would inherit the notes of former constraints with their names.
     """
     fields = []
     for field in declaration.fields:
@@ -33,7 +33,10 @@ def retyped(old: Field, new: Field) -> Field:
 
 
 def merged(given: Declaration, stored: Declaration | None) -> Declaration:
-    """A declaration in Stele's dialect, with the subtypes, defaults and notes of the stored one."""
+    """Copy subtypes, defaults and field notes from the stored declaration into a new one.
+
+    `given` comes from Stele's dialect, which cannot state them.
+    """
     if stored is None:
         return given
     keys = {*given.primary_key, *[path[0] for each in given.references for path in each.fields]}

@@ -43,7 +43,10 @@ class Referring(NamedTuple):
                 raise ConstraintViolated(field, RULE, fact)
 
     def check_written(self, exists: Callable[[str, str], bool]) -> None:
-        """As `check`, but the error names the referring document's table and key."""
+        """Raise ConstraintViolated unless all referenced documents exist.
+
+        Unlike in `check`, the error names the referring document's table and key.
+        """
         try:
             self.check(exists)
         except ConstraintViolated as error:
@@ -71,7 +74,10 @@ class References:
     """The foreign keys among a ledger's active tables. Build it again after the catalogue changes."""
 
     def __init__(self, entries: Iterable[TableEntry], *, is_whole: bool = True) -> None:
-        """Unless `is_whole`, `entries` may omit tables. References to omitted tables are not checked."""
+        """Collect the foreign keys in the tables' catalogue entries.
+
+        Unless `is_whole`, `entries` may omit tables. References to omitted tables are not checked.
+        """
         entries = [*entries]
         self._entries = {each.name: each for each in entries if each.state == "active"}
         self.keeping_keys = {each.table for entry in entries for each in references_of(entry.declaration)}

@@ -59,7 +59,10 @@ def system_kind(table: str, is_marked: bool) -> SystemKind | None:
 
 
 def kind_of_id(table_id: str, newest: Table | None) -> SystemKind | None:
-    """As `system_kind`, given the newest table with that name. A system table is never replaced."""
+    """What the system table `table_id` holds, such as "contexts"; None for a user's table.
+
+    `newest` is the newest table with that name. It suffices, because a system table is never replaced.
+    """
     return system_kind(table_id, newest is not None and newest.entry.system and newest.id == table_id)
 
 
@@ -120,7 +123,9 @@ def check_file_ended(table_id: str, key: str, facts: Facts) -> None:
 
 
 def check_context_free(table_id: str, key: str, facts: Facts, at_us: int, *, may_be_older: bool) -> int:
-    """Check that no hold or retention keeps a revision of a context's transaction (as in `erasure`).
+    """Refuse to erase a context while a hold or retention keeps its transaction's revisions.
+
+    Raises RuleBroken, or returns the time in microseconds at which the last retention ended, 0 if none.
 
     `may_be_older`: version 0.2.0, which lacked this rule, may have erased the context. Only concealed holds
     count then, because that version cannot have a ledger with them.

@@ -14,7 +14,10 @@ from stele.rules.holds import is_concealed
 
 
 class Retention(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The days for which a table keeps contents, and without a change after which it erases them."""
+    """A table's retention rule: contents cannot be erased for `keep_days`.
+
+    With `erase_after_days`, a document is erased once it has been unchanged for that long.
+    """
 
     keep_days: int
     erase_after_days: int | None = None
@@ -52,7 +55,7 @@ class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     retention: Retention | None = None
     approvals: Approvals | None = None
     holds: tuple[Hold, ...] = ()
-    """Concealed holds are stand-ins here (stele.rules.holds)."""
+    """The holds that prevent erasure. A concealed hold has only a placeholder (stele.rules.holds)."""
     released_by: tuple[Signature, ...] = ()
     """The signatures of the hold that this revision releases."""
     released_in: str | None = None
@@ -128,7 +131,7 @@ class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Table(NamedTuple):
-    """The newest table with a name."""
+    """The id and catalogue entry of the table that most recently had a given name."""
 
     id: str
     entry: TableEntry

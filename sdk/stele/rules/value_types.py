@@ -17,7 +17,10 @@ from stele.rules.documents import DECLARATIONS_CACHED
 from stele.rules.values import typed_value
 
 Types = Any
-"""A type name or a tree of type names, as described above. None if no value has a type."""
+"""Says which JSON values stand for decimals or times; None if none do.
+
+It is a type name, or a nested dict of type names by member name or array index ("*" for every element).
+"""
 
 EVERY = "*"
 _TIMES = {"date": Field("DATE"), "timestamp": Field("TIMESTAMP")}
