@@ -38,18 +38,20 @@ _SAVE_EVERY_S = 60
 """A long run saves its state at the first seal after this time, so that it can be resumed."""
 
 _ROUNDS_MAX = 3
-"""Checkpoints that one pass follows to reach late erasures. A busy ledger may always have another one."""
+"""The most checkpoints that one audit pass reads up to.
+
+A pass reads on to reach erasures that were committed while it ran. A busy ledger may always have more.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class AuditReport:
-    """The contents of the copy, and what it was checked against.
+    """The result of an audit: counts and root hashes of the verified journal copy.
 
-    `checkpoints` counts the signed ones compared since the auditor started. `withheld` revisions have no
-    content in the copy, and name no erasure in it: this principal may not read it, or it was erased while it
-    was copied, by a block that the copy has not reached yet.
-    `last_at`, `unsigned_releases`, `early_erasures`, `index_roots` and `unkept_contexts` as in
-    `stele.verify.ExportReport`.
+    `checkpoints` counts the signed checkpoints compared since the auditor started. `withheld` counts
+    revisions with neither content nor an erasure in the copy: this principal may not read the content, or a
+    block that the copy has not reached yet erased it during copying. `stele.verify.ExportReport` explains
+    `last_at`, `unsigned_releases`, `early_erasures`, `index_roots` and `unkept_contexts`.
     """
 
     ledger: str
@@ -70,7 +72,7 @@ class AuditReport:
 
 
 class Auditor:
-    """Audits one ledger into one copy.
+    """Verifies a ledger's journal, and keeps the verified blocks in a local copy.
 
     Call `replay` once, then `follow_once` repeatedly.
     """
@@ -85,7 +87,9 @@ class Auditor:
         *,
         own: bool = False,
     ) -> None:
-        """`log` is the log's key without cosigners, for comparing checkpoints of any age.
+        """Prepare to audit `ledger` and to store its verified blocks in `copy`.
+
+        `log` is the log's key without cosigners, for comparing checkpoints of any age.
 
         `own`: read the journal from the answering node's own disk, also on a follower.
         """
@@ -159,7 +163,10 @@ class Auditor:
         self._chain.withheld_places.clear()
 
     def _summary(self) -> Summary | None:
-        """The state to continue from. Raises Mismatch if the blocks that it covers were altered."""
+        """Load the saved audit state; None if the audit must start from the first block.
+
+        Raises Mismatch if the blocks that the state covers were altered.
+        """
         if (frames := self._copy.replay()) is not None:  # An earlier version ran last.
             if (at := mark_in(frames)) is not None and self._copy.note() is not None:
                 _compare_digest(at, self._copy.hashed(at.offset_bytes).digest())
@@ -175,7 +182,10 @@ class Auditor:
         return summary
 
     def _resume(self, summary: Summary) -> bool:
-        """Take over the blocks that an interrupted run has verified. False if they are in the copy."""
+        """Recover the blocks that an interrupted audit verified but did not add to the copy.
+
+        Returns False if the copy already has them.
+        """
         if self._copy.size_bytes == summary.copy_bytes:
             self._incoming = self._copy.incoming(summary.incoming_bytes)
         size = self._chain.next_seq
@@ -224,9 +234,10 @@ class Auditor:
         self._save_at_s = monotonic() + _SAVE_EVERY_S
 
     def keep(self) -> None:
-        """Save the replay beside the copy.
+        """Save the verification state, so that the next audit can resume from it.
 
-        Does nothing without a new checkpoint since the last time, or while blocks wait outside the copy.
+        Does nothing without a new checkpoint since the last save, or while verified blocks are not yet in the
+        journal copy.
         """
         if self._is_replayed and self._incoming is None:
             self._save()
@@ -329,9 +340,10 @@ class Auditor:
         return bool(late) or self._chain.erasures.awaited > 0
 
     async def _check_missing(self) -> list[LateErasure]:
-        """Prove the erasures after the last block of contents that are missing.
+        """Ask the ledger to prove that later blocks erased the contents missing so far.
 
-        Returns those that the blocks do not name. Raises VerificationFailed.
+        Returns the erasures of revisions that were served without an `erased` mark. Raises
+        VerificationFailed.
         """
         await self._ledger.prove_erasures(self._chain.erasures.awaited_claims())
         unmarked = await self._ledger.check_withheld(self._chain.withheld_places, self._chain.next_seq)
@@ -373,9 +385,9 @@ class Auditor:
 
 
 class _Signed:
-    """The newest checkpoint and those kept by the answering node, read in step with the blocks.
+    """Looks up a ledger's signed checkpoints by ascending journal size.
 
-    A ledger may have one for every second of its life.
+    The node's stored checkpoints are streamed, because a ledger may have one for every second of its life.
     """
 
     def __init__(
@@ -384,7 +396,10 @@ class _Signed:
         newest: SignedCheckpoint,
         opened: Callable[[str], Checkpoint | None],
     ) -> None:
-        """`newest` is verified; `opened` verifies the others."""
+        """Wrap the node's stream of stored checkpoints and the already verified `newest`.
+
+        `opened` verifies a stored checkpoint.
+        """
         self._kept = kept
         self.newest = newest
         self._opened = opened
@@ -404,7 +419,10 @@ class _Signed:
 
 
 def _chained(digest: bytes, line: bytes) -> bytes:
-    """The digest of a copy with one more block. Unlike a file's hash, a later run can continue it."""
+    """Extend the running digest of the journal copy by one block's line.
+
+    Unlike a file's hash, this digest can be continued by a later run.
+    """
     return sha256(digest + line).digest()
 
 

@@ -42,7 +42,7 @@ class CopyHead(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class JournalCopy:
-    """The files of one copy."""
+    """An auditor's local directory with a journal's blocks, checkpoint and audit state."""
 
     def __init__(self, directory: Path, head: CopyHead) -> None:
         """Open or create the copy.

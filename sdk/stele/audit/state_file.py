@@ -18,7 +18,7 @@ _SUMMARY_PAGE, _DIGEST_PAGE = -1, -2
 
 
 class Summary(msgspec.Struct, frozen=True):
-    """What an audit needs besides the pages, to continue at a seal."""
+    """The metadata saved with an audit's state pages, needed to resume at a seal."""
 
     head: Head
     store: SavedStore
@@ -32,7 +32,10 @@ class Summary(msgspec.Struct, frozen=True):
 
 
 class StateFile(SpilledPages):
-    """Pages whose changes count only after `commit`. Raises StateDamaged and other OSErrors."""
+    """The SQLite file with the pages of an audit's state.
+
+    Changes persist only after `commit`. Methods raise StateDamaged and other OSErrors.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path

@@ -120,7 +120,7 @@ class Changes:
         return [] if what is None else [Change(what)]
 
     def describe_table(self, table: Table, seq: int, info: shape.Information | None) -> list[Change]:
-        """As `describe`, for an entry of the catalogue."""
+        """Describe how the catalogue entry in block `seq` changes a table."""
         if table.entry.system:
             self.system_tables[table.id] = table.entry.name
         changes = self._of_table(self._with_terms(table, seq, info))
@@ -128,7 +128,7 @@ class Changes:
         return [] if table.entry.system and table.entry.is_creation else changes
 
     def _with_terms(self, table: Table, seq: int, info: shape.Information | None) -> Table:
-        """A table whose concealed holds are opened."""
+        """Copy a table, with the real terms in place of each concealed hold's placeholder."""
         if placed := check_concealed(table.entry, seq, b"" if info is None else shape.canonical(info)):
             self._opened[seq] = placed
             if plain := replaced_id(table.entry.holds[-1]):
@@ -246,7 +246,7 @@ class Changes:
 
 
 def named_blocks(blocks: Sequence[int]) -> str:
-    """Name the first blocks, and count the others."""
+    """Format block numbers as "blocks 3, 7". A long list is cut off with "and N more"."""
     named = blocks[:_NAMED_BLOCKS_MAX]
     more = f" and {len(blocks) - len(named)} more" if len(blocks) > len(named) else ""
     return f"{'block' if len(blocks) == 1 else 'blocks'} {', '.join(map(str, named))}{more}"

@@ -125,7 +125,10 @@ class JournalReport(msgspec.Struct, kw_only=True):
     early_erasures: tuple[int, ...] = ()
     """Erasure blocks that were inside a retention by the corrected time, also outside the period."""
     unkept_contexts: int = 0
-    """As in the result of the export verifier, also outside the period."""
+    """How many contexts were erased despite a hold or retention, as version 0.2.0 allowed.
+
+    Includes those outside the period.
+    """
     ahead: int = 0
     """Blocks that are dated after the report, by a wrong clock. A period that ends now includes them."""
     first_seq: int | None = None
@@ -433,9 +436,10 @@ def _note_late_erasure(
 def _note_erasure(
     found: JournalReport, block: shape.Block, changes: Changes, shown: int | None, *, is_later: bool = False
 ) -> None:
-    """List an erasure. `shown` revisions of the journal name the block as the one that erased them.
+    """Add an erasure block to the report.
 
-    `shown` is None for an erasure during the export, which may have read some contents before.
+    `shown` counts the revisions that are marked as erased by this block. It is None for an erasure during the
+    export, which may have read some contents before they were erased.
     """
     header, info = block.header, block.info
     if isinstance(info.erasure, shape.Erasure):

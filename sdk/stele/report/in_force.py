@@ -48,9 +48,10 @@ class _Stated(NamedTuple):
 
 
 class InForce:
-    """Follows the catalogue of a verified journal, from its first block on.
+    """Collects the table rules and holds that were in force during a report's period.
 
-    Of the rules that have ended, it keeps `ended_max`, and counts the others in `unlisted`.
+    Pass it all catalogue entries of a verified journal. It keeps at most `ended_max` rules that have ended,
+    and counts the others in `unlisted`.
     """
 
     def __init__(self, ended_max: int) -> None:
@@ -63,7 +64,7 @@ class InForce:
         self.unlisted = 0
 
     def append(self, table: Table, place: Place, side: Side) -> None:
-        """Process the next entry of the catalogue."""
+        """Record which rules begin or end with the next entry of the catalogue."""
         before = self._open.get(table.entry.name, {})
         now = {each: before.get(each, (place, side)) for each in _stated(table)}
         self._open[table.entry.name] = now

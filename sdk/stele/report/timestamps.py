@@ -164,7 +164,10 @@ class Coverage:
             self._waiting = []
 
     def _note_wait(self, end: datetime, end_text: str) -> None:
-        """Note that the waiting blocks got a timestamp at `end`, or have waited until then without one."""
+        """Record how long the pending blocks lacked a timestamp, and report a gap beyond `GAP`.
+
+        They got a timestamp at `end` or, if `end_text` is empty, still had none then.
+        """
         (first_seq, begin), (last_seq, _) = self._waiting[0], self._waiting[-1]
         wait = end - datetime.fromisoformat(begin)
         if end_text and wait.total_seconds() > self.found.longest_wait_s:
@@ -176,7 +179,10 @@ class Coverage:
             self.found.gaps.append(Gap(first_seq, last_seq, begin, end_text))
 
     def _note_lead(self, stamped: datetime) -> None:
-        """Note if the last waiting block is dated after its timestamp."""
+        """Track the longest time by which a block is dated after its outside timestamp.
+
+        Differences within the tolerated clock skew are ignored.
+        """
         seq, at = self._waiting[-1]
         lead = datetime.fromisoformat(at) - stamped
         if lead > max(CLOCKS_DIFFER_MAX, timedelta(seconds=self.found.longest_lead_s)):

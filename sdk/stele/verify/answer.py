@@ -133,7 +133,10 @@ class CosignedAnswer:
 
 @dataclass(frozen=True, slots=True)
 class OpenedAnswer:
-    """A verified answer whose rows are still in `text`. The receipt of `head` has none."""
+    """A verified cosigned answer whose rows stay JSON text, to save memory.
+
+    `text` has the rows, and `head` everything else.
+    """
 
     head: CosignedAnswer
     text: AnswerText
@@ -171,7 +174,10 @@ def verify_answer(text: bytes, trust: Trust) -> CosignedAnswer:
 
 
 def open_answer(text: bytes, trust: Trust) -> OpenedAnswer:
-    """As `verify_answer`, with little memory besides `text`."""
+    """Verify the receipt of a cosigned answer, keeping its rows as text to save memory.
+
+    Raises VerificationError.
+    """
     parsed = AnswerText(text)
     members = parsed.members
     head = shape.convert(members, _Head, "receipt")
@@ -217,7 +223,10 @@ def _signature_lines(text: str, signatures: str) -> _Lines:
 
 
 def _signers(text: str, lines: _Lines, replicas: TrustPolicy, prefix: str = "") -> list[VerifierKey]:
-    """The keys that have a line under `prefix` and their name. Raises InvalidSignature for a wrong one."""
+    """The replica keys that have signed `text`. Raises InvalidSignature for a bad signature.
+
+    Each signature is looked up in `lines` under `prefix` plus the key's name.
+    """
     signers: list[VerifierKey] = []
     for key in (each.key for each in replicas.witnesses.values()):
         if (signature := lines.get((prefix + key.name, key.key_id))) is not None:

@@ -97,7 +97,10 @@ def signers_of_leaf(ledger: str, leaf: shape.Leaf, at: str | None) -> tuple[str,
 
 
 def signers_of_erasure(ledger: str, info: shape.Information, at: str) -> tuple[str, ...]:
-    """As `signers_of_leaf`, for the information of an erasure."""
+    """The verifier keys that have signed an erasure. `at` is its block's time.
+
+    Raises InvalidSignature for a wrong or expired signature.
+    """
     signed, erasure = info.signed, info.erasure
     if isinstance(signed, UnsetType):
         return ()
@@ -200,7 +203,10 @@ class ApprovalHistory:
             wanted.check(name, leaf.key, leaf.version, seq, signers)
 
     def end_block(self, seq: int, history: History | None) -> None:
-        """Check the block's references to tables whose keys `history` has. Raises VerificationError."""
+        """Check that the foreign keys written in block `seq` refer to existing documents.
+
+        Skips tables whose keys `history` does not fully know. Raises VerificationError.
+        """
         puts, self._referring = self._referring, []
         if not puts or history is None:
             return
@@ -243,7 +249,10 @@ class ApprovalHistory:
         self.keep_days[after.id] = after.entry.keep_days
 
     def open_hold(self, table: str, seq: int, information: bytes) -> None:
-        """Take the terms of a hold that the table's entry in block `seq` conceals. Raises as `append`."""
+        """Verify and remember the terms of the concealed hold that block `seq` places, if any.
+
+        Raises VerificationError.
+        """
         with rules_checked(f"block {seq}"):
             if hold := check_concealed(self.tables[table].entry, seq, information):
                 self.opened_holds[seq] = hold
@@ -258,7 +267,7 @@ class ApprovalHistory:
         return found._replace(holds=tuple([self.opened_holds.get(each.id, each) for each in found.holds]))
 
     def check_not_retained(self, erasure: shape.Erasure, header: shape.Header, written_at_us: int) -> None:
-        """Raise Unapproved if the block erases content of that time before its retention has ended."""
+        """Raise Unapproved if the block erases content, written at `written_at_us`, within its retention."""
         protection = self.protection(erasure.table)
         with rules_checked(f"block {header.seq} at {header.at}"):
             if ended_us := protection.check_not_kept(erasure.key, written_at_us, parse_time(header.at)):
@@ -267,7 +276,10 @@ class ApprovalHistory:
     def check_erasure_approved(
         self, erasure: shape.Erasure, header: shape.Header, signers: Sequence[str], written_at_us: int | None
     ) -> None:
-        """Raise Unapproved if the block lacks approvals, and contents of that time cannot have expired."""
+        """Raise Unapproved if an erasure lacks the approvals that its table requires.
+
+        None are needed if contents written at `written_at_us` may have expired.
+        """
         protection, keys = self.protection(erasure.table), map(SignerKey.parse, signers)
         with rules_checked(f"signatures of the erasure of {erasure.key!r} in block {header.seq}"):
             protection.check_approved(erasure.key, keys, written_at_us or 0, parse_time(header.at))

@@ -74,7 +74,10 @@ class Chain:
         self.revisions = 0
         self.withheld = 0
         self.withheld_places = WithheldPlaces(store.scratch)
-        """Filled only with `history`, and not part of a saved state."""
+        """The positions of revisions that have neither content nor an erasure.
+
+        Filled only with `history`, and not part of a saved state.
+        """
         self.tree = TreeBuilder()
         self.first_at = ""
         self.last_at = ""
@@ -83,7 +86,7 @@ class Chain:
         self.approvals = ApprovalHistory(ledger, signers, first_seq)
         self.approvals.ended_retentions = EndedRetentions(store)
         self.lifetimes = Lifetimes(self.approvals, store)
-        """Filled only with `history`."""
+        """Checks that no attachment or context is erased too early. Filled only with `history`."""
         self.state = StateReplay(ledger, store) if history and first_seq == 0 else None
         self.indexes = IndexRoots(self.history, new_rows, new_replay) if self.history and self.state else None
         self._reread = reread
@@ -101,7 +104,7 @@ class Chain:
 
     @property
     def early_erasures(self) -> tuple[int, ...]:
-        """The erasure blocks that were inside a retention by the corrected time."""
+        """The erasure blocks that, after a time correction, fall before the end of a retention."""
         return self.approvals.ended_retentions.early(self.corrections)
 
     @property
@@ -147,7 +150,10 @@ class Chain:
         self.revisions += len(block.revisions)
 
     def append_hash(self, hashed: bytes, prev: object) -> None:
-        """Pass over an unknown block. Only such blocks may follow. Raises BrokenChain."""
+        """Append a block of unknown format, checking only its link to the previous block.
+
+        All later blocks must be appended this way too. Raises BrokenChain.
+        """
         if self._previous not in (None, prev):
             raise BrokenChain("prev", expected=self._previous, found=prev)
         self.tree.append(hashed)

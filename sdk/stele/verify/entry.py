@@ -190,7 +190,10 @@ def _older_facts(evidence: Evidence, entry: Entry, subject: Subject, after: Fact
 
 
 def _with_erasure(revision: ShownRevision, last: ShownErasure | UnsetType) -> ShownRevision:
-    """The revision with the last erasure shown, if that also names this one. Histories show it only once."""
+    """Attach the erasure proof `last` to a revision without content, if it covers the revision.
+
+    A history's proof includes an erasure of several revisions only once.
+    """
     if revision.salt is not UNSET or revision.erasure is not UNSET or isinstance(last, UnsetType):
         return revision
     erasure, leaf = last.info.erasure, revision.leaf

@@ -33,8 +33,11 @@ Ranges = tuple[tuple[Count, Count], ...]
 """Inclusive ranges of versions."""
 
 KeptBy = Literal["hold", "retention", "approval", "shared", "later", "request"]
-"""Why contents stay. shared: a context whose block has contents that stay. later: not in the preview.
-request: they are not written yet, and wait for approvals."""
+"""Why selected contents were not erased.
+
+"shared": a context whose transaction has other contents that stay. "later": not in the erasure's preview.
+"request": not written yet, and waiting for approvals.
+"""
 
 PROVED_RULES: Final = frozenset(("hold", "retention", "approval"))
 
@@ -54,9 +57,9 @@ class Kept(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
 
 
 class WritingBlock(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The leaf hash of a block that wrote erased contents.
+    """The leaf hash and inclusion path of a block whose contents were later erased.
 
-    A restored journal with the same block has the same revisions up to it; later versions may be others.
+    A restored journal with this block has the same revisions up to it; later revisions may differ.
     """
 
     seq: Count
@@ -65,7 +68,7 @@ class WritingBlock(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class HoldTerms(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A rule of a list: the information of the block that placed a concealed hold.
+    """The terms of a concealed hold in an erasure list, from the block that placed the hold.
 
     Version 0.2.0 takes it for a newer receipt, and asks for an upgrade.
     """

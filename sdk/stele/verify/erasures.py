@@ -23,9 +23,12 @@ class Erasures:
         """Revisions shown as erased so far."""
         self._counts = Map(store, "counts of claims", int, int)
         self._claims = Map(store, "claims", tuple[int, int], tuple[str, str, int])
-        """By erasure block and a running number: the table id, key and version that name this block."""
+        """The revisions marked as erased, whose erasure block is still to be read.
+
+        Maps (erasure block, running number) to (table id, key, version).
+        """
         self.newest_put_at = Map(store, "times of claims", int, str)
-        """For each awaited erasure block, the time of the newest content that it has erased."""
+        """For each erasure block still to be read, the commit time of the newest content it erases."""
 
     def awaited_claims(self) -> list[tuple[int, str, str, list[int]]]:
         """Erased revisions without their erasure block: (block, table id, key, versions)."""

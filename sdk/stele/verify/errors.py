@@ -27,7 +27,10 @@ class Malformed(VerificationError):
 
 
 class UnknownForm(Malformed):
-    """An unknown member or kind, which is not shown to be in the journal."""
+    """Input with an unknown JSON member or kind, which may be newer or forged.
+
+    Nothing has proved that the record is in the journal.
+    """
 
 
 class NewerFormat(VerificationError):
@@ -100,7 +103,10 @@ class TooFewCosigners(OtherKeys):
 
 
 class OtherCosigners(TooFewCosigners):
-    """As TooFewCosigners, with signatures of keys that may have replaced those of the policy."""
+    """A checkpoint that lacks the policy's quorum, but has signatures of other keys.
+
+    Those keys may have replaced the policy's keys.
+    """
 
     likely_cause = f"{TooFewCosigners.likely_cause}. Other keys have signed it, too. {OtherKeys.likely_cause}"
 

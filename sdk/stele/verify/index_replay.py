@@ -52,7 +52,10 @@ class ReplayedTree:
         self._nodes, self._tree_keys, self._batches = new_rows(), new_rows(), new_rows()
         self._tree = IndexTree(self._nodes.get)
         self._unsorted = 0
-        """How many `_batches` are not yet in `_tree_keys`. Only removals, often rare, need `_tree_keys`."""
+        """How many batches of added documents are not yet in the lookup map `_tree_keys`.
+
+        The map is filled lazily, because only removals, often rare, need it.
+        """
 
     def root(self) -> bytes:
         return self._tree.root
@@ -151,4 +154,4 @@ class IndexReplay:
 
 
 NewReplay: TypeAlias = Callable[[int], IndexReplay]
-"""Returns the replay of the index that a block has created."""
+"""A factory for an IndexReplay, given the number of the block that created the index."""

@@ -85,7 +85,10 @@ class IndexRoots:
             self._erased_in(table_id)
 
     def saved(self, *, with_keys: bool = True) -> SavedRoots:
-        """The state, with or without the part that the store has. Call it just after a seal."""
+        """Return the state needed to resume checking index roots. Call it just after a seal.
+
+        `with_keys` includes the keys of erased documents, which the page store also has.
+        """
         erased = {table_id: set(keys) for table_id, keys in self._erased.items() if with_keys}
         return SavedRoots(self.counts, self._documents, erased)
 
@@ -121,7 +124,10 @@ class IndexRoots:
             self.tables.add(table.id)
 
     def append(self, leaf: shape.Leaf, seq: int, content: Content | None) -> None:
-        """Process a revision of one of `tables`, before the history does."""
+        """Apply a revision to its table's provable indexes, or record the index root in it.
+
+        Call it for revisions of `self.tables`, before `History.append`.
+        """
         if leaf.table in self._documents:
             self._write_root(leaf, seq, content)
             return
@@ -136,7 +142,10 @@ class IndexRoots:
                     index.replay.add(index.provable, leaf.key, content)
 
     def erase(self, erasure: shape.Erasure, seq: int) -> None:
-        """Process an erasure that the history has accepted."""
+        """Remove a document from its table's indexes if its newest revision is erased.
+
+        `History` must have accepted the erasure.
+        """
         if erasure.table in self._documents:
             raise Malformed(f"block {seq} erases a root in {erasure.table}")
         newest = self._history.newest_put(erasure.table, erasure.key)

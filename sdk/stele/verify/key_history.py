@@ -157,7 +157,7 @@ class KeyHistory:
         return statement
 
     def apply(self, note: str) -> KeyStatement:
-        """As `check`, and apply the statement."""
+        """Verify a signed key statement, and update the keys. Raises VerificationError."""
         statement = self.check(note)
         if statement.node_id is None:
             if self.log is not None:

@@ -23,7 +23,10 @@ _decode_owners = msgspec.msgpack.Decoder(list[Owner]).decode
 
 
 class Lifetimes:
-    """The `Facts` of `stele.rules.system` for the blocks that were read."""
+    """Tracks which revisions own attachments and contexts, to detect early erasures.
+
+    Implements `stele.rules.system.Facts` for the blocks read so far.
+    """
 
     def __init__(self, rules: ApprovalHistory, store: Store | None = None) -> None:
         store = store or Store()
@@ -36,7 +39,10 @@ class Lifetimes:
         """How many contexts were erased under a hold or retention, as version 0.2.0 allowed."""
 
     def append(self, block: shape.Block, at_us: int) -> None:
-        """Note the system documents of a block, which come last in it."""
+        """Record which revisions own the block's contexts, file manifests and upload records.
+
+        These system documents come last in a block.
+        """
         owners = None
         for leaf in (each.leaf for each in reversed(block.revisions)):
             kind = self._kind(leaf.table)
@@ -48,7 +54,7 @@ class Lifetimes:
                 self._owners[leaf.table, leaf.key] = owners
 
     def erase(self, erasure: shape.Erasure, header: shape.Header) -> None:
-        """Check and note an erasure. Raises VerificationError."""
+        """Record an erasure. Raises VerificationError if a file or context is erased too early."""
         place, at_us = (erasure.table, erasure.key), parse_time(header.at)
         if self._kind(erasure.table) is None:
             if self._owners:

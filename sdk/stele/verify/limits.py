@@ -7,7 +7,10 @@ from typing import Final
 
 NOTE_SIZE_BYTES_MAX: Final = 1_000_000
 NOTE_SIGNATURES_MAX: Final = 100
-"""Both equal the limits of golang.org/x/mod/sumdb/note; C2SP demands at least 16 signatures."""
+"""The most signatures on a signed note. C2SP demands support for at least 16.
+
+This limit and NOTE_SIZE_BYTES_MAX equal those of golang.org/x/mod/sumdb/note.
+"""
 
 CHECKPOINT_SIZE_MAX: Final = 2**63 - 1
 TIMESTAMP_MAX_S: Final = 2**63 - 1
@@ -52,12 +55,18 @@ SAVED_ROWS_PER_FRAME_MAX: Final = 16_384
 
 BUCKET_DEPTH_MAX: Final = 256
 BUCKET_ROWS_MAX: Final = 12
-"""Bounds of the state map: bits of a key hash that lead to a bucket, and rows in a bucket."""
+"""The most rows in a bucket of the state map.
+
+BUCKET_DEPTH_MAX is the most bits of a key hash that lead to a bucket.
+"""
 
 STATE_SIBLINGS_MAX: Final = 3 * BUCKET_DEPTH_MAX // 2
 STATE_SIBLINGS_TEXT_LENGTH_MAX: Final = 16_384
 STATE_EMPTY_TEXT_LENGTH_MAX: Final = 64
-"""The lengths of STATE_SIBLINGS_MAX 32-byte hashes, and of as many bits, in base64."""
+"""The base64 length of a state proof's bitmap of empty siblings: STATE_SIBLINGS_MAX bits.
+
+STATE_SIBLINGS_TEXT_LENGTH_MAX is the base64 length of as many 32-byte hashes.
+"""
 
 STATE_ROWS_TEXT_LENGTH_MAX: Final = 1_280
 """A full bucket, 12 rows of 80 bytes, in base64."""
@@ -77,7 +86,10 @@ CLOCKS_DIFFER_MAX: Final = timedelta(minutes=1)
 
 INDEX_KEY_SIZE_BYTES_MAX: Final = 256
 INDEX_BUCKET_ENTRIES_MAX: Final = 32
-"""Bounds of a provable index's tree. Each level takes a hex digit of the key, so its depth is at most 512."""
+"""The most entries in a leaf of a provable index's tree.
+
+Each level takes a hex digit of the key, so INDEX_KEY_SIZE_BYTES_MAX limits the depth to 512.
+"""
 
 RANGES_MAX: Final = 1_000
 """Ranges in one proof."""

@@ -146,7 +146,7 @@ class Note:
 
     @property
     def verified_names(self) -> tuple[str, ...]:
-        """The names of these keys, in the note's order."""
+        """The names of the keys whose signatures were verified, in the note's order."""
         return tuple(signature.key.name for signature in self.signatures)
 
 

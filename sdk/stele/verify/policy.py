@@ -152,7 +152,7 @@ class TrustPolicy:
         return TrustPolicy(keys, self.witnesses, self.groups, self.quorum)
 
     def for_log(self, log: VerifierKey) -> TrustPolicy:
-        """The same quorum for this one log."""
+        """A policy with the same cosigners and quorum, and `log` as its only log key."""
         return TrustPolicy((log,), self.witnesses, self.groups, self.quorum)
 
     def of_replicas(self, origin: str) -> TrustPolicy:
@@ -174,10 +174,10 @@ class TrustPolicy:
         return TrustPolicy(self.logs, witnesses, groups, quorum)
 
     def with_keys(self, former: FormerKeys) -> TrustPolicy | None:
-        """The same demands on former keys, in place of the present ones. None if they cannot be met.
+        """Copy the policy with a cluster's former keys; None if they cannot meet its quorum.
 
-        A group of all replicas gets the former replicas. It needs as many as before, and lets no more be
-        missing. In other policies, each replica gets its own former key.
+        A group of all replicas gets the former replicas. Its threshold never falls, and rises by one for each
+        additional member. In other policies, each replica gets its own former key.
         """
         cluster = Origin.parse(former.log.name).cluster
         logs = [key for key in self.logs if Origin.parse(key.name).cluster == cluster]
@@ -217,7 +217,10 @@ class TrustPolicy:
             raise OtherKeys("cosignatures of the checkpoint", expected=self.demand(), found=", ".join(found))
 
     def trusts_one_of_many(self) -> bool:
-        """Whether the log's key suffices, which every node has, or the keys of one of several cosigners."""
+        """Whether the policy relies on a single party where there may be several.
+
+        True if the log key, which every node has, suffices, or if one of several cosigners does.
+        """
         by_cosigner: dict[str, list[str]] = {}
         for name, witness in self.witnesses.items():
             by_cosigner.setdefault(witness.key.name, []).append(name)

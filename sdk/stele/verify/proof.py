@@ -309,7 +309,10 @@ class ProofVerifier:
         return known.evidence, parsed
 
     def _table(self, evidence: Evidence, proof: DocumentProof, name: str, moment: Moment | None) -> _Table:
-        """Check 4: the table that has the name now, or had it at a moment."""
+        """Verify which table has the name now, or had it at `moment`.
+
+        This is check 4 of docs/reference/formats.md.
+        """
         if moment is not None:
             return self._checked_table(evidence, proof.table, name, moment)
         tables = self._under(proof.checkpoint).tables

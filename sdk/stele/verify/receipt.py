@@ -139,7 +139,10 @@ def verify_proofs(
     authorities: Sequence[Certificate] = (),
     signers: Sequence[RequiredSigners] = (),
 ) -> ReceiptReport:
-    """As `verify_receipt`, but accepts a statement's receipt without a check of its statement and rows."""
+    """Verify the proofs and the timestamp in a receipt of any kind, offline.
+
+    Unlike `verify_receipt`, it accepts a query's receipt, but checks neither its statement nor its rows.
+    """
     return _verified(lambda keys: ReceiptVerifier(keys, signers).verify_proofs(text), policy, authorities)
 
 
@@ -232,7 +235,7 @@ class ReceiptVerifier:
         return report
 
     def verify_proofs(self, text: bytes) -> ReceiptReport:
-        """As the function `verify_proofs`, without the timestamp."""
+        """Verify a receipt's proofs, but not its timestamp, or a query's statement and rows."""
         try:
             receipt = parse_receipt(text)
         except UnknownForm:
@@ -291,7 +294,10 @@ def parse_receipt(text: bytes) -> Receipt:
 
 
 def _verify_claim(receipt: Receipt, verifier: ProofVerifier) -> Proven:
-    """Check 7: the kind selects a method that makes checks 2 to 6, and its result must be as claimed."""
+    """Verify a document's proof, and that it shows what the receipt's kind claims.
+
+    These are checks 2 to 7 of docs/reference/formats.md.
+    """
     table, key = _names(receipt)
     version = None if isinstance(receipt.version, UnsetType) else receipt.version
     moment = _moment(receipt)

@@ -12,7 +12,7 @@ ReplacedPut: TypeAlias = tuple[str, str, int, int]
 
 
 class ReplacedPuts:
-    """Keeps the times in a store.
+    """The commit times of superseded puts, for checking erasures against retentions.
 
     No time can be dropped: an erasure may name any version, and a later retention covers older contents too.
     """

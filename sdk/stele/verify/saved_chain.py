@@ -30,7 +30,10 @@ from stele.verify.replaced_puts import ReplacedPut, ReplacedPuts
 
 
 class Mark(msgspec.Struct, frozen=True):
-    """A chain's state before a seal, without its keys, which the seal does not change."""
+    """The point just before a seal at which a journal's verification can resume.
+
+    It omits the state of document keys, which the seal does not change.
+    """
 
     size: int
     subtrees: tuple[bytes, ...]
@@ -65,7 +68,7 @@ class Head(msgspec.Struct, frozen=True, array_like=True):
 
 
 class _Version(msgspec.Struct, frozen=True, array_like=True):
-    """The first member of every version's head."""
+    """Decodes only the format version of a saved state, which every format has first."""
 
     stele_saved: int
 
@@ -126,7 +129,10 @@ def saved(chain: Chain, marked: Mark) -> Iterator[bytes]:
 
 
 def head_of(chain: Chain, marked: Mark, *, with_keys: bool = False) -> Head:
-    """The state that the chain's store lacks. Call it when `saved` may be called."""
+    """Collect the verification state that is not in the chain's page store, for saving.
+
+    Call it just after appending the seal that follows `marked`.
+    """
     if not (chain.history and chain.state and chain.indexes) or chain.next_seq != marked.size + 1:
         raise Malformed("a replay can only be saved just after the seal for which it was marked")
     erasures = chain.erasures
@@ -149,7 +155,7 @@ def head_of(chain: Chain, marked: Mark, *, with_keys: bool = False) -> Head:
 
 
 def mark_in(frames: Iterable[bytes]) -> Mark | None:
-    """The mark of saved frames; None if they are damaged or of another version."""
+    """Read the resume point from a saved state; None if damaged or of another version."""
     digest, first, last = hashlib.sha256(), b"", b""
     for frame in frames:
         digest.update(last)
@@ -225,7 +231,10 @@ def _section(following: Callable[[], bytes], decode: Callable[[bytes], list[_Row
 
 
 def take_up(chain: Chain, head: Head) -> None:
-    """Restore a new chain to just before the seal of `head`. It must already have that time's keys."""
+    """Load saved verification state into a new chain, which resumes just before a seal.
+
+    The chain must already have the document keys as of that seal.
+    """
     if chain.history is not None:
         chain.history.restore(head.tables)
     at = head.mark

@@ -71,7 +71,10 @@ def verify_state(proof: object, place: bytes, state_root: bytes) -> StateRow | N
 
 
 def check_state_proof(proof: shape.StateProof, place: bytes, state_root: bytes) -> StateRow | None:
-    """As `verify_state`, for a decoded proof."""
+    """Verify a decoded state proof, and return the row for the key hash `place`.
+
+    Returns None if the key never existed. Raises Malformed and InvalidProof.
+    """
     depth = proof.bucket_depth
     if not 0 <= depth <= BUCKET_DEPTH_MAX or depth % 2:
         expected = f"an even number up to {BUCKET_DEPTH_MAX}"
@@ -216,7 +219,10 @@ class StateReplay:
         self._changed_max = self._store.budget_bytes // 4096  # They take a tenth of the budget.
 
     def expect(self, leaf: shape.Leaf) -> None:
-        """Before `put`: have `root` raise StateDamaged unless the map has the revision before this one."""
+        """Record that the map should have the revision before `leaf`. Call it before `put`.
+
+        `root` later raises StateDamaged if the map does not.
+        """
         before = None if leaf.prev_seq is None else (leaf.version - 1, leaf.prev_seq)
         self._expected.setdefault(place_of(self._ledger_id, leaf.table, leaf.key), before)
 
@@ -272,7 +278,10 @@ class StateReplay:
         return _decode_top(self._store.read(self._top_page))
 
     def _check(self, hashed: bytes, tree: _Subtree, rows: list[bytes], depth: int) -> None:
-        """Check the saved paths to these rows against `hashed`, and their buckets against `expect`."""
+        """Raise StateDamaged if the saved nodes that `rows` will change are corrupt.
+
+        The subtree must have the hash `hashed`, and its buckets the versions that `expect` recorded.
+        """
         if isinstance(tree, int):
             hashes, children = _decode_node(self._store.read(tree))
             if sha256(b"\x03" + b"".join(hashes)).digest() != hashed:

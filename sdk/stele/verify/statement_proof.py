@@ -35,7 +35,7 @@ class StatementProof(msgspec.Struct, forbid_unknown_fields=True):
 
 @dataclass(frozen=True, slots=True)
 class ProvenRanges:
-    """What one part proves, under the signed checkpoint `note`."""
+    """The rows and totals that one range proof proves, under the signed checkpoint `note`."""
 
     note: str
     index: ProvenIndex

@@ -36,7 +36,7 @@ class StateDamaged(OSError):
 
 @dataclass(slots=True)
 class Extent:
-    """The pages of one structure, and the number of its entries."""
+    """The page numbers and the entry count of one map or list in a store."""
 
     pages: array[int] = field(default_factory=partial(array, "I"))
     count: int = 0
@@ -69,7 +69,7 @@ class Store:
         self._pages[number] = page
 
     def names(self, prefix: str) -> list[str]:
-        """The rest of each structure's name that begins with `prefix`."""
+        """The names of the stored maps and lists that begin with `prefix`, without the prefix."""
         return [name.removeprefix(prefix) for name in self.extents if name.startswith(prefix)]
 
 

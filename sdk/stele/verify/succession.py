@@ -42,10 +42,10 @@ class _Recovery(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class Standing:
-    """The keys of a cluster as of a size of its ledger of keys, and the root.
+    """A cluster's keys at the point where `$system` had this `size` and `root` hash.
 
-    `logs` are the log's keys since its last reset, oldest first. `replicas` has the keys of each
-    replica, by node id. `known` has every key that a replica ever had.
+    `logs` are the log's keys since its last reset, oldest first. `replicas` has the keys of each replica, by
+    node id. `known` has every key that a replica ever had.
     """
 
     size: int
@@ -111,10 +111,11 @@ class KeyReplay:
             self._note_standing()
 
     def is_own_succession(self, policy: TrustPolicy, outside: Iterable[VerifierKey] = ()) -> bool:
-        """Whether a quorum of the policy's replicas are members, and signed each change of their keys.
+        """Whether a quorum of the policy's replicas are still members and signed their key changes.
 
-        That is too little to follow them, because members may have changed, but it does not indicate forgery.
-        The keys in `outside` count as if they had signed, if there is such a replica.
+        True means that the new keys do not indicate forgery. It is not enough to trust them, because the
+        members may have changed. If any replica qualifies, the keys in `outside` also count towards the
+        quorum.
         """
         present = {key for keys in self._history.replicas.values() for key in keys}
         cosigners = [each.key for each in policy.witnesses.values()]
@@ -207,7 +208,10 @@ def _next(
     notes: Mapping[int, _Signed],
     found: Succession | None,
 ) -> Succession | None:
-    """The update by the newest checkpoint that the present quorum signed. This keeps the steps few."""
+    """Advance a policy to the keys at the newest checkpoint that its quorum has signed.
+
+    Taking the newest keeps the steps few. Returns None if no checkpoint after `found` allows an update.
+    """
     policy = given if found is None else found.policy
     for size in sorted(notes, reverse=True):
         if found is not None and size <= found.size:

@@ -60,7 +60,7 @@ class NotCosigned(VerificationError):
     """A refusal to cosign; `status` is the HTTP status for the reason."""
 
     def __init__(self, status: int, what: str, *, size: int | None = None) -> None:
-        """409 also has the `size` of the latest checkpoint cosigned."""
+        """Create a refusal. With status 409, `size` is that of the latest cosigned checkpoint."""
         super().__init__(what)
         self.status = status
         self.size = size
