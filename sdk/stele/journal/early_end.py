@@ -39,10 +39,16 @@ _encode = msgspec.json.Encoder(order="sorted").encode
 
 
 class EarlyEnd:
-    """The blocks of an export up to `end_seq`, followed by the erasures that they need."""
+    """An export truncated at an earlier block, for a point-in-time import.
+
+    Later erasures of the retained revisions are appended, because the file lacks their contents.
+    """
 
     def __init__(self, export: VerifiedExport, end_seq: int, observer: Observer) -> None:
-        """Raises InputError, and Conflict if the rules as of `end_seq` forbid one of the erasures."""
+        """Plan the import of `export` up to block `end_seq`, plus the later erasures it needs.
+
+        Raises InputError, and Conflict if the rules as of `end_seq` forbid one of the erasures.
+        """
         self._export = export
         self._end_seq = end_seq
         self._count = end_seq + 1 - export.report.first_seq
@@ -82,7 +88,7 @@ class EarlyEnd:
         return len(self._new_seqs)
 
     def lines(self, blocks: Iterator[bytes]) -> Iterator[bytes]:
-        """The blocks to import, given those of the file."""
+        """Yield the export's blocks up to the chosen end, and then the appended blocks."""
         for line in islice(blocks, self._count):
             block = decode_block(line)
             for each in block.revisions:
@@ -158,7 +164,10 @@ class EarlyEnd:
     def _append(
         self, like: shape.Header, information: shape.Information, revisions: list[shape.Revision]
     ) -> shape.Block:
-        """Append a block with the kind, id and time of `like`. A retention may have ended only by then."""
+        """Append a block with the kind, transaction id and time of the header `like`.
+
+        The original time matters, because a retention may forbid an earlier erasure.
+        """
         information = replace(information, idempotency_key=UNSET)
         at = (
             like.at if like.kind == "correction" else max(like.at, format_time(parse_time(self._last.at) + 1))

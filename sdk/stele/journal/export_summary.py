@@ -59,7 +59,10 @@ class Erased:
 
 
 class ExportSummary:
-    """Keeps the catalogue and the erasures after block `after_seq` in memory, but no contents."""
+    """An export's catalogue changes and erasures, for planning a point-in-time import.
+
+    Keeps the catalogue and the erasures after block `after_seq` in memory, but no contents.
+    """
 
     def __init__(self, lines: Iterable[bytes], after_seq: int) -> None:
         self.changes: dict[str, list[Change]] = {}
@@ -100,7 +103,7 @@ class ExportSummary:
         return changes[bisect_right(changes, seq, key=lambda each: each.seq) - 1]
 
     def terms(self, table: str, hold: Hold) -> tuple[Hold, str | None]:
-        """A hold of the catalogue with its terms, and its salt if it is concealed."""
+        """Return a concealed hold's real terms and salt, or `(hold, None)` for a plain hold."""
         if not is_concealed(hold):
             return hold, None
         return open_hold(hold, shape.canonical(self.change_at(table, hold.id).block.info))
@@ -153,7 +156,10 @@ class ExportSummary:
         return replace(block.info, erasure=erasure, signed=signed if signers else UNSET)
 
     def nearest_ends(self, end_seq: int) -> tuple[int, int]:
-        """The blocks before and after `end_seq` at which all later erasures have their signatures."""
+        """Find the nearest blocks before and after `end_seq` at which an import can end.
+
+        An import can end only where all later erasures that it must append have the required signatures.
+        """
         refused = []
         for seq in self.erased.keys() & self.records.keys():
             erased = self.erased[seq]

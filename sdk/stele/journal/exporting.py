@@ -34,10 +34,13 @@ from stele.verify.erasures import is_named
 from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
 
 _EXPORT_MODE = 0o600
-"""An export has contents, which other users must not read."""
+"""The file mode of an export: owner only, because other users must not read its contents."""
 
 _EXTENSIONS_MAX = 5
-"""How often an export is extended at most. Further erasures may overtake each extension."""
+"""The most times that an export is extended to include concurrent erasures.
+
+More erasures may be committed during each extension.
+"""
 
 
 def export_journal(
@@ -241,7 +244,7 @@ class LateErasures:
         return sum(last - first + 1 for erasure in erasures for first, last in erasure.versions)
 
     def note(self, line: bytes) -> None:
-        """Process one block from after the export's end."""
+        """Remember the erasure, if any, in a block that follows the export's end."""
         if b'"erasure"' in line:
             block = _decoded(line, shape.Block)
             erasure = block.info.erasure

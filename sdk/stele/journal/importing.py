@@ -64,7 +64,10 @@ class ImportedLedger(msgspec.Struct, frozen=True):
     size: int
     proved: bool
     later_erasures: int = 0
-    """The erasures from after an early end that were appended, because the file lacks their contents."""
+    """How many erasures from after the requested last block were also imported.
+
+    They are needed because the file lacks the erased contents.
+    """
 
 
 class Until:
@@ -165,9 +168,9 @@ def _early_end(export: VerifiedExport, until: Until, observer: Observer) -> Earl
 
 
 def _resumable(ledger: BlockingLedger, lines: Iterator[bytes], size: int) -> Iterator[bytes]:
-    """Yield the lines, and raise Conflict if an interrupted import had another end.
+    """Yield the lines; raise Conflict if an interrupted import chose another last block.
 
-    Another end shows in the cluster's `size` blocks: their revisions name other erasure blocks.
+    In that case, erased revisions in the `size` blocks already imported name other erasure blocks.
     """
     for line in lines:
         block = _decode(line)
@@ -225,7 +228,10 @@ def _prove_result(ledger: BlockingLedger, last: dict[str, Any]) -> None:
 
 
 def _check_only_seals(ledger: BlockingLedger, last_seq: int, size: int | None) -> None:
-    """Raise Conflict unless only seals of the present follow `last_seq`, among `size` or all blocks.
+    """Raise Conflict if unexpected blocks follow `last_seq`, the last imported block.
+
+    Only seals, index roots and erasures of attachments may follow, and they must not move the time into the
+    future. `size`, if given, limits the check to the journal's first `size` blocks.
 
     Imported blocks are not held to approvals and holds as writes are, and the journal does not show where an
     import has ended. An administrator could import the file first, with blocks of their own added.

@@ -76,7 +76,7 @@ class IndexWorkers:
     """
 
     def __init__(self, cores: int) -> None:
-        """The verifier takes one of the `cores`, and each index at most one more."""
+        """Plan the worker processes: one core stays for the verifier, and an index uses at most one."""
         # The executable of a frozen program is that program, not Python.
         has_python = bool(sys.executable) and not getattr(sys, "frozen", False)
         self._workers = [_Worker() for _ in range(min(cores - 1, WORKERS_MAX) if has_python else 0)]

@@ -211,7 +211,10 @@ class _Mover:
         )
 
     def commit(self) -> None:
-        """Stop the writes, complete the copy, and give the ledger up. After a failure, writes resume."""
+        """Pause writes, copy the last blocks, and commit the move in the source cluster.
+
+        After a failure, writes resume.
+        """
         try:
             info = self.original.set_move("paused", self.destination)
             self._round()
@@ -246,12 +249,15 @@ class _Mover:
         return size
 
     def _compare(self, seq: int, *, verify_copy: bool) -> None:
-        """Compare one header. It covers all earlier blocks, which each replica of the target has checked."""
+        """Raise VerificationFailed if block `seq` has different headers in source and target.
+
+        The header covers all earlier blocks, which each replica of the target has checked.
+        """
         if self.copy.block(seq, verify=verify_copy)["header"] != self.original.block(seq)["header"]:
             raise VerificationFailed(f"the target has another block {seq} than the source: do not use it")
 
     def _round(self) -> None:
-        """Copy the blocks that the target lacks, up to a seal of all present ones."""
+        """Copy the blocks that the target lacks, up to a seal that covers all writes so far."""
         with self._observer.progress(f"Copying {self._name}", "blocks") as bar:
             for chunk, seq in chunks(self._lines(max(self._size - 1, 0)), self._size, None):
                 self._size = self.copy.import_blocks(chunk)

@@ -1,4 +1,4 @@
-"""A verifier's times of replaced puts, in a temporary file."""
+"""Keep the commit times of superseded revisions in a temporary file during verification."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ from stele.verify.replaced_puts import ReplacedPuts
 
 
 class SpilledPuts(ReplacedPuts):
-    """Keeps the times in a temporary file, so that memory does not grow with the number of revisions.
+    """Keeps the commit times of superseded puts in a temporary file.
 
-    All methods raise OSError if the file cannot be written or read.
+    Memory thus does not grow with the number of revisions. All methods raise OSError if the file cannot be
+    written or read.
     """
 
     def __init__(self) -> None:

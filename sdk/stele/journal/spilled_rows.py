@@ -10,7 +10,10 @@ _WHAT = "the tree of a provable index"
 
 
 class SpilledRows:
-    """A `stele.verify.index_replay.Rows` in bounded memory. All methods raise OSError."""
+    """A key-value map in a temporary file, for recomputing an index in bounded memory.
+
+    Implements `stele.verify.index_replay.Rows`. All methods raise OSError.
+    """
 
     def __init__(self) -> None:
         with file_errors(_WHAT):

@@ -23,7 +23,7 @@ SCHEMA = "CREATE TABLE IF NOT EXISTS pages (number INTEGER PRIMARY KEY, page)"
 
 
 class SpilledPages:
-    """A file of pages without a name, which ends with the process."""
+    """An unnamed temporary file for verifier pages. It does not outlive the process."""
 
     @cached_property
     def _database(self) -> sqlite3.Connection:

@@ -48,9 +48,10 @@ def present_checkpoint(ledger: BlockingLedger, warn: Warn = log_warning) -> Sign
 def verify_journal(
     journal: BlockingLedger, *, observer: Observer = LOGGING, cores: int = 1, on_block: OnBlock | None = None
 ) -> ExportReport:
-    """Verify all blocks, and erasures that overtake this. Raises VerificationFailed, VerificationError.
+    """Verify all blocks of a ledger, and the erasures committed while they are read.
 
-    With several `cores`, child processes recompute large provable indexes.
+    With several `cores`, child processes recompute large provable indexes. Raises VerificationFailed,
+    VerificationError.
     """
     with IndexWorkers(cores) as workers:
         return _verified(journal, observer, workers, on_block)
@@ -87,9 +88,9 @@ def _verified(
 
 
 class VerifiedExport:
-    """An exported file that was verified, with the `report` of that.
+    """A verified export file. `report` is the result of the verification.
 
-    Keeps 32 bytes for each MiB of the file, which tie later readings to the verified one.
+    Keeps a 32-byte digest for each MiB of the file, so that later reads detect any change.
     """
 
     def __init__(
@@ -101,7 +102,9 @@ class VerifiedExport:
         cores: int = 1,
         identities: Identities | Iterable[str | os.PathLike[str]] | None = None,
     ) -> None:
-        """Without `trust`, only internal consistency is checked. Raises InputError, VerificationError.
+        """Read and verify the export file at `path`.
+
+        Without `trust`, only internal consistency is checked. Raises InputError, VerificationError.
 
         With several `cores`, child processes recompute large provable indexes. An encrypted file needs
         `identities`: the paths of identity files.

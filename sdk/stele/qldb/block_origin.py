@@ -28,5 +28,9 @@ def previous_block_hash(outline: str) -> str | None:
 
 
 def is_native(outline: str) -> bool:
-    """Whether an imported block has the member of stele.qldb.native. A statement's quote would be escaped."""
+    """Whether a block imported in QLDB's format was first written through Stele's API.
+
+    Such a block's Ion text has the member `stele` (stele.qldb.native). Text inside a statement cannot match,
+    because its quotes are escaped.
+    """
     return not _is_own(outline) and ',stele:{header:"{' in outline

@@ -37,9 +37,10 @@ def typed(document: IonValue, declaration: Declaration | None) -> IonValue:
 
 
 def stored(document: IonValue, declaration: Declaration | None) -> bytes:
-    """As `to_json`, with declared fields in their stored form. Raises InvalidIon and ConstraintViolated.
+    """Encode an Ion document as canonical JSON, with declared fields in their stored form.
 
-    `$ion` names their types, so that the document's hash does not depend on the declaration.
+    `$ion` names their types, so that the document's hash does not depend on the declaration. Raises
+    InvalidIon and ConstraintViolated.
     """
     if declaration is None:
         return to_json(document)
@@ -68,7 +69,7 @@ def _write(field: Field, value: IonValue) -> IonValue:
 
 
 def _python(field: Field, value: IonValue) -> Any:
-    """The value as `stored_value` takes it. Raises Unfit."""
+    """Convert an Ion scalar to a Python value for `stored_value`. Raises Unfit."""
     kind = type_of(value)
     if kind is IonType.TIMESTAMP:
         return _moment(field, value)

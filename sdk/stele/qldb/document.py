@@ -111,7 +111,7 @@ def split(value: IonValue, depth: int = 1) -> tuple[Any, More]:
 
 
 def _whole_text(value: IonValue) -> str:
-    """The value's text, or that of a list with it if the text alone would define symbols."""
+    """Encode a value as Ion text, wrapped in a list if it would be read as a symbol table."""
     return write_text([value] if is_symbol_table(value) else value)
 
 
@@ -166,9 +166,9 @@ def _split_other(value: IonValue, depth: int) -> tuple[Any, str | None]:
 
 
 def _timestamp_text(value: Timestamp) -> str:
-    """As `write_text`, but ten times as fast for common timestamps.
+    """Format a timestamp as Ion text.
 
-    These are in UTC, to the second or millisecond.
+    Ten times as fast as `write_text` for timestamps in UTC, to the second or millisecond.
     """
     ion: Any = value  # The declared type lacks what Ion adds to a datetime.
     timespec = _TIMESPECS.get(ion.fractional_precision)
@@ -191,9 +191,9 @@ def _split_number(value: float | Decimal, ion_type: IonType, *, annotated: bool)
 
 
 def join(plain: Any, more: More, depth: int = 1) -> IonValue:
-    """The inverse of `split`.
+    """Rebuild an Ion value from its plain JSON and `more`, its type information in `$ion`.
 
-    If `plain` was changed since, ignores entries of `$ion` that do not match.
+    Ignores entries of `$ion` that no longer match because `plain` was changed after `split`.
     """
     kind = type(plain)
     if type(more) is str:
@@ -262,7 +262,7 @@ def _of_type(kind: type) -> Callable[[str], IonValue]:
 
 
 def _read_decimal(text: str) -> IonValue:
-    """A declared DECIMAL without decimals has no point, unlike in Ion."""
+    """Parse a decimal, also without a point, as a DECIMAL field of scale 0 stores it."""
     if len(text) <= NUMBER_DIGITS_MAX and _is_plain_number(text):
         return Decimal(text)
     return _of_type(Decimal)(text)

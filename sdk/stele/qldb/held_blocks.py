@@ -43,7 +43,9 @@ class HeldBlocks:
     def __init__(
         self, ledger: BlockingLedger, strand: str, first: int, following: int, *, finished: bool
     ) -> None:
-        """The export begins with block `first`, and the ledger lacks the blocks from `following` on.
+        """Prepare to compare a ledger's imported blocks with a QLDB export.
+
+        The export begins with block `first`, and the ledger lacks the blocks from `following` on.
 
         `finished`: the ledger's import is complete. Raises Conflict if the ledger has only blocks from before
         the export.
@@ -128,7 +130,7 @@ class HeldBlocks:
         return bool(line.at <= parse_time(held["header"]["at"]) <= self._latest_us + held["header"]["seq"])
 
     def _has_tables_of(self, line: Line, held: Block) -> bool:
-        """Whether each table name passes to a new table in the ledger exactly where it did in QLDB."""
+        """Whether the id behind each table name changes in the ledger exactly when it did in QLDB."""
         for wanted, each in zip(line.revisions, held["revisions"], strict=True):
             ids = wanted.table_id, each["leaf"]["table"]
             before = self._filled.get(wanted.table, ("", ""))

@@ -36,9 +36,9 @@ def id_bytes(text: str) -> bytes:
 
 
 def following_id(taken: bytes) -> bytes:
-    """The id of a table in a ledger where an earlier one has the id `taken`.
+    """Derive a new table id for an import in which an earlier table has the id `taken`.
 
-    QLDB can restore a table after another one has had its name. Here, that takes a new table.
+    QLDB can restore a dropped table after its name was reused. Stele needs a new table for that.
     """
     return sha256(taken).digest()[:ID_SIZE_BYTES]
 

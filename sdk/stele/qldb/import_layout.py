@@ -28,7 +28,10 @@ _Change = tuple[str, bytes | None]
 """A table's name, and the transaction that creates it; None drops it."""
 
 _CHANGES_KEPT_MAX = 4_096
-"""Changes of tables between two blocks of QLDB, which wrote at most 40 documents in one."""
+"""The most table changes remembered between two imported blocks.
+
+QLDB wrote at most 40 documents in one block.
+"""
 
 _GENESIS_LEAD_US = 1_000
 _RULES = frozenset(("retention", "holds", "approvals"))
@@ -74,7 +77,10 @@ def _has_only(block: Block, information: dict[str, str]) -> bool:
 
 
 class ImportLayout:
-    """Follows all blocks of a ledger in order, from its first one."""
+    """Checks that a ledger has exactly the blocks that an import from QLDB would write.
+
+    Pass it all blocks in order, from the first.
+    """
 
     def __init__(self, strand: str) -> None:
         """`strand` is the export's strandId."""
@@ -100,7 +106,7 @@ class ImportLayout:
         """By the block that has erased it: the leaf of a revision that the export has without content."""
 
     def erases_stand_in(self, block: Block) -> bool:
-        """Whether a block is an erasure that an import ends with."""
+        """Whether a block is the import's own erasure of a placeholder for missing content."""
         header = block["header"]
         if (leaf := self._stand_ins.get(header["seq"])) is None or is_future(header["at"]):
             return False
@@ -108,7 +114,7 @@ class ImportLayout:
         return bool(block["info"].get("erasure") == named | {"reason": ERASED_AT_ORIGIN})
 
     def add_own(self, block: Block) -> None:
-        """Follow a block that is not from QLDB."""
+        """Check a block that is not from QLDB; record a deviation if no import would write it."""
         header = block["header"]
         kind, at_us = header["kind"], parse_time(header["at"])
         if self.erases_stand_in(block):
@@ -131,7 +137,10 @@ class ImportLayout:
         self._last_us, self._last_kind = at_us, kind
 
     def add_imported(self, block: Block, line: Line) -> None:
-        """Follow a block from QLDB, which has the documents and the tables' names of `line`."""
+        """Compare an imported block with the export's `line`, and record any deviation.
+
+        The block must already be known to have the documents and table names of `line`.
+        """
         seq, at_us = block["header"]["seq"], parse_time(block["header"]["at"])
         contents = [canonicalize(each["data"]) if "data" in each else b"" for each in block["revisions"]]
         for place, each in enumerate(block["revisions"]):
@@ -170,7 +179,7 @@ class ImportLayout:
         self._deviation = self._deviation or how
 
     def _change_table(self, block: Block) -> bool:
-        """Record a change of a table. Returns False if no import makes it."""
+        """Record a block's change of a table. Returns False if an import would not make that change."""
         if len(block["revisions"]) != 1:
             return False
         header, (revision,) = block["header"], block["revisions"]

@@ -216,7 +216,10 @@ def _import(
 
 
 def _erase_stand_in(ledger: BlockingLedger, table: str, key: str) -> None:
-    """Erase the stand-in for an erased document, which queries would find. Only a live ledger can."""
+    """Erase the placeholder imported for an erased document, so that queries do not find it.
+
+    The ledger's import must be finished.
+    """
     try:
         found = ledger.get(table, key)
     except NotFound:

@@ -28,7 +28,7 @@ from stele.qldb.ion_guard import TOO_LONG, TOO_MANY_ANNOTATIONS, TOO_PRECISE, VE
 from stele.qldb.limits import ANNOTATIONS_MAX, EXPONENT_MAX, FRACTION_DIGITS_MAX, NUMBER_DIGITS_MAX
 
 IonValue = ion_binary.IonValue
-"""A value of the types in the module's docstring."""
+"""An Ion value as `amazon.ion` represents it, such as an int, Decimal or IonPyDict."""
 
 # The C reader refuses text with more than ten annotations on a value; the Python reader has no limit.
 _TOO_MANY_ANNOTATIONS = "IERR_TOO_MANY_ANNOTATIONS"
@@ -44,7 +44,10 @@ _DECIMAL_DIGITS_MAX = 34
 _EXPONENT_MAX = 999
 _PLACEHOLDER_EXPONENT = -6000
 _RARE_SHAPES = b"0" * (_DECIMAL_DIGITS_MAX + 1), b"d0000", b"d-0000"
-"""After translation by `_SHAPES`, a decimal that the C code would change contains one of these."""
+"""Byte patterns that reveal decimals which amazon.ion's C code might alter.
+
+Search for them in Ion text that was translated with `_SHAPES`.
+"""
 _SHAPES = bytes(
     ord("0" if each in b"0123456789_." else "d" if each in b"dD" else "-" if each in b"+-" else "x")
     for each in range(256)
@@ -136,7 +139,7 @@ def _only(values: list[IonValue]) -> IonValue:
 
 
 def _with_own_nan(value: IonValue) -> IonValue:
-    """Replace NaN by the one that Ion encodes."""
+    """Replace any NaN by the standard `math.nan`, keeping its Ion annotations."""
     if not isinstance(value, float) or not math.isnan(value):
         return value
     if type(value) is float:

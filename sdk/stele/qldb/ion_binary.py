@@ -235,7 +235,7 @@ def write(value: IonValue) -> bytes:
 
 
 class _Symbols:
-    """The symbols of a stream; `added` are its own."""
+    """Assigns symbol ids while a stream is written. `added` lists the non-system symbols."""
 
     def __init__(self) -> None:
         self.ids = {text: place for place, text in enumerate(_SYSTEM_SYMBOLS)}

@@ -1,7 +1,7 @@
-"""The member `stele` of exported blocks that no client of QLDB has written.
+"""Represent blocks written through Stele's own API in a QLDB-format export.
 
-The only entry of such a block is the leaf hash of Stele's header. The member leads from that hash to the
-block's documents and tables, so QLDB's digest covers them (docs/qldb/export.md).
+The only entry of such a block is the leaf hash of Stele's header. An extra member, `stele`, links that hash
+to the block's documents and tables, so QLDB's digest covers them (docs/qldb/export.md).
 """
 
 from __future__ import annotations
@@ -88,7 +88,10 @@ class NativeBlock(msgspec.Struct, forbid_unknown_fields=True):
 
     @property
     def system_tables(self) -> list[str]:
-        """The ids of the tables that it presents as system tables. Only the catalogue can confirm that."""
+        """The ids of the tables that the block claims are system tables.
+
+        Their revisions have no QLDB table id. Only the catalogue can confirm the claim.
+        """
         tables = {decode_leaf(each.leaf).table for each in self.revisions if not each.table_id}
         return sorted(tables - {CATALOGUE})
 

@@ -22,7 +22,7 @@ REDACTED = b'{"$ion":"null.struct"}'
 """The content of a revision that was redacted in QLDB."""
 
 ERASED_AT_ORIGIN = "erased before the import from QLDB's format"
-"""The reason for which an import erases REDACTED where it would be a current document."""
+"""The reason recorded when an import erases the placeholder of an erased document."""
 
 
 def original_block(block: Mapping[str, Any]) -> IonValue | None:
@@ -39,7 +39,7 @@ def original_block(block: Mapping[str, Any]) -> IonValue | None:
 
 
 def with_documents(outline: IonValue, contents: Iterable[bytes]) -> IonValue:
-    """Insert documents into the block in a block's information.
+    """Put the documents back into `outline`, a QLDB block that was stored without them.
 
     `contents` is the canonical JSON of its revisions, in order; empty for deletions and erased contents.
     Raises InvalidIon.

@@ -58,12 +58,15 @@ def path(hashes: Sequence[bytes], index: int) -> list[bytes]:
 
 
 def root_of(size: int, read: HashReader) -> bytes:
-    """As `root`, for the first `size` leaves of a tree stored as complete subtrees."""
+    """The root hash over the first `size` leaves. `read` supplies hashes of complete subtrees."""
     return _range_root(0, size, read)
 
 
 def path_of(index: int, size: int, read: HashReader) -> list[bytes]:
-    """As `path`, for the first `size` leaves of such a tree. Raises InvalidPosition."""
+    """The inclusion proof of leaf `index` among the first `size` leaves, bottom up.
+
+    `read` supplies hashes of complete subtrees. Raises InvalidPosition.
+    """
     _check(index, size)
     siblings = []
     start, end = 0, size

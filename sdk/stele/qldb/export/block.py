@@ -132,7 +132,7 @@ _MICROSECOND = timedelta(microseconds=1)
 
 
 class _Transaction(NamedTuple):
-    """What is known of a block's transaction, and what its revisions add to that.
+    """The data collected about a QLDB transaction while its revisions are checked.
 
     `statements` are texts with their times. `times_us` are the times of revisions that a hash confirms, and
     `unconfirmed_us` the others, with their documents.
@@ -262,7 +262,10 @@ def _check_transaction(
 
 
 def _assign_tables(found: _Transaction) -> None:
-    """Set the tables of revisions whose key occurs again: transactionInfo names only the last one's."""
+    """Set the table of each revision whose document key occurs again later in the block.
+
+    QLDB's transactionInfo names only the table of a key's last revision.
+    """
     last = {each.document: index for index, each in enumerate(found.revisions)}
     try:
         tables = msgspec.convert(found.block[TABLES], list[tuple[str, str]])

@@ -14,7 +14,7 @@ from stele.qldb.export.import_line import with_time
 _MILLISECOND_US = 1_000
 
 _WAITING_MAX = 1_000
-"""Blocks of one time. More than microseconds in a millisecond would not fit in any case."""
+"""The most blocks buffered for one millisecond, which has only 1000 distinct times."""
 
 
 class BlockTimes:

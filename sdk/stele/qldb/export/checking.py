@@ -42,7 +42,10 @@ class FilePiece(NamedTuple):
 
 
 class _Answer(msgspec.Struct, array_like=True):
-    """`failure` is the class of a VerificationError, and its message."""
+    """A worker process's result: the checked blocks and their import lines.
+
+    `failure` is the class name and message of a VerificationError, if any.
+    """
 
     blocks: list[Block]
     lines: list[bytes]
@@ -55,7 +58,7 @@ _decode_answer = msgspec.msgpack.Decoder(_Answer).decode
 
 
 def checked(pieces: Iterable[FilePiece], wanted: Wanted) -> Iterator[tuple[DataFile, Checked]]:
-    """The result for each piece, in order.
+    """Verify the blocks in each piece of a file in parallel; yield the results in order.
 
     Raises ExportUnreadable when a process dies.
     """

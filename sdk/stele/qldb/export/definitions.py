@@ -31,13 +31,16 @@ class Definitions:
         """By name: the id of the newest table with documents."""
 
         self._places_taken: Counter[str] = Counter()
-        """By table id: how often it became the newest with documents, after another table with its name."""
+        """By QLDB table id: how often writes under the table's name switched to this table.
+
+        Each switch needs a new table in the ledger.
+        """
 
         self._dropped_ids: dict[str, str | None] = {}
-        """By name: the table id in `_newest` when the last table with that name was dropped."""
+        """By table name: the id of the table last written to, as of the name's latest drop."""
 
         self._dropped_before: dict[str, str | None] = {}
-        """By name: the entry of `_dropped_ids` that the last drop has replaced."""
+        """By table name: the previous value in `_dropped_ids`, restored if the drop is undone."""
 
         self._notes: list[str] = []
         self._unclear: set[str] = set()

@@ -51,7 +51,9 @@ class Journal:
     def __init__(
         self, strand: str, first: int, digests: Sequence[KeptDigest], *, partial: bool = False
     ) -> None:
-        """`first` is the number of the first block, `digests` are the kept ones, by tip.
+        """Start checking the QLDB journal with the id `strand` at block `first`.
+
+        `digests` are those that the journal's owner saved, sorted by the last block that they cover.
 
         `partial`: accept documents that lack versions.
         """
@@ -143,7 +145,10 @@ class Journal:
         return sorted(self._without_content) if self._is_of_stele else []
 
     def _check_of_stele(self, block: Block) -> None:
-        """Check what the hashes of a block that Stele wrote leave open. Raises VerificationError."""
+        """Check that a block exported by Stele has its transaction and consistent table ids.
+
+        The block's hashes prove neither. Raises VerificationError.
+        """
         if not self._partial and any(each.what == SYSTEM for each in block.doubts):
             raise Incomplete("its transaction is missing; to import the block without it, add --partial")
         for table_id in block.system_tables:

@@ -99,9 +99,10 @@ def _typed(name: str, value: Any) -> IonValue:
 
 
 def with_lost_types(document: Any, is_right: Callable[[IonValue], bool]) -> IonValue:
-    """A document of `with_types`, with the timestamps and floats of the first guess that `is_right` accepts.
+    """Guess which values of a document exported as JSON were Ion timestamps and floats.
 
-    If there is none, it keeps its strings, and has decimals, which lose no digit. Raises InvalidIon.
+    `document` comes from `with_types`. Returns the first guess that `is_right` accepts. If there is none,
+    strings stay strings and fractions become decimals, which lose no digit. Raises InvalidIon.
     """
     for is_float, times in product(_FLOAT_FORMS, (False, True)):
         found = _guess(document, times, is_float)

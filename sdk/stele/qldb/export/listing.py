@@ -135,7 +135,7 @@ def _read_manifests(
 
 
 def _covers(finished: IonPyDict, failed: IonPyDict) -> bool:
-    """Whether an export is of all the time of another one, by their manifests."""
+    """Whether the time range in the manifest `finished` includes that in `failed`."""
     start, end = _times(finished)
     asked_start, asked_end = _times(failed)
     if None in (start, end, asked_start, asked_end):

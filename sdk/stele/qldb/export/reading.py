@@ -41,9 +41,10 @@ def read_values(data: bytes) -> list[IonValue]:
 
 
 class Wanted(msgspec.Struct, array_like=True):
-    """Options: make the lines that import blocks; accept blocks exported as JSON, or without all parts.
+    """Options for reading the blocks of a QLDB export.
 
-    `redactions` are those of the whole export.
+    `lines`: also encode the blocks for import. `json`: accept blocks exported as JSON. `partial`: accept
+    blocks with missing data. `redactions`: the redacted revisions of the whole export.
     """
 
     lines: bool = False

@@ -45,10 +45,10 @@ _is_empty = re.compile(rb"(?>(?:\s++|" + _COMMENT + rb"|//[^\n]*+|\$ion_1_0)*)",
 
 
 class Piece(NamedTuple):
-    """Consecutive whole values as a separate Ion stream.
+    """A run of whole Ion values from a file, readable as a separate stream.
 
-    It is from byte `offset` of the original. For each value of Ion text, `spans` has where it begins and ends
-    in `data`, and between these where each document in it begins and ends.
+    It starts at byte `offset` of the file. For Ion text, `spans` has a list of offsets in `data` for each
+    value: the value's start, the start and end of each document in it, and the value's end.
     """
 
     data: bytes
