@@ -15,8 +15,8 @@ from chaos.faults.probe import write_probe
 from chaos.lab.cluster import Cluster
 from chaos.lab.disk import Disk, DiskMode
 from chaos.lab.node import Node
+from node.cli.repairing import FORCED_SEARCH_S, diagnose
 from node.limits import DISK_EXIT_CODE
-from storage.check import fsck
 from storage.errors import StorageError
 
 _SLOW_S = 0.02
@@ -244,7 +244,7 @@ class BitFlip:
         if not self._where:
             await self._node.start()
             return ""
-        found = f"fsck: {self._found or 'clean'}; the node {self._conduct()}"
+        found = f"fsck: {self._found}; the node {self._conduct()}"
         await self._node.kill()
         # Force the repair, because fsck finds nothing if the bit is in unused bytes.
         await self._cluster.repair(self._node, force=True)
@@ -270,6 +270,6 @@ def flip_a_bit(path: Path, rng: random.Random) -> str:
 
 def _fsck_of(data: Path) -> str:
     try:
-        return "; ".join(f"{each.where}: {each.what}" for each in fsck.check(data).findings[:1])
+        return diagnose(data, FORCED_SEARCH_S).text
     except StorageError as error:
         return f"it cannot be opened: {error}"

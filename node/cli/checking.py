@@ -79,6 +79,7 @@ def repair(directory: Path, /, *, force: Annotated[bool, Parameter(negative="")]
     force
         Do it even if fsck finds nothing, for example when the node stopped because a majority has another
         journal. The database is then named kept-TIME: it may have writes that no other node has.
+        The search for damage ends after ten seconds.
     """
     try:
         with show_progress() as show:

@@ -7,14 +7,31 @@ bootstraps a cluster, even if all other nodes were repaired, too (docs/runbooks/
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import math
+import time
 from pathlib import Path
+from typing import NamedTuple
 
 from consensus.errors import LogCorrupt
 from consensus.log.durable_log import DurableLog
 from storage import directory
 from storage.check import fsck
+from storage.check.findings import FsckReport, Progress, no_progress
 from storage.engine import RaftRows
+
+FORCED_SEARCH_S = 10.0
+"""How long a forced repair looks for damage. The result only chooses the name of the old database."""
+
+
+class Diagnosis(NamedTuple):
+    """The result of a search for damage, with a line for the operator."""
+
+    is_damaged: bool
+    text: str
+
+
+class _SearchEnded(Exception):
+    """Stops fsck early."""
 
 
 class NothingDamaged(Exception):
@@ -30,15 +47,36 @@ def fault_of_log(rows: RaftRows, applied_index: int) -> str | None:
     return None
 
 
-def repair(data_dir: Path, *, force: bool, progress: Callable[[str, int, int], None]) -> tuple[Path, str]:
+def diagnose(data_dir: Path, timeout_s: float, progress: Progress = no_progress) -> Diagnosis:
+    """Run fsck until its first finding, or for about `timeout_s`. Raises as `fsck.check`.
+
+    A whole check takes minutes for each million revisions, and the cluster lacks a member meanwhile.
+    """
+    report, deadline_s, text = FsckReport(), time.monotonic() + timeout_s, "no damage was found"
+
+    def go_on(what: str, done: int, total: int) -> None:
+        if report.findings or time.monotonic() >= deadline_s:
+            raise _SearchEnded
+        progress(what, done, total)
+
+    try:
+        fsck.check(data_dir, go_on, fault_of_log, report=report)
+    except _SearchEnded:
+        text += f" in {timeout_s:g} s; the rest of the database was not checked"
+    if report.findings:
+        return Diagnosis(True, f"damaged: {report.findings[0].where}: {report.findings[0].what}")
+    return Diagnosis(False, text)
+
+
+def repair(data_dir: Path, *, force: bool, progress: Progress) -> tuple[Path, str]:
     """Set aside the database; return its new path, and a line on the first damage found.
 
     With `force`, also if no damage is found. Raises NothingDamaged, NotAStore, OwnedByOther, StoreInUse,
     OSError.
     """
-    findings = fsck.check(data_dir, progress, fault_of_log).findings
-    if not findings and not force:
+    found = diagnose(data_dir, FORCED_SEARCH_S if force else math.inf, progress)
+    if not found.is_damaged and not force:
         raise NothingDamaged(f"{data_dir}: nothing is damaged; --force sets the database aside anyway")
     with directory.DirectoryLock(data_dir):
-        aside = directory.set_aside(data_dir, directory.ASIDE if findings else directory.KEPT)
-    return aside, f"damaged: {findings[0].where}: {findings[0].what}" if findings else "no damage was found"
+        aside = directory.set_aside(data_dir, directory.ASIDE if found.is_damaged else directory.KEPT)
+    return aside, found.text

@@ -75,18 +75,19 @@ def check(
     progress: Progress | None = None,
     check_log: CheckLog | None = None,
     unchecked: Container[str] = (),
+    report: FsckReport | None = None,
 ) -> FsckReport:
     """Checks the store in the data directory `path` and reports every row that is wrong.
 
     `check_log` checks the Raft log, whose records storage cannot decode. `unchecked` are names of ledgers
-    to leave out.
+    to leave out. Pass a `report` to see the findings while the check runs.
 
     A file that RocksDB itself finds damaged (each of its blocks carries a checksum) is a finding too,
     named by file and offset. Raises `StoreInUse` while a node runs on the directory, `NotAStore` when it
     holds no store, and `FormatUnknown` before its conversion; anything else that is wrong
     with the data is a finding, never an exception. Writes nothing to `path`.
     """
-    report = FsckReport()
+    report = report or FsckReport()
     if not is_store(path):
         raise NotAStore(f"{path} is not the data directory of a node: there is no store in it")
     database = _database_in(path)
@@ -108,9 +109,9 @@ def check(
             if reason is not None:
                 report.add(STORE_FORMAT_PLACE, reason)
                 return report
-            check_store(engine, report, progress or no_progress, unchecked)
             if fault is not None:
                 report.add(RAFT_LOG_PLACE, fault.replace(str(links), str(database)))
+            check_store(engine, report, progress or no_progress, unchecked)
         except StorageFailed as error:
             report.add("store", str(error).replace(str(links), str(database)))
         finally:
@@ -181,9 +182,12 @@ def check_store(engine: Engine, report: FsckReport, progress: Progress, unchecke
 def _check_ledger(
     engine: Engine, report: FsckReport, progress: Progress, name: str, row: rows.LedgerRow
 ) -> None:
+    def sorting(count: int) -> None:
+        progress(f"{name}: sorting", count, count)
+
     try:
         with (
-            closing(SortedRevisions(engine, row.number)) as revisions,
+            closing(SortedRevisions(engine, row.number, sorting)) as revisions,
             SpooledTemporaryFile(
                 _BUCKETS_IN_MEMORY_SIZE_BYTES_MAX, buffering=_BUCKETS_BUFFER_SIZE_BYTES
             ) as file,

@@ -18,7 +18,7 @@ from stele.format.names import table_number
 from stele.format.times import parse_time
 from storage import keys, rows
 from storage.check.findings import FsckReport, Progress
-from storage.check.fsck_sorted import SortedRevisions, revision_digest
+from storage.check.fsck_sorted import PROGRESS_EVERY_REVISIONS, SortedRevisions, revision_digest
 from storage.engine import Engine
 from storage.journal.blocks import decode_leaf
 from storage.journal.tree import JournalTree
@@ -92,9 +92,11 @@ class JournalCheck:
         except msgspec.MsgspecError as error:
             self.report.add(where, f"the row is missing or unreadable: {error}")
             return None
+        shown = self.report.revisions
         for seq in range(self.first_seq, end.size):
             self.check(seq, self.engine.get(keys.block(self.row.number, seq)))
-            if seq % PROGRESS_EVERY_BLOCKS == 0:
+            if seq % PROGRESS_EVERY_BLOCKS == 0 or self.report.revisions - shown >= PROGRESS_EVERY_REVISIONS:
+                shown = self.report.revisions
                 progress(f"{self.name}: blocks", seq, end.size)
         progress(f"{self.name}: blocks", end.size, end.size)
         self.check_erased()

@@ -3,13 +3,15 @@
 import hashlib
 import logging
 import sqlite3
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import closing
 
 from stele.format.canonical import is_json_object
 from storage import keys, rows
 from storage.engine import Engine
 from storage.errors import StorageFailed
+
+PROGRESS_EVERY_REVISIONS = 4_096
 
 _Summary = tuple[bytes, bytes, int]
 """The suffix of a revision's key, its digest, and the size of its payload."""
@@ -26,8 +28,9 @@ class SortedRevisions:
     The caller reads each revision whose digest does not match, and reports what is wrong with it.
     """
 
-    def __init__(self, engine: Engine, number: int) -> None:
-        self._summaries = _in_journal_order(engine, number)
+    def __init__(self, engine: Engine, number: int, progress: Callable[[int], None]) -> None:
+        """`progress` is called with the number of revisions that were read."""
+        self._summaries = _in_journal_order(_in_key_order(engine, number, progress))
         self._next = next(self._summaries, None)
 
     def payload_size_bytes(self, suffix: bytes, digest: bytes) -> int | None:
@@ -46,19 +49,21 @@ class SortedRevisions:
         self._summaries.close()
 
 
-def _in_journal_order(engine: Engine, number: int) -> Generator[_Summary, None, None]:
+def _in_journal_order(summaries: Iterator[_Summary]) -> Generator[_Summary, None, None]:
     try:
         with closing(sqlite3.connect("")) as database:
             database.execute("CREATE TABLE summaries (suffix, digest, size_bytes)")
-            database.executemany("INSERT INTO summaries VALUES (?, ?, ?)", _in_key_order(engine, number))
+            database.executemany("INSERT INTO summaries VALUES (?, ?, ?)", summaries)
             yield from database.execute("SELECT * FROM summaries ORDER BY suffix DESC")
     except (sqlite3.Error, StorageFailed) as error:
         logging.getLogger(__name__).warning("cannot sort the revisions, so each is read alone: %s", error)
 
 
-def _in_key_order(engine: Engine, number: int) -> Iterator[_Summary]:
+def _in_key_order(engine: Engine, number: int, progress: Callable[[int], None]) -> Iterator[_Summary]:
     prefix = keys.of_ledger(b"D", number)
-    for key, stored in engine.scan(prefix, keys.end_of(prefix)):
+    for count, (key, stored) in enumerate(engine.scan(prefix, keys.end_of(prefix)), 1):
+        if count % PROGRESS_EVERY_REVISIONS == 0:
+            progress(count)
         try:
             revision = rows.decode_revision(stored)
         except ValueError:
