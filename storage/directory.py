@@ -11,6 +11,7 @@
     restoring/    the part of a backup that `stele backup restore` has written
     damaged-…/    a database that was set aside (`set_aside`), with the time; never deleted automatically
     kept-…/       the same for a database that may have writes which the cluster lacks
+    found-…/      an operator's files that were in backup/ or checkpoint/; never deleted automatically
     lock          held by the process that uses the directory
 
 Each step from received/ on is one rename, synced before the next. After a power cut at any moment, the next
@@ -23,8 +24,11 @@ A database that an operator has given the name of a temporary folder is renamed 
 from __future__ import annotations
 
 import fcntl
+import logging
 import os
+import re
 import shutil
+import tempfile
 from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
@@ -54,7 +58,12 @@ RESTORING = "restoring"
 LOCK = "lock"
 ASIDE = "damaged-"
 KEPT = "kept-"
+FOUND = "found-"
 _TIME_FORMAT = "%Y%m%dT%H%M%SZ"
+_FILE_OF_ROCKSDB = re.compile(
+    r"\d{6,}\.(sst|log|blob|dbtmp)|(MANIFEST|OPTIONS)-\d+(\.dbtmp)?|CURRENT|IDENTITY|LOCK(\.\w+)?"
+    r"|LOG(\.old\.\d+)?|rocksdict-config\.json"
+)
 
 TAG = "LOCK.synced"
 """The name of an empty file that shows that a database has had a sync mark (sync_mark.py).
@@ -96,6 +105,20 @@ def remove(path: Path) -> None:
     """Deletes a directory with all that is in it, if it is there."""
     if path.exists():
         shutil.rmtree(path)
+
+
+def remove_copy(folder: Path) -> None:
+    """Deletes backup/ or checkpoint/, but saves any files that an operator has put there. Raises OSError."""
+    foreign = [each for each in folder.glob("*") if not _FILE_OF_ROCKSDB.fullmatch(each.name)]
+    if foreign and not folder.is_symlink():  # `remove` refuses a link, and leaves its target alone.
+        saved = Path(tempfile.mkdtemp(prefix=f"{FOUND}{folder.name}-", dir=folder.parent))
+        for each in foreign:
+            each.rename(saved / each.name)
+        sync_directory(saved)
+        logging.getLogger(__name__).warning(
+            "%s is a temporary folder of the node, so your files there were moved to %s", folder, saved
+        )
+    remove(folder)
 
 
 def free_size_bytes(path: Path) -> int:
@@ -218,8 +241,10 @@ def prepare(path: Path, step: Step = nothing) -> Path:
     if any((path / STORE).glob("*.sst")) and not (path / STORE / "CURRENT").exists():
         # RocksDB would create a database, and delete the tables.
         raise StoreDamaged(f"cannot open {path / STORE}: CURRENT is missing beside tables", file="CURRENT")
-    for leftover in (FORMER, COMPLETING, CHECKPOINT, BACKUP):
+    for leftover in (FORMER, COMPLETING):
         remove(path / leftover)
+    for leftover in (CHECKPOINT, BACKUP):
+        remove_copy(path / leftover)
     return path / STORE
 
 
@@ -247,7 +272,7 @@ def keep_copy(path: Path, kept: Path) -> None:
     """Copies the closed database to `kept`, unless that exists. Raises OSError."""
     part = path / CHECKPOINT
     if not kept.exists():
-        remove(part)
+        remove_copy(part)
         # Without the tag, the next start deletes an unfinished copy.
         copy_store(path / STORE, part, TAG)
         sync_tree(part)

@@ -57,4 +57,4 @@ class StoreCopy:
         return os.open(self._path / name, os.O_RDONLY | os.O_CLOEXEC)
 
     def remove(self) -> None:
-        directory.remove(self._path)
+        directory.remove_copy(self._path)

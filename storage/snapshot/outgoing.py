@@ -29,7 +29,7 @@ def copy_database(engine: Engine, path: Path) -> int:
 
     Raises DiskSpaceShort, StorageFailed and OSError.
     """
-    directory.remove(path)
+    directory.remove_copy(path)
     directory.check_room(path.parent, 2 * limits.WRITE_BUFFER_SIZE_BYTES)
     before = engine.get(keys.APPLIED_INDEX) or b""
     engine.checkpoint(path)
@@ -97,7 +97,7 @@ class StoreSnapshots:
 
     def remove(self) -> None:
         """Deletes the snapshot. Raises OSError."""
-        directory.remove(self._path)
+        directory.remove_copy(self._path)
 
 
 def _check_wanted(cancelled: threading.Event) -> None:
