@@ -63,9 +63,9 @@ class ClusterDiffers(ConsensusError):
         super().__init__(
             f"{peer_id} has the data of another cluster: the id of its cluster is {peer_cluster_id}, and "
             f"that of this node's is {own_cluster_id}. Nothing was changed, because two clusters cannot be "
-            "merged. To move one of the nodes to the other's cluster, stop it, and start it with join = true "
-            "and an empty data_dir. To keep its ledgers, export them first (stele export), and import them "
-            "afterwards (stele import)"
+            "merged. To move one of the nodes to the other's cluster, stop it, and start it with an empty "
+            "data_dir, join = true, and that cluster's members in peers. To keep its ledgers, export them "
+            "first (stele export), and import them afterwards (stele import)"
         )
 
 

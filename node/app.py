@@ -44,7 +44,7 @@ from node.upkeep.membership import ZoneCheck
 from node.upkeep.open_files import prepare_open_files
 from node.upkeep.recovery import open_store
 from node.upkeep.snapshots import Installation
-from node.upkeep.store_watch import watch_store
+from node.upkeep.store_watch import warn_if_peers_are_missing, watch_store
 from node.wiring import Services
 from stele.format.structures import work_out_structures
 from storage.store import Store
@@ -148,6 +148,8 @@ class Node:
         zone_check = ZoneCheck(config.node_id, config.zone)
         zone_check.check(replica.membership)
         replica.on_membership(zone_check.check)
+        warn_if_peers_are_missing(config, replica.membership)
+        replica.on_membership(partial(warn_if_peers_are_missing, config))
         self._start_background()
         self._http.count_in(self.services.metrics)
         self._http.answer = self.services.answer

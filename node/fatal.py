@@ -77,7 +77,8 @@ def ending_of(error: BaseException, data_dir: Path) -> Ending:
                 cause,
                 FATAL_EXIT_CODE,
                 f"keep the data in {data_dir}, which may be the last copy, and find out from the other nodes "
-                "whether the leader was compromised (docs/runbooks/damage.md). If the loss is right, put "
+                "whether a volume went back in time or the leader was compromised (docs/runbooks/damage.md, "
+                '"A snapshot is refused"). If the loss is right, put '
                 f"this database aside by `steled repair {data_dir} --force`: the node gets the leader's when "
                 "it is started again",
             )

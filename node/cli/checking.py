@@ -91,6 +91,8 @@ def repair(directory: Path, /, *, force: Annotated[bool, Parameter(negative="")]
     sys.stdout.write(
         f"{found}\n"
         f"the database is now in {aside}; start the node\n"
+        "if it is the only voter, it has no peer to copy from: first rename that folder to store again, or "
+        "restore a backup\n"
         "repair no other node until it has caught up: the cluster needs the data of most of its voters\n"
         "the old database may be the only copy of some writes: keep it until you have compared the journals "
         '(docs/runbooks/damage.md, "Compare journals")\n'

@@ -75,7 +75,8 @@ def init(
         new = [_node(each, http_port, raft_port) for each in nodes]
         if not new:
             raise ConfigInvalid("nodes: name at least one, such as n0,zone-a,10.0.1.11")
-        written = _write(new, cluster, out, data_dir, config_dir, log_key)
+        members = _members(out, cluster)
+        written = _write(members, new, cluster, out, data_dir, config_dir, log_key)
     except ConfigInvalid as error:
         return fail(str(error), EXIT_USAGE)
     except (certificates.CertificatesFailed, NotPrivate) as error:
@@ -86,6 +87,12 @@ def init(
     sys.stdout.flush()
     is_first = out / "log-key.pem" in written
     sys.stderr.write(_next_steps(new, out.absolute(), config_dir, is_first, log_key is not None))
+    if len(members) == 1:
+        settings = _toml({"join": True, "peers": [str(each) for each in (*members, *new)]})
+        sys.stderr.write(
+            f"Afterwards, change these settings of {members[0].id}. Otherwise it cannot rejoin after losing "
+            f"its disk, and may form a second, empty cluster:\n{settings}"
+        )
     return EXIT_OK
 
 
@@ -137,13 +144,18 @@ def _node(text: str, http_port: int, raft_port: int) -> Peer:
 
 
 def _write(
-    new: Sequence[Peer], cluster: str, out: Path, data_dir: Path, config_dir: Path, log_key: Path | None
+    members: Sequence[Peer],
+    new: Sequence[Peer],
+    cluster: str,
+    out: Path,
+    data_dir: Path,
+    config_dir: Path,
+    log_key: Path | None,
 ) -> list[Path]:
     """Create the files, and return the new ones.
 
     Raises ConfigInvalid, CertificatesFailed and OSError.
     """
-    members = _members(out, cluster)
     known = sorted({each.id for each in members} & {each.id for each in new})
     if known:
         raise ConfigInvalid(

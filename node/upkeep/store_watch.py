@@ -6,6 +6,7 @@ import asyncio
 
 import structlog
 
+from consensus.membership import Membership
 from node.background import on_thread
 from node.config import Config
 from storage import directory
@@ -36,11 +37,32 @@ def check_store_not_lost(config: Config) -> None:
     if directory.holds_database(data_dir):
         return
     misplaced = directory.misplaced_databases(data_dir)
-    if not misplaced and not (data_dir / directory.SYNCED).exists():
-        return
+    is_lost = bool(misplaced) or (data_dir / directory.SYNCED).exists()
     if config.other_peers:
-        _log.warning("this node had a database, and starts without it", missing=str(database))
+        if is_lost:
+            _log.warning("this node had a database, and starts without it", missing=str(database))
         return
-    found = ", ".join(map(str, misplaced + directory.unused_databases(data_dir)))
-    hint = f" (other databases: {found})" if found else ""
-    raise StoreMissing(f"this node had a database, but {database} is missing or empty{hint}")
+    if not is_lost and not directory.was_set_aside(data_dir):
+        return
+    nested = [each.parent for each in database.glob("*/CURRENT")]
+    found = ", ".join(map(str, misplaced + nested + directory.unused_databases(data_dir)))
+    if is_lost or config.join:
+        hint = f" (other databases: {found})" if found else ""
+        raise StoreMissing(f"this node had a database, but {database} is missing or empty{hint}")
+    # The first node of a cluster that has grown since may still be found by its leader.
+    _log.warning(
+        "this node was repaired, but peers names no other node. If it was the only voter, stop it, and "
+        "replace its new store by the old database or by a backup (docs/runbooks/damage.md)",
+        old_databases=found,
+    )
+
+
+def warn_if_peers_are_missing(config: Config, membership: Membership) -> None:
+    """Warn the first node of a grown cluster whose settings still describe a cluster of one."""
+    others = [each.id for each in membership.voters if each.id != config.node_id]
+    if others and not config.other_peers and not config.join:
+        _log.warning(
+            "if this node starts without its disk, it forms a second, empty cluster: add the other voters "
+            "to peers in its settings, and set join = true",
+            voters=others,
+        )

@@ -109,7 +109,10 @@ class Health:
     def check_member(self) -> None:
         """Raise Problem unless this node follows a leader, and its state can be trusted."""
         if self.replica.membership.get(self.config.node_id) is None:
-            raise Problem("not-a-member", "the node waits to be added to a cluster, or was removed from it")
+            raise Problem(
+                "not-a-member",
+                "the node waits to be added to a cluster or for its first snapshot, or was removed",
+            )
         if self.replica.leader_id is None:
             raise Problem("no-leader", "the node knows no leader")
         # Clients of the only voter have no better node to turn to.

@@ -168,7 +168,7 @@ class KeyPublishing:
             return (
                 f"the journal names another key of {self._own.name} than cosigner_key_file holds; if that "
                 "one is in hardware, set cosigner_key_file to its URI and restart the node; if it is lost, "
-                f"give it up with steled keys retire-replica {self._node_id}"
+                f"give it up with steled keys retire-replica {self._node_id} --config FILE"
             )
         if any(str(key) in self._own.keys.verifier_keys for _, key in history.retired):
             return f"the key of {self._own.name} was retired; {self._how_to_rotate()}"

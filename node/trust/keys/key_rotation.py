@@ -56,7 +56,8 @@ def rotate_replica(config: Config, *, ml_dsa: bool, uri: str | None = None) -> l
         if not is_failing(present.plain.private_key):
             raise
         raise KeyRotationFailed(
-            f"{error}; if this key is lost, retire it first: steled keys retire-replica {config.node_id}"
+            f"{error}; if this key is lost, retire it first: "
+            f"steled keys retire-replica {config.node_id} --config FILE"
         ) from error
     _record(config, statement)
     return following.verifier_keys
@@ -78,7 +79,7 @@ def _present_keys(config: Config, history: KeyHistory) -> CosignerKeys:
     raise KeyRotationFailed(
         f"the journal names another key of {config.node_id} than {path} holds; if that one is in "
         "hardware, set cosigner_key_file to its URI and restart the node; if it is lost, "
-        f"retire it first: steled keys retire-replica {config.node_id}"
+        f"retire it first: steled keys retire-replica {config.node_id} --config FILE"
     )
 
 

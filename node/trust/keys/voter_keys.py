@@ -95,7 +95,7 @@ class VoterKeys:
         if named == list(held):
             return None
         if named:
-            cure = f"if the recorded key is lost, run steled keys retire-replica {node_id}"
+            cure = f"if the recorded key is lost, run steled keys retire-replica {node_id} --config FILE"
             return _Lack(
                 f"{node_id} does not cosign, because it has another key: {cure}", needs_operator=True
             )

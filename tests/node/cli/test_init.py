@@ -163,6 +163,15 @@ def test_relative_folders_become_paths_that_work_from_anywhere(
     assert {Path(value).is_file() for name, value in found.items() if name.endswith("_file")} == {True}
 
 
+def test_a_cluster_of_one_gets_the_settings_for_its_first_node_when_it_grows(tmp_path, capsys):
+    init(tmp_path, THREE[0])
+    assert "join = true" not in capsys.readouterr().err
+    init(tmp_path, *THREE[1:])
+    said = capsys.readouterr().err
+    peers = tomllib.loads((tmp_path / "n2.toml").read_text())["peers"]
+    assert tomllib.loads(said[said.index("join = true") :]) == {"join": True, "peers": peers}
+
+
 def test_the_next_step_depends_on_what_was_created(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -3,8 +3,10 @@
 import shutil
 from contextlib import closing
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
+from structlog.testing import capture_logs
 
 from consensus.log.durable_log import DurableLog
 from consensus.log.record import Kind
@@ -14,11 +16,13 @@ from node.config import Peer
 from node.fatal import FATAL_EXIT_CODE, ending_of
 from node.stamps import Stamps
 from node.upkeep.recovery import open_store
+from node.upkeep.store_watch import warn_if_peers_are_missing
 from storage import directory, keys
 from storage.commands import CreateLedger, encode_group
 from storage.engine import Batch
 from storage.errors import StoreMissing
 from storage.format_upgrade import silent
+from storage.snapshot.copy import StoreCopy
 from storage.store import Store
 from tests.node.served import ServedNode
 from tests.storage.test_sync_mark import contents
@@ -77,6 +81,60 @@ def test_a_member_keeps_a_database_that_has_a_temporary_name(node, data, name, s
         assert has_ledger(member) == (slip is shutil.copytree)
     (kept,) = data.glob("kept-*")
     assert sorted(contents(kept).values()) == before
+
+
+def test_a_store_inside_the_store_is_named(node, data):
+    moved = (data / "store").rename(data / "backup")
+    (data / "store").mkdir()
+    shutil.move(moved, data / "store")
+    with pytest.raises(StoreMissing, match="store/backup"):
+        has_ledger(node.config)
+
+
+@pytest.mark.parametrize("join", [False, True])
+def test_a_repaired_sole_voter_names_its_old_database_which_can_return(node, data, join):
+    config = replace(node.config, join=join, log_key_file=node.config.log_key_path)
+    assert steled(["repair", str(data), "--force"]) == 0
+    (kept,) = data.glob("kept-*")
+    if join:
+        with pytest.raises(StoreMissing, match=kept.name):
+            has_ledger(config)
+    else:
+        with capture_logs() as logs:
+            assert not has_ledger(config)
+        assert [each["old_databases"] for each in logs] == [str(kept)]
+        shutil.rmtree(data / "store")
+    kept.rename(data / "store")
+    with node:
+        assert node.size("cars") == 2
+
+
+@pytest.mark.parametrize(
+    ("name", "is_running"),
+    [(directory.BACKUP, False), (directory.CHECKPOINT, False), (directory.BACKUP, True)],
+)
+def test_an_operators_files_in_a_temporary_folder_are_saved(node, data, name, is_running):
+    files = ["files/000012.sst", "20270102.tar", ".note"]
+    with closing(open_store(node.config, silent)) as store:
+        StoreCopy(store.engine, data).remove()
+        (data / name / "files").mkdir(parents=True)
+        for each in [*files, "000013.sst"]:
+            (data / name / each).write_text(each)
+        if is_running:
+            StoreCopy(store.engine, data).remove()
+    assert has_ledger(node.config)
+    (saved,) = data.glob("found-*")
+    assert sorted(each.read_text() for each in saved.rglob("*") if each.is_file()) == sorted(files)
+    assert not (data / name).exists()
+
+
+@pytest.mark.parametrize(("peers", "voters", "warnings"), [(1, 1, 0), (1, 2, 1), (2, 3, 0)])
+def test_the_first_node_of_a_grown_cluster_warns_of_its_settings(node, peers, voters, warnings):
+    members = tuple(map(Peer.parse, PEERS))
+    config = replace(node.config, peers=members[:peers], log_key_file=node.config.log_key_path)
+    with capture_logs() as logs:
+        warn_if_peers_are_missing(config, SimpleNamespace(voters=members[:voters]))
+    assert len(logs) == warnings
 
 
 def log_tables(data):
