@@ -120,6 +120,13 @@ def set_all_clocks_wrong(hosts: Hosts) -> None:
         within_s=NOTICED_WITHIN_S,
     )
     alarm(hosts, "expiry-paused")
+    # The leader raises the alarm before it has recorded the pause, which dates $system tomorrow too.
+    pause = "stele document get '$system' expiry_pauses clock -o json 2>/dev/null || echo {}"
+    eventually(
+        lambda: json.loads(hosts.run(pause)).get("at", "") > late,
+        "the pause is recorded",
+        within_s=NOTICED_WITHIN_S,
+    )
 
 
 def run_a_witness(hosts: Hosts) -> None:
