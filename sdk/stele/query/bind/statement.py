@@ -101,6 +101,9 @@ class _StatementBinder:
         prefix.
         """
         if isinstance(node, tree.Source):
+            if node.ignores_with:
+                message = "TABLE reads the stored table, not the query of WITH: write SELECT * FROM instead"
+                self._binder.mistakes.warn(message, node)
             return self._source(node, lateral if node.is_lateral else scope)
         left, lefts = self._from(node.left, scope, lateral)
         right, rights = self._from(node.right, scope.bound(*lefts).for_sibling(), lateral.bound(*lefts))

@@ -195,7 +195,10 @@ class QueryParser(Parser):
             return self.values()
         if self.next_is("TABLE") and self.tokens[self.place + 1].kind in ("name", "quoted"):
             at = self.need("TABLE").at
-            return Select(Star(at=at), Source(self.steps(self.name("the name of a table")), at=at), at=at)
+            table = self.steps(self.name("the name of a table"))
+            # Receipts are verified by running their statements again, so TABLE must still read the table.
+            source = Source(table, ignores_with=self.named_query(table) is not None, at=at)
+            return Select(Star(at=at), source, at=at)
         return self.operations()
 
     def values(self) -> Node:

@@ -225,7 +225,7 @@ class Source(Node):
     The variables hold each element, its position, and its document key. `name` defaults to the expression's
     name, which is case-sensitive if `is_exact`. `is_implied`: no alias was written. `is_closed`: the
     expression cannot refer to the enclosing query. `is_lateral`: it can use the declared fields of earlier
-    sources unqualified.
+    sources unqualified. `ignores_with`: in `TABLE q`, a query of WITH is named `q` too.
     """
 
     expression: Node
@@ -237,6 +237,7 @@ class Source(Node):
     is_implied: bool = False
     is_closed: bool = False
     is_lateral: bool = False
+    ignores_with: bool = False
 
 
 @dataclass(frozen=True, slots=True)
