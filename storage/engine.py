@@ -620,7 +620,7 @@ class RaftRows:
         self.mark: SyncMark | None = None
 
     def keep_mark(self, data_dir: Path) -> None:
-        """Syncs, and from now on records each sync's position in the file `synced` of `data_dir`.
+        """Syncs, and starts recording each sync's position in the file `synced` of `data_dir`.
 
         Raises StorageFailed and OSError.
         """

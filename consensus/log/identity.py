@@ -20,8 +20,8 @@ class Identity:
     """A disk's random id (`incarnation`), and the node's promise not to vote.
 
     `incarnation` (membership.py) is empty until it is generated, and then never changes. For `promise_us`
-    after hearing a leader, the node elects nobody. The promise survives a restart, because read leases that
-    rely on it may (raft/reads.py). When `staged`, the log writes both with its next batch.
+    after hearing a leader, the node grants no vote. The promise survives a restart, because a read lease may
+    still rely on it (raft/reads.py). When `staged`, the log writes both with its next batch.
     """
 
     def __init__(self) -> None:
@@ -36,7 +36,7 @@ class Identity:
             self.staged = True
 
     def promise(self, promise_us: int) -> None:
-        """Sets for how long this node elects nobody after it has heard a leader."""
+        """Sets for how long this node grants no vote after it has heard a leader."""
         if promise_us != self.promise_us:
             self.promise_us = promise_us
             self.staged = True

@@ -37,7 +37,7 @@ class LostHolds:
     _retention: Retentions
 
     async def of_lists(self, reports: Sequence[ListReport]) -> list[LostHold]:
-        """Return warnings about the holds in erasure lists that a restore lost and nobody placed again."""
+        """Return warnings about holds in the erasure lists that are still missing after a restore."""
         tables = {each.id for each in (await self._inventories.inventory()).tables}
         erased: dict[Place, list[Ranges]] = {}
         for each in (each for report in reports for each in report.erased):

@@ -1,4 +1,4 @@
-"""Pin a timestamptz literal in a DEFAULT to one instant, whatever the session's time zone."""
+"""Pin a timestamptz literal in a DEFAULT to one instant, independent of the session's time zone."""
 
 from __future__ import annotations
 
