@@ -30,6 +30,7 @@ CATCH_UP_RATE_MIB_S = 32
 """The rate at which a leader sends old entries and snapshots to nodes that are far behind. It must exceed the
 rate of writes, or they never catch up."""
 
+CACHE_MIB = 192
 LOG_RETAINED_MIB = 256
 CLOCK_DRIFT_MAX_PPM = 10_000
 """The largest clock drift that read leases allow for."""
@@ -251,6 +252,9 @@ class Config:
         Raft entries that may be proposed and not applied yet.
     catch_up_rate_mib_s
         MiB a second that this node, as leader, sends at most to all nodes that are far behind.
+    cache_mib
+        MiB of memory for the caches of the store, which take it as they fill. A busy node needs about 300 MiB
+        more than this. Nodes may have different values.
     log_retained_mib
         MiB of log kept for nodes that are behind or down. A node that needs older entries gets a snapshot.
     erasure_wait_s
@@ -358,6 +362,7 @@ class Config:
     pending_commands_max: int = limits.PENDING_COMMANDS_MAX
     entries_in_flight_max: int = limits.ENTRIES_IN_FLIGHT_MAX
     catch_up_rate_mib_s: int = CATCH_UP_RATE_MIB_S
+    cache_mib: int = CACHE_MIB
     log_retained_mib: int = LOG_RETAINED_MIB
     erasure_wait_s: float = ERASURE_WAIT_S
     allow_erasure: bool = True
@@ -403,6 +408,7 @@ class Config:
         _check_range("pending_commands_max", self.pending_commands_max, 1, 1_000_000)
         _check_range("entries_in_flight_max", self.entries_in_flight_max, 1, 64)
         _check_range("catch_up_rate_mib_s", self.catch_up_rate_mib_s, 1, 10_000)
+        _check_range("cache_mib", self.cache_mib, 32, 65_536)
         _check_range("log_retained_mib", self.log_retained_mib, 1, 65_536)
         _check_range("erasure_wait_s", self.erasure_wait_s, 0, 86_400)
         _check_range("start_wait_s", self.start_wait_s, 0, 3_600)

@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Protocol
 
+from storage.cache_sizes import CacheSizes
+
 
 class Batch(Protocol):
     """Rows of one atomic write, applied in the order they came."""
@@ -58,6 +60,15 @@ class FrozenRows(Protocol):
 
 class Disk(Rows, Protocol):
     """Read and write access. Every method raises `StorageFailed` when the disk fails."""
+
+    @property
+    def cache_sizes(self) -> CacheSizes:
+        """The bounds of the caches of this disk's rows."""
+        ...
+
+    def get_many(self, wanted: list[bytes], /) -> list[bytes | None]:
+        """The rows with these keys. Neighbours in the list share work if their keys are close."""
+        ...
 
     def walk(self, start: bytes, end: bytes, /) -> Iterator[tuple[bytes, bytes]]:
         """Rows with start <= key < end, in key order. Faster than `scan`, but may show later writes."""

@@ -41,6 +41,7 @@ from rocksdict import (
 )
 
 from storage import disk, keys, limits
+from storage.cache_sizes import OF_TOOLS, CacheSizes
 from storage.errors import FilesRemain, RewriteDeferred, StoreDamaged, StoreInUse
 from storage.failures import failure, is_locked, opening_failure
 from storage.log_records import check_log_records, newest_log_named
@@ -60,7 +61,6 @@ _LOSS_ACCEPTED = "000001.log"
 _LOGGED_KEY = re.compile(rb"'([0-9A-F]+)(?:'|$)", re.MULTILINE)
 """Matches a hex key in RocksDB's info log, even if the line is truncated within the key."""
 _CHECK_CACHE_SIZE_BYTES = 1 << 20
-_WINDOW_BITS_DEFAULT = -14
 
 
 class Batch:
@@ -104,7 +104,7 @@ def _options(write_buffer_size_bytes: int, cache: Cache, tracks_logs: bool = Fal
     options.set_max_log_file_size(4 << 20)
     table = BlockBasedOptions()
     table.set_block_cache(cache)
-    table.set_block_size(16 << 10)
+    table.set_block_size(limits.BLOCK_SIZE_BYTES)
     table.set_bloom_filter(10, False)
     # Index and filter blocks count against the cache, so that memory does not grow with the data. They are
     # partitioned, because the one filter of a large table no longer fits a shard of the cache: it was read
@@ -135,7 +135,14 @@ def _file_size_bytes(path: Path) -> int:
 class Engine:
     """One RocksDB, opened. Every method raises `StorageFailed` when RocksDB reports an error."""
 
-    def __init__(self, path: Path, *, read_only: bool = False, with_log: bool = True) -> None:
+    def __init__(
+        self,
+        path: Path,
+        *,
+        read_only: bool = False,
+        with_log: bool = True,
+        cache_sizes: CacheSizes = OF_TOOLS,
+    ) -> None:
         """Opens (and creates, unless `read_only`) the database in `path`.
 
         A read-only database without `with_log` ignores the files of the Raft log: do not use `raft_rows`.
@@ -145,13 +152,10 @@ class Engine:
         self._copying = threading.Lock()
         self._is_closing = threading.Event()
         self._is_cancelled = False
-        cache = Cache(limits.BLOCK_CACHE_SIZE_BYTES)
+        self.cache_sizes = cache_sizes
+        cache = Cache(cache_sizes.blocks_size_bytes)
         tracks_logs = not os.path.exists(path / _LOSS_ACCEPTED)
         self._options = _options(limits.WRITE_BUFFER_SIZE_BYTES, cache, tracks_logs)
-        # Nearly all rows end up in the last level, which is rewritten least. Zstandard makes them a fifth
-        # smaller than LZ4, and a read that is not cached 10 us longer.
-        self._options.set_bottommost_compression_type(DBCompressionType.zstd())
-        self._options.set_bottommost_compression_options(_WINDOW_BITS_DEFAULT, limits.ZSTD_LEVEL, 0, 0, True)
         # With a filter, most lookups need not search the memtables.
         self._options.set_memtable_prefix_bloom_ratio(limits.WRITE_BUFFER_FILTER_SHARE)
         self._options.set_memtable_whole_key_filtering(True)
@@ -198,6 +202,16 @@ class Engine:
         except Exception as error:
             raise failure(f"cannot read row {keys.shown(key)}", error) from error
         return value
+
+    def get_many(self, wanted: list[bytes]) -> list[bytes | None]:
+        """The rows with these keys. Neighbours in the list share work if their keys are close."""
+        values: list[bytes | None] = []
+        try:
+            for start in range(0, len(wanted), limits.READ_TOGETHER_ROWS_MAX):
+                values += self._database.get(wanted[start : start + limits.READ_TOGETHER_ROWS_MAX])
+        except Exception as error:
+            raise failure(f"cannot read {len(wanted)} rows from {keys.shown(wanted[0])} on", error) from error
+        return values
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Rows with start <= key < end, in key order, as they are when the scan begins."""

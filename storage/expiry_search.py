@@ -15,7 +15,6 @@ from stele.format.names import table_name, table_number
 from stele.rules.erasure import DAY_US
 from stele.rules.system import kind_of_id
 from storage import keys, limits, rows
-from storage.apply.current_rows import CurrentRows
 from storage.apply.retention_checks import protection_of
 from storage.apply.system_facts import StoredFacts
 from storage.apply.transition import Transition
@@ -66,7 +65,7 @@ class SearchStep:
         self._age_us = age_us
         self._now_us = now_us
         self._number = table_number(cursor.table_id)
-        transition = Transition(disk, CurrentRows(disk), now_us)
+        transition = Transition(disk, now_us)
         self._facts = StoredFacts(
             state, transition, state.size, cache(partial(protection_of, state, transition))
         )

@@ -38,6 +38,7 @@ A table's number is the seq of the block that created it, and so is an index's.
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterable
 from hashlib import sha256
 
 APPLIED_INDEX = b"Mapplied"
@@ -227,6 +228,11 @@ def approval_request(number: int, tx: bytes) -> bytes:
 
 def state_bucket(number: int, bucket: int) -> bytes:
     return _ledger_u32(b"S", number, bucket)
+
+
+def state_buckets(number: int, buckets: Iterable[int]) -> list[bytes]:
+    """The `state_bucket` of several buckets."""
+    return [_ledger_u32(b"S", number, each) for each in buckets]
 
 
 def state_written(number: int) -> bytes:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from weakref import WeakKeyDictionary
 
 import msgspec
 
@@ -16,6 +17,7 @@ from stele.format.state_map import key_hash_prefix
 from stele.rules.references import References
 from stele.rules.system import COUNTERS_TABLE, ROOTS_TABLE
 from stele.rules.table import IndexDefinition, Retention, Table, TableEntry
+from stele.rules.writes import restricts_revisions, restricts_writes
 from storage import keys, limits, rows
 from storage.approval_requests import Pending
 from storage.declarations import Declarations
@@ -23,7 +25,7 @@ from storage.disk import Disk
 from storage.errors import InvariantBroken, LedgerUnknown
 from storage.index.change_log import NO_LOG, Bounds
 from storage.index.definition import Index
-from storage.journal.tree import TILE_SIZE_BYTES, JournalTree
+from storage.journal.tree import TILE_SIZE_BYTES, JournalTree, TileCache
 from storage.lifecycle import Phase
 from storage.outcomes import Committed
 from storage.statemap.state_map import StateMap
@@ -33,6 +35,7 @@ CATALOGUE_TABLE = "$tables"
 CATALOGUE_NUMBER = 0
 _TAG_LENGTH = 8
 _COPY_ID_LENGTH = 32
+_tile_caches: WeakKeyDictionary[Disk, TileCache] = WeakKeyDictionary()
 
 
 class _Index(IndexDefinition, frozen=True, forbid_unknown_fields=True): ...
@@ -100,6 +103,10 @@ class TableState:
     kept_indexes: tuple[Index, ...] = ()
     """Indexes that writes maintain."""
     index_log: Bounds = NO_LOG
+    is_writable: bool = field(init=False)
+    """Whether clients may write: the table is neither dropped nor a system table."""
+    restricts_writes: bool = field(init=False)
+    restricts_revisions: bool = field(init=False)
 
     def __post_init__(self) -> None:
         self.id = make_table_id(self.name, self.number)
@@ -121,6 +128,8 @@ class TableState:
     def take(self, entry: TableEntry) -> None:
         """Update the table and its indexes from a catalogue entry. New indexes are not built yet."""
         self.entry = entry
+        self.is_writable = self.active and not entry.system
+        self.restricts_writes, self.restricts_revisions = restricts_writes(entry), restricts_revisions(entry)
         known = {each.number: each for each in self.indexes.values()}
         self.indexes = {
             each.name: known.get(each.created_seq) or Index(each, self.ledger.number, self.number)
@@ -184,11 +193,15 @@ class LedgerState:
     """A cache for `declarations_of`: by table number, the next block to read and what was read so far."""
     deleted: bool = False
     """Whether the ledger was deleted. Readers that still hold this state find no rows."""
+    last_transaction_key: bytes = field(default=keys.BEHIND_ALL, compare=False)
+    """No transaction's row has a greater key. Ids begin with their time, so most are known to be new."""
     number: int = field(init=False)
+    transactions_prefix: bytes = field(init=False)
     _references: References | None = field(default=None, init=False, compare=False)
 
     def __post_init__(self) -> None:
         self.number = self.row.number
+        self.transactions_prefix = keys.transaction(self.number, b"")
         self.take_entry(CATALOGUE_NUMBER, TableEntry(CATALOGUE_TABLE, "active"))
 
     @property
@@ -250,7 +263,7 @@ class LedgerState:
 
     @property
     def roots_table(self) -> TableState | None:
-        return self.tables.get(self.roots_name)
+        return self.tables.get(self.roots_name) if ROOTS_TABLE in self.tables else None
 
     def ready_provable(self) -> list[Index]:
         """The provable indexes that are ready."""
@@ -297,7 +310,7 @@ class LedgerState:
         time never changes once it was reported. While transactions with earlier times are replayed, their
         times count.
         """
-        if self.phase != "live":
+        if self.row.importing:
             return self.last_at + 1
         return max(proposed_at, self.last_at + 1, self.closed_at + 1)
 
@@ -335,7 +348,7 @@ def new_tree(disk: Disk, number: int) -> JournalTree:
             raise InvariantBroken(f"ledger {number}: tile {index} of level {level} is missing or short")
         return tile
 
-    return JournalTree(read_tile)
+    return JournalTree(read_tile, _tile_caches.setdefault(disk, TileCache(disk.cache_sizes.tiles_size_bytes)))
 
 
 def stored_block(disk: Disk, number: int, seq: int) -> rows.StoredBlock:

@@ -119,12 +119,8 @@ INDEXES_CACHED = index_layout.INDEXES_CACHED
 INDEX_STAGED_CHANGES_MAX = 32_768
 """Changes of a provable index since the newest seal, beyond which apply makes a seal itself."""
 
-INDEX_NODES_CACHED_SIZE_BYTES_MAX = 32 << 20
 INDEX_TREES_CACHED_MAX = 32
-"""The most provable indexes whose tree nodes are cached, over all ledgers of a node.
-
-INDEX_NODES_CACHED_SIZE_BYTES_MAX limits the memory of these caches together.
-"""
+"""The most provable indexes whose tree nodes are cached, over all ledgers of a node."""
 
 INDEX_TOTAL_CHANGES_MAX = 4_096
 """The most changes to undo when computing an index's count and sum as of an earlier block.
@@ -139,13 +135,14 @@ kept. The first read of an old view examines them all, which takes 0.2 s."""
 INDEX_CONDITION_CHANGES_MAX = 16_384
 """Changes of documents that the index conditions of one Raft entry examine, all together: 50 ms."""
 
-BLOCK_CACHE_SIZE_BYTES = 48 << 20
+BLOCK_SIZE_BYTES = 4 << 10
+"""RocksDB reads and decompresses a whole block for one row (docs/internals/storage.md)."""
+READ_TOGETHER_ROWS_MAX = 512
+"""Rows in one multi-get, which keeps a block of each in memory."""
 WRITE_BUFFER_SIZE_BYTES = 32 << 20
 WRITE_BUFFERS_MAX = 3
 WRITE_BUFFER_FILTER_SHARE = 0.02
 """The size of a memtable's Bloom filter, as a share of the memtable."""
-ZSTD_LEVEL = 1
-"""Most rows are short texts beside hashes. The default level 3 takes longer, and saves no space."""
 LEVEL_ZERO_FILES = 12
 """Level-0 files at which RocksDB compacts them into the next level. With its default of four, at 16 MiB each,
 some hundred MB were rewritten for every 64 MiB of new data. Each waiting file costs a lookup about 0.2 us."""
@@ -177,9 +174,6 @@ OPEN_FILES_SHARE = 1 / 16
 """A database keeps this share of the process's limit of files open, and at least OPEN_FILES_MIN."""
 OPEN_FILES_MAX = 4_096
 
-TILE_CACHE_ENTRIES = 256
-"""Full tiles of one ledger (about 40 KiB each with the nodes inside) kept in memory for proofs."""
-
 WRITERS_CACHED = 256
 """Writers whose encoded transaction information is cached."""
 
@@ -207,12 +201,8 @@ The number is below the smaller chunks of a bulk load, so that this work does no
 SEAL_STAGED_ROWS_MAX = 4 * SEAL_KEYS
 """Staged rows beyond which nothing more is staged, because no seal seems to come."""
 
-STATE_BUCKETS_KEPT_MAX = 98_304
-"""Buckets in memory, of all ledgers of a node: about 900 bytes each, 1.3 KiB at most. Clean ones are evicted
-to make room for dirty ones."""
-
-STATE_REDO_MAX = 65_536
-"""Rows and blocks that a start may have to redo for buckets that were not written back: about a second."""
+STATE_REDO_MAX = 131_072
+"""Rows and blocks that a start may have to redo for buckets that were not written back: a few seconds."""
 
 STATE_WRITE_BACK_MIN = 64
 STATE_WRITE_BACK_SHARE = 8
@@ -222,9 +212,8 @@ that are too many or too old."""
 STATE_WRITE_BACK_BATCH = 1_024
 """Buckets in one batch when all are written back."""
 
-RECENT_CURRENT_ROWS = 32_768
-"""Current rows of rewritten documents in each of two generations of the cache: about 300 bytes each, 850 at
-most."""
+ENTRY_ROWS_KEPT_MAX = 32_768
+"""Stored rows that one Raft entry keeps after reading them: about 200 bytes each."""
 
 UNSEALED_KEYS_KEPT_MAX = 65_536
 """Unsealed keys kept in memory. Beyond that, the next seal reads revisions from the journal again. It is

@@ -23,6 +23,7 @@ from storage.apply.request_expiry import expired_key, key_forgotten
 from storage.apply.transact import key_reused
 from storage.approval_requests import ApprovalRequest, decode_request
 from storage.attachments import StoredFiles, files_table
+from storage.cache_sizes import OF_TOOLS, CacheSizes
 from storage.clearing import Clearing
 from storage.commands import CreateTable, UndropTable
 from storage.engine import Batch, Engine, RaftRows
@@ -132,6 +133,7 @@ class Store:
         progress: Progress = silent,
         *,
         ignore_mark: bool = False,
+        cache_sizes: CacheSizes = OF_TOOLS,
     ) -> Store:
         """Opens the store in the data directory `path`, and creates it if there is none.
 
@@ -148,14 +150,16 @@ class Store:
             directory.check_room_to_start(path)
             if not ignore_mark and (loss := lost_writes(path)) is not None:
                 raise StoreDamaged(f"cannot open {database}: {loss}")
-            return cls._open(database, lock, progress, ignore_mark)
+            return cls._open(Engine(database, cache_sizes=cache_sizes), lock, progress, ignore_mark)
         except BaseException:
             lock.release()
             raise
 
     @classmethod
-    def _open(cls, path: Path, lock: directory.DirectoryLock, progress: Progress, ignore_mark: bool) -> Store:
-        engine = Engine(path)
+    def _open(
+        cls, engine: Engine, lock: directory.DirectoryLock, progress: Progress, ignore_mark: bool
+    ) -> Store:
+        path = engine.path
         try:
             upgrade(engine, progress)
             if engine.get(keys.FORMAT) is None:

@@ -18,6 +18,7 @@ from typing import Any, NamedTuple, TypeAlias
 import msgspec
 
 from storage import keys
+from storage.cache_sizes import OF_TOOLS
 from storage.disk import Batch
 from storage.sync_mark import LOG_ROWS, LogEnd, Position
 
@@ -160,6 +161,8 @@ class SimulatedDisk:
     of the log). `on_raft_rows` gets the rows of each batch of the log that was written.
     """
 
+    cache_sizes = OF_TOOLS
+
     def __init__(self, rng: random.Random, fate: Callable[[bool, bool], Fate]) -> None:
         self.families = (OrderedRows(), OrderedRows())
         self.raft_rows = SimulatedRaftRows(self)
@@ -200,6 +203,9 @@ class SimulatedDisk:
 
     def get(self, key: bytes, /) -> bytes | None:
         return self.families[STATE].get(key)
+
+    def get_many(self, wanted: list[bytes], /) -> list[bytes | None]:
+        return [*map(self.get, wanted)]
 
     def scan(self, start: bytes, end: bytes, /) -> Iterator[Row]:
         return self.families[STATE].scan(start, end)

@@ -14,6 +14,7 @@ from enum import Enum
 from consensus import limits
 from consensus.config import CatchUp, ReadLease, Timing
 from storage import limits as storage_limits
+from storage.cache_sizes import CacheSizes
 
 FAULTS = (
     "isolate",
@@ -185,10 +186,10 @@ def small_storage_limits(seed: int) -> dict[str, float]:
     """Like `small_limits`, for storage. They depend on the seed alone, and draw nothing else from it."""
     rng = random.Random(seed)
     return {
-        "STATE_BUCKETS_KEPT_MAX": rng.choice((0, 4, 98_304)),
+        "buckets_size_bytes": rng.choice((0, 3_000, 1 << 20)),
         "STATE_REDO_MAX": rng.choice((0, 10, 65_536)),
         "STATE_WRITE_BACK_MIN": rng.choice((1, 64)),
-        "RECENT_CURRENT_ROWS": rng.choice((1, 32_768)),
+        "ENTRY_ROWS_KEPT_MAX": rng.choice((1, 32_768)),
         "APPROVAL_REQUESTS_PER_PRINCIPAL_MAX": rng.choice((2, 25)),
         "HOLDS_PER_TABLE_MAX": rng.choice((1, 3, 100)),
         "HOLDS_RESERVED": rng.choice((1, 4)),
@@ -211,7 +212,8 @@ class SmallLimits:
 
     def __init__(self, values: dict[str, float]) -> None:
         self._values = values
-        self._owners = {name: limits if hasattr(limits, name) else storage_limits for name in values}
+        owners = limits, storage_limits, CacheSizes
+        self._owners = {name: next(each for each in owners if hasattr(each, name)) for name in values}
         self._before = {name: getattr(owner, name) for name, owner in self._owners.items()}
 
     def __enter__(self) -> None:

@@ -10,6 +10,7 @@ from itertools import pairwise
 from node.ledger.reads import Reads
 from node.query.pages import WeighRanges
 from storage import limits
+from storage.cache_sizes import CacheSizes
 from storage.index.reading import IndexRange
 from storage.view import View
 
@@ -20,14 +21,14 @@ JUMP_COST = 16
 """The extra cost of a lookup in an uncached RocksDB block, where scanning a document costs 1."""
 
 
-async def prefers_scan(reads: Reads, view: View, wanted: WeighRanges) -> bool:
+async def prefers_scan(reads: Reads, view: View, wanted: WeighRanges, cache_sizes: CacheSizes) -> bool:
     """Whether scanning the table is cheaper than reading the index ranges in `wanted`.
 
     Counts index entries only until their cost exceeds that of the scan.
     """
     use = view.table_use(wanted.table)
     cost_left = (use.documents + use.revisions) // 2  # A scan only skips a row that is not live.
-    jump_cost = JUMP_COST if use.size_bytes > limits.BLOCK_CACHE_SIZE_BYTES // 2 else 0
+    jump_cost = JUMP_COST if use.size_bytes > cache_sizes.blocks_size_bytes // 2 else 0
     after = wanted.place
     for low, high in wanted.ranges:
         while True:

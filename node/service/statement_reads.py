@@ -198,7 +198,8 @@ class StatementReads:
                 return await self._hold(await self._view_of(table, past), table, index)
             case WeighRanges():
                 view = await self._view_of(wanted.table, wanted.past) if wanted.past else self.view
-                return Page([], prefers_scan=await prefers_scan(self.views.reads, view, wanted))
+                cache_sizes = self.views.store.engine.cache_sizes
+                return Page([], prefers_scan=await prefers_scan(self.views.reads, view, wanted, cache_sizes))
             case Total(table, index, ranges):
                 return await self._total(table, index, ranges)
             case GroupTotals():

@@ -35,6 +35,7 @@ from stele.format.times import format_time, parse_time
 from stele.query.postgres.identity import identity_of
 from stele.verify.key_history import KEYS_TABLE
 from storage import directory
+from storage.cache_sizes import CacheSizes
 from storage.commands import (
     Command,
     CreateTable,
@@ -254,15 +255,16 @@ def open_store(config: Config, progress: Progress) -> Store:
     """
     check_store_not_lost(config)
     rejoin_if_restored(config, progress)
+    cache_sizes = CacheSizes.within(config.cache_mib)
     if not config.is_restored:
-        return Store.open(config.data_dir, progress=progress)
+        return Store.open(config.data_dir, progress=progress, cache_sizes=cache_sizes)
     missing = ConfigInvalid(
         f"join: {config.data_dir} has no data of {config.node_id}, and peers names no other node. Run stele "
         "backup restore and steled recover first; to join a running cluster, name its members in peers"
     )
     if not directory.holds_database(config.data_dir):
         raise missing
-    store = Store.open(config.data_dir, progress=progress)
+    store = Store.open(config.data_dir, progress=progress, cache_sizes=cache_sizes)
     try:
         if config.node_id not in members_of(store.raft_rows).ids:
             raise missing

@@ -21,7 +21,6 @@ from storage.apply.approval_requests import (
 )
 from storage.apply.block_times import close_time, correct_time
 from storage.apply.catalogue import CatalogueChange, change_catalogue
-from storage.apply.current_rows import CurrentRows
 from storage.apply.erasure import erase
 from storage.apply.imported import import_blocks
 from storage.apply.moving import move_ledger, move_refusal
@@ -82,8 +81,7 @@ class LedgerMachine:
 
     def __init__(self, disk: Disk) -> None:
         self.disk = disk
-        self._current_rows = CurrentRows(disk)
-        self._write_back = WriteBack()
+        self._write_back = WriteBack(disk.cache_sizes)
         self._ahead_of_disk = False
         self.ledgers: dict[str, LedgerState] = load_ledgers(disk, self._write_back)
         saved_tree.erase(disk, (state.number for state in self.ledgers.values()))
@@ -133,9 +131,10 @@ class LedgerMachine:
             raise InvariantBroken(f"entry {index} has no time, but follows entries of a newer version")
         self._ahead_of_disk = True
         self._write_back.write(self.disk)
-        transition = Transition(self.disk, self._current_rows, group.at)
+        transition = Transition(self.disk, group.at)
         transition.check_time, transition.legacy = self.check_time, legacy_at(self.required_version)
         transition.earliest_at = self.earliest_at(group.at)
+        transition.stored.prefetch(group.commands, self.ledgers)
         if isinstance(group, UndatedGroup):
             entry = UndatedEntry(transition, index, self._apply_command)
             outcomes = [entry.apply(self.ledgers.get(each.ledger), each) for each in group.commands]
@@ -159,28 +158,28 @@ class LedgerMachine:
         state = self.ledgers.get(command.ledger)
         if state is None or command.ledger_id not in (b"", state.row.id):
             return Refused("ledger-unknown", f"ledger {command.ledger!r} was deleted")
-        return refusal(state, Transition(self.disk, self._current_rows, 0), command, ())
+        return refusal(state, Transition(self.disk, 0), command, ())
 
     def protection_of(self, state: LedgerState, table_id: str) -> Protection:
         """The rules that protect a table, even a dropped one, from erasure.
 
         See `retention_checks.protection_of`. Call between Raft entries.
         """
-        return protection_of(state, Transition(self.disk, self._current_rows, 0), table_id)
+        return protection_of(state, Transition(self.disk, 0), table_id)
 
     def line_runs(self, state: LedgerState, key_hash: bytes, first: int, end: int) -> list[rows.LineRun]:
         """A bulk load's committed line ranges that overlap `first` to `end` (exclusive).
 
         `key_hash` is the hash of the load's idempotency key. Call between Raft entries.
         """
-        return Transition(self.disk, self._current_rows, 0).line_runs(state, key_hash, first, end)
+        return Transition(self.disk, 0).line_runs(state, key_hash, first, end)
 
     def open_requests(self, state: LedgerState) -> list[bytes]:
         """The ids of approval requests that can still be carried out, the oldest first.
 
         Call between entries.
         """
-        transition = Transition(self.disk, self._current_rows, 0)
+        transition = Transition(self.disk, 0)
         waiting = sorted(state.approval_requests.items())
         return [tx for tx, request in waiting if not is_outdated(state, transition, request)]
 
@@ -252,8 +251,8 @@ class LedgerMachine:
         state = self.ledgers.get(command.ledger)
         if state is None:
             return Refused("ledger-unknown", f"there is no ledger {command.ledger!r}")
-        if not isinstance(command, (Seal, CloseTime)) and command.ledger_id not in (b"", state.row.id):
-            replaced = LedgerReplaced(state.name, command.ledger_id, state.row.id)
+        if (ledger_id := getattr(command, "ledger_id", b"")) and ledger_id != state.row.id:
+            replaced = LedgerReplaced(state.name, ledger_id, state.row.id)
             return Refused("ledger-replaced", str(replaced))
         if isinstance(command, Replay):
             return replay(state, transition, command)
@@ -267,7 +266,7 @@ class LedgerMachine:
             return refused
         if isinstance(command, (Transact, Erase)):
             outcome = _write(state, transition, command, index)
-            if isinstance(outcome, Refused) or outcome.repeated:
+            if not isinstance(outcome, Committed) or outcome.repeated:
                 transition.record_unwritten(state, command.tx, outcome)
             return outcome
         if isinstance(command, ApprovalCommand):

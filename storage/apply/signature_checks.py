@@ -25,7 +25,7 @@ from stele.format.signed_write import (
 )
 from stele.rules.erasure import Protection
 from stele.rules.errors import RuleBroken
-from stele.rules.writes import check_names, check_write, restricts_writes
+from stele.rules.writes import check_names, check_write
 from storage import limits, rows
 from storage.apply.transition import Transition
 from storage.commands import ChangeApprovals, Operation, SetApprovals, SignedOperation, Transact
@@ -76,14 +76,14 @@ def lines_refused(
     `signed` is empty if no line is signed. All lines are refused if the entry has too many signatures.
     """
     if not signed and not any(
-        restricts_writes(state.tables[name].entry) for name in {each.table for each in operations}
+        state.tables[name].restricts_writes for name in {each.table for each in operations}
     ):
         return {}
     found = {}
     counts = Counter([(each.table, each.key) for each in operations]) if signed else Counter()
     for index, operation in enumerate(operations):
         table, line = state.tables[operation.table], signed[index] if signed else None
-        if line is None and not restricts_writes(table.entry):
+        if line is None and not table.restricts_writes:
             continue
         signers: tuple[SignerKey, ...] | Refused = ()
         if line is not None:

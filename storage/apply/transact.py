@@ -21,7 +21,6 @@ from stele.format.names import table_name
 from stele.format.signed_write import encode_signed
 from stele.format.times import format_time
 from stele.rules.references import erased_key_taken
-from stele.rules.writes import restricts_revisions, restricts_writes
 from storage import keys, limits, rows
 from storage.apply.changes import TooManyChanges
 from storage.apply.declaration_checks import violations
@@ -54,7 +53,7 @@ def transact(state: LedgerState, transition: Transition, command: Transact) -> C
             return _repeated(state, transition, answer, command)
         if (forgotten := key_forgotten(state.row, key)) is not None:
             return forgotten
-    if isinstance(command, Updating):
+    if type(command) is Updating:
         outcome = _commit_updates(state, transition, command)
     else:
         outcome = commit(state, transition, command, range(len(command.operations)))
@@ -190,7 +189,7 @@ def commit(
 
 def _is_restricted(state: LedgerState, table: TableState) -> bool:
     """Whether writes to the table need checks of a declaration, references or write-once."""
-    return restricts_revisions(table.entry) or table.name in state.references.referrers
+    return table.restricts_revisions or table.name in state.references.referrers
 
 
 def _signatures(signed: SignedOperation | None) -> bytes:
@@ -213,12 +212,12 @@ def refusal(
     for operation in operations:
         if operation.table != checked:
             checked = operation.table
-            if refused := _write_refusal(state, checked):
-                return refused
-            table = state.tables[checked]
+            table = state.tables.get(checked)
+            if table is None or not table.is_writable:
+                return _write_refusal(state, checked)
             if table.kept_indexes and (refused := _restoring_refusal(table)):
                 return refused
-            has_rules = has_rules or restricts_writes(table.entry)
+            has_rules = has_rules or table.restricts_writes
             is_declared = is_declared or _is_restricted(state, table)
         if operation.op == "delete":
             deletes = True
@@ -291,7 +290,7 @@ def _table_refusal(state: LedgerState, name: str) -> Refused | None:
 
 def _write_refusal(state: LedgerState, name: str) -> Refused | None:
     table = state.tables.get(name)
-    if table is not None and table.entry.state == "active" and not table.entry.system:
+    if table is not None and table.is_writable:
         return None
     detail = f"table {name!r} is a system table, which only the cluster writes"
     return _table_refusal(state, name) or Refused("rule-refused", detail)
@@ -541,7 +540,7 @@ def write_block(
 
     `information` is the transaction's encoded metadata, and its SHA-256.
     """
-    seq = state.size
+    seq = state.tree.size
     versions, leaves, hashes = write_revisions(state, transition, tx, at, seq, operations, signed)
     revision_root = root_of_leaves(hashes)
     header = header_bytes(
@@ -611,7 +610,7 @@ def write_revisions(
             table.last_key = current_key
             previous = None
         else:
-            previous = transition.current_row(table, current_key)
+            previous = current_rows.get(current_key) or transition.stored[current_key]
         commitment = _sha256(salt + payload).hexdigest()
         table.revisions += 1
         table.size_bytes += len(payload)
@@ -642,11 +641,9 @@ def write_revisions(
         leaf = leaf_with_end(commitment, operation.key, end)
         hashed = _sha256(b"\0" + leaf).digest()
         unsealed[table.key_hash_prefix + key] = state_entry(version, seq, hashed)
-        current_rows[current_key] = row = encode_current(version, seq, index, number)
-        if previous is not None:
-            transition.rewritten[current_key] = row
-            if previous[-1] == rows.CURRENT_ERASED:
-                transition.erased(state).end(table.number, seq)
+        current_rows[current_key] = encode_current(version, seq, index, number)
+        if previous is not None and previous[-1] == rows.CURRENT_ERASED:
+            transition.erased(state).end(table.number, seq)
         revision_rows[table.revisions_prefix + key + b"\0" + revision_suffix(seq, index)] = revision
         versions.append(version)
         leaves.append(leaf)
@@ -688,7 +685,7 @@ def extend_journal(
     if at < transition.earliest_at and state.phase == "live":
         raise BlockBackdated(state.name, state.size, format_time(at))
     number = state.number
-    transition.blocks[keys.block(number, state.size)] = row = rows.encode(block)
+    transition.blocks[keys.block(number, state.tree.size)] = row = rows.encode(block)
     state.blocks_size_bytes += len(row)
     state.head = leaf_hash(header)
     state.last_at = at

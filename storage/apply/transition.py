@@ -14,7 +14,7 @@ from stele.format.names import table_name
 from stele.rules.table import TableEntry
 from storage import keys, limits, rows
 from storage.apply.changes import Changes
-from storage.apply.current_rows import CurrentRows
+from storage.apply.stored_rows import StoredRows
 from storage.disk import Disk
 from storage.erased_counts import ErasedTally
 from storage.errors import InvariantBroken
@@ -43,11 +43,11 @@ class Dispute(NamedTuple):
 class Transition:
     """Collects the rows of one Raft entry. Commands of one entry see each other's effects."""
 
-    def __init__(self, disk: Disk, stored_current: CurrentRows, at: int) -> None:
+    def __init__(self, disk: Disk, at: int) -> None:
         """`at`: when the entry was proposed, in microseconds since the epoch."""
         self.disk = disk
         self.at = at
-        self._stored_current = stored_current
+        self.stored = StoredRows(disk)
         self.batch = disk.batch()
         self.put = self.batch.put
         self.disputes: list[Dispute] = []
@@ -57,8 +57,6 @@ class Transition:
         self._transactions: dict[bytes, bytes] = {}
         self.current_rows: dict[bytes, bytes] = {}
         self.revision_rows: dict[bytes, bytes] = {}
-        self.rewritten: dict[bytes, bytes] = {}
-        """The subset of `current_rows` that replace an earlier row of their document."""
         self._written_answers: dict[bytes, rows.FirstAnswer | None] = {}
         self._written_lines: dict[tuple[int, bytes], list[rows.LineRun]] = {}
         # By ledger and stream, then by block. Loaded when `line_of` is first called for a stream.
@@ -129,8 +127,7 @@ class Transition:
             table.last_seq = seq
             self._tables[table.ledger.number, table.number] = table
         if table.last_key == keys.BEHIND_ALL:
-            found = self.disk.last(table.current_prefix, keys.end_of(table.current_prefix))
-            table.last_key = table.current_prefix if found is None else found[0]
+            table.last_key = self.stored.last_key(table.current_prefix)
 
     def note_erased(
         self, state: LedgerState, table_id: str, number: int, seq: int, *, documents: int, size_bytes: int
@@ -191,8 +188,7 @@ class Transition:
             self.put(keys.table_use(ledger, number), rows.encode_table_use(*replaced))
 
     def written(self) -> None:
-        """Updates the row and index caches. Call once, after the batch is written."""
-        self._stored_current.written(self.rewritten)
+        """Updates the caches of indexes. Call once, after the batch is written."""
         if self._indexes is not None:
             self._indexes.written()
 
@@ -210,7 +206,7 @@ class Transition:
         """The encoded pointer to a document's newest revision, by its row key; None if there is none."""
         if key > table.last_key:
             return None
-        return self.current_rows.get(key) or self._stored_current.get(key)
+        return self.current_rows.get(key) or self.stored[key]
 
     def changes(self, state: LedgerState) -> Changes:
         """The keys that the ledger's newest blocks revised. All commands of the step share it."""
@@ -231,7 +227,7 @@ class Transition:
         if current.version != version or current.op != rows.OP_NUMBERS["put"]:
             return False
         row = rows.encode_current(*current._replace(op=rows.CURRENT_ERASED))
-        self.current_rows[key] = self.rewritten[key] = row
+        self.current_rows[key] = row
         return True
 
     def erased_by(self, state: LedgerState, table: int, document: str) -> int | None:
@@ -248,7 +244,7 @@ class Transition:
 
     def _current(self, key: bytes) -> rows.Current | None:
         """The pointer to a document's newest revision, by its row key. Works for dropped tables too."""
-        row = self.current_rows.get(key) or self._stored_current.get(key)
+        row = self.current_rows.get(key) or self.stored[key]
         return None if row is None else rows.decode_current(row)
 
     def current_rows_from(self, table: TableState, start: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -273,7 +269,7 @@ class Transition:
 
         `stem` is the key prefix of the document's revisions.
         """
-        row = self.current_rows.get(key := keys.current_of_stem(stem)) or self._stored_current.get(key)
+        row = self.current_rows.get(key := keys.current_of_stem(stem)) or self.stored[key]
         if row is None:
             return None
         version, seq, leaf_index, _ = rows.current_fields(row)
@@ -342,7 +338,7 @@ class Transition:
         key = keys.idempotency(state.number, key_hash)
         if key in self._written_answers:
             return self._written_answers[key]
-        row = self.disk.get(key)
+        row = self.stored[key]
         return None if row is None else rows.decode_first_answer(row)
 
     def request_key(self, state: LedgerState, seq: int) -> tuple[bytes | None, int]:
@@ -440,14 +436,17 @@ class Transition:
         self, state: LedgerState, outcome: Committed, key_hash: bytes = b"", digest: bytes = b""
     ) -> None:
         """Stores the outcome of a committed transaction by its id and its idempotency key."""
-        self._transactions[keys.transaction(state.number, outcome.tx)] = rows.U64.pack(outcome.seq)
+        key = state.transactions_prefix + outcome.tx
+        self._transactions[key] = rows.U64.pack(outcome.seq)
+        if key > state.last_transaction_key:
+            state.last_transaction_key = key
         if key_hash:
             self.set_first_answer(state, key_hash, rows.FirstAnswer(digest, outcome.seq))
 
     def has_committed(self, state: LedgerState, tx: bytes) -> bool:
         """Whether a block has this transaction id."""
-        key = keys.transaction(state.number, tx)
-        return key in self._transactions or self.disk.get(key) is not None
+        key = state.transactions_prefix + tx
+        return key in self._transactions or self.stored[key] is not None
 
     def record_unwritten(self, state: LedgerState, tx: bytes, outcome: Refused | Committed) -> None:
         """Stores the outcome of a transaction without a block: refused, or repeated.

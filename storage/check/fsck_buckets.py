@@ -47,8 +47,8 @@ class FiledBuckets(StateBuckets):
             self._file.seek(self._offsets[number])
             self._file.write(bucket)
 
-    def at(self, node: int) -> bytes | None:
-        return self.numbered(first_of(node)) or None
+    def stored(self, nodes: list[int]) -> list[bytes | None]:
+        return [self.numbered(first_of(node)) or None for node in nodes]
 
     def outdate(self, changed: Iterable[int]) -> None:
         """Do nothing: this class has no dirty buckets to write back."""

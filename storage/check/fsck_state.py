@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator
 from typing import IO, Final
 
 from stele.format.block import Header
@@ -19,16 +18,6 @@ from storage.statemap.tree import NUMBERS_END, first_of
 
 _NOTHING: Final = b""
 """Stands for a missing bucket."""
-
-
-class _Blank:
-    """A disk with nothing on it."""
-
-    def get(self, _key: bytes, /) -> bytes | None:
-        return None
-
-    def scan(self, _start: bytes, _end: bytes, /) -> Iterator[tuple[bytes, bytes]]:
-        return iter(())
 
 
 class ReplayedState:
@@ -48,7 +37,7 @@ class ReplayedState:
         self._name = name
         self._row = row
         self._unsealed: dict[bytes, bytes] = {}
-        self._map = StateMap(_Blank(), row.number, WriteBack())
+        self._map = StateMap(engine, row.number, WriteBack())
         self._written = self._written_size()
         self._buckets = FiledBuckets(file)
         self._map.buckets = self._buckets

@@ -11,20 +11,21 @@ from collections.abc import Mapping
 from weakref import WeakKeyDictionary
 
 from storage import limits
-from storage.disk import Rows
+from storage.disk import Disk
 
 _OVERHEAD_SIZE_BYTES = 200
 """What Python adds to a path and its row."""
 
-_caches_by_store: WeakKeyDictionary[Rows, WeakKeyDictionary[NodeCache, None]] = WeakKeyDictionary()
+_caches_by_store: WeakKeyDictionary[Disk, WeakKeyDictionary[NodeCache, None]] = WeakKeyDictionary()
 """The node caches of each store, least recently written first."""
 
 
 class NodeCache:
     """The rows of one tree by their paths."""
 
-    def __init__(self, disk: Rows) -> None:
+    def __init__(self, disk: Disk) -> None:
         self._caches = _caches_by_store.setdefault(disk, WeakKeyDictionary())
+        self._shared_size_bytes_max = disk.cache_sizes.index_nodes_size_bytes
         self._rows: OrderedDict[str, bytes] = OrderedDict()
         self.get = self._rows.get
         self.size_bytes = 0
@@ -48,7 +49,7 @@ class NodeCache:
         if len(caches) > limits.INDEX_TREES_CACHED_MAX:
             del self._caches[oldest := caches.pop(0)]
             oldest._evict(oldest.size_bytes)
-        excess_bytes = sum(each.size_bytes for each in caches) - limits.INDEX_NODES_CACHED_SIZE_BYTES_MAX
+        excess_bytes = sum(each.size_bytes for each in caches) - self._shared_size_bytes_max
         for each in caches:
             if excess_bytes <= 0:
                 break

@@ -18,7 +18,7 @@ from stele.format.index_tree import Changes, IndexTree, TreeDamaged, tag_of
 from stele.format.merkle import leaf_hash
 from stele.rules.provable import RootDocument
 from storage import keys, rows
-from storage.disk import Batch, Rows
+from storage.disk import Batch, Disk
 from storage.errors import InvariantBroken
 from storage.index.node_cache import NodeCache
 
@@ -54,7 +54,7 @@ decode_staged = msgspec.msgpack.Decoder(Staged).decode
 class StoredTree:
     """The tree of an index as of the newest block. Methods raise InvariantBroken for a damaged node."""
 
-    def __init__(self, disk: Rows, prefix: bytes) -> None:
+    def __init__(self, disk: Disk, prefix: bytes) -> None:
         """An empty tree. `prefix` is from `keys.index_tree`."""
         self._disk = disk
         self._prefix = prefix
@@ -69,7 +69,7 @@ class StoredTree:
         self.is_published = False
 
     @classmethod
-    def load(cls, disk: Rows, prefix: bytes) -> StoredTree:
+    def load(cls, disk: Disk, prefix: bytes) -> StoredTree:
         """Open the index tree under `prefix`, with its staged changes. Raises msgspec.MsgspecError."""
         tree, row = cls(disk, prefix), disk.get(prefix + HEAD)
         tree.written()

@@ -12,11 +12,12 @@ from collections.abc import Callable, Iterable
 
 from stele.format.merkle import consistency_proof, inclusion_proof, node_hash, tree_root
 from stele.format.tiles import TILE_HEIGHT, TILE_WIDTH
-from storage import limits
+from storage.cache_sizes import OF_TOOLS
 from storage.errors import InvariantBroken
 
 HASH_SIZE_BYTES = 32
 TILE_SIZE_BYTES = TILE_WIDTH * HASH_SIZE_BYTES
+_CACHED_TILE_SIZE_BYTES = 44 << 10
 
 TileReader = Callable[[int, int], bytes]
 
@@ -47,14 +48,30 @@ class Tile:
         return self.heights[TILE_HEIGHT][0]
 
 
+class TileCache:
+    """The full tiles that proofs have used last, of all journals of a store."""
+
+    def __init__(self, size_bytes_max: int) -> None:
+        self._count_max = size_bytes_max // _CACHED_TILE_SIZE_BYTES
+        self._tiles: OrderedDict[tuple[object, int, int], Tile] = OrderedDict()
+
+    def tile(self, tree_id: object, level: int, index: int, read_tile: TileReader) -> Tile:
+        key = tree_id, level, index
+        tile = self._tiles[key] = self._tiles.pop(key, None) or Tile(split_tile(read_tile(level, index)))
+        if len(self._tiles) > self._count_max:
+            self._tiles.popitem(last=False)
+        return tile
+
+
 class JournalTree:
     """The tree over `size` leaf hashes. `read_tile(level, index)` gives the bytes of a full tile."""
 
-    def __init__(self, read_tile: TileReader) -> None:
+    def __init__(self, read_tile: TileReader, cache: TileCache | None = None) -> None:
         self.size = 0
         self._read_tile = read_tile
         self._edge = [Tile()]
-        self._cache: OrderedDict[tuple[int, int], Tile] = OrderedDict()
+        self._cache = cache or TileCache(OF_TOOLS.tiles_size_bytes)
+        self._id = object()  # The cache must not keep the tree, and thereby its database, alive.
 
     def append(self, leaf: bytes) -> list[tuple[int, int, bytes]]:
         """Adds a leaf hash; returns the tiles that became full, as (level, index, bytes)."""
@@ -94,7 +111,7 @@ class JournalTree:
         full_tiles = self.size >> (TILE_HEIGHT * (tile_level + 1))
         nodes: list[bytes] = []
         if tile_index < full_tiles:
-            nodes = self._tile(tile_level, tile_index).heights[height]
+            nodes = self._cache.tile(self._id, tile_level, tile_index, self._read_tile).heights[height]
         elif tile_index == full_tiles and tile_level < len(self._edge):
             nodes = self._edge[tile_level].heights[height]
         if place >= len(nodes):
@@ -121,17 +138,6 @@ class JournalTree:
 
     def consistency(self, old_size: int, new_size: int) -> list[bytes]:
         return consistency_proof(old_size, new_size, self.node)
-
-    def _tile(self, level: int, index: int) -> Tile:
-        tile = self._cache.get((level, index))
-        if tile is None:
-            tile = Tile(split_tile(self._read_tile(level, index)))
-            self._cache[level, index] = tile
-            if len(self._cache) > limits.TILE_CACHE_ENTRIES:
-                self._cache.popitem(last=False)
-        else:
-            self._cache.move_to_end((level, index))
-        return tile
 
 
 def split_tile(tile: bytes) -> list[bytes]:

@@ -8,7 +8,6 @@ last block.
 from __future__ import annotations
 
 from collections.abc import Container
-from copy import deepcopy
 
 from stele.format.block import Header
 from stele.format.merkle import leaf_hash
@@ -24,6 +23,7 @@ from storage.check.fsck_trees import check_trees
 from storage.engine import Engine
 from storage.journal.blocks import decode_leaf
 from storage.ledger_state import LedgerState, stored_blocks
+from storage.limits import SEAL_SLICE_KEYS
 from storage.snapshot.received_indexes import update_indexes
 from storage.snapshot.received_rows import Refusal, refusing_damage
 from storage.statemap.buckets import WriteBack
@@ -96,6 +96,7 @@ class _ContinuedState:
         self._report = report
         self._found = found
         self._newest: rows.Sealed | None = None
+        self._unstaged: list[bytes] = []
         self._write_back = WriteBack()
         self._map = StateMap(received, found.number, self._write_back)
 
@@ -105,7 +106,7 @@ class _ContinuedState:
         All buckets of that map must be on the disk.
         """
         self._newest = own.sealed
-        self._map = StateMap(self._received, own.number, self._write_back, deepcopy(own.map.tree))
+        self._map = StateMap(self._received, own.number, self._write_back, own.map.tree.copy())
         state = LedgerState(own.name, own.row, own.tree, self._map, own.head, own.last_at)
         state.sealed = own.sealed
         load_map(disk, state)
@@ -115,9 +116,16 @@ class _ContinuedState:
                 self.put(leaf.table, leaf.key, leaf.version, seq, leaf_hash(encoded))
 
     def put(self, table: str, key: str, version: int, seq: int, leaf_hash: bytes) -> None:
-        self._map.stage([pack_row(key_hash(self._found.row.id, table, key), version, seq, leaf_hash)])
+        self._unstaged.append(pack_row(key_hash(self._found.row.id, table, key), version, seq, leaf_hash))
+        if len(self._unstaged) >= SEAL_SLICE_KEYS:
+            self._stage()
+
+    def _stage(self) -> None:
+        self._map.stage(self._unstaged)
+        self._unstaged = []
 
     def seal(self, where: str, header: Header, size: int, root: bytes) -> None:
+        self._stage()
         self._map.seal(size)
         if header.state_root != self._map.root.hex():
             self._report.add(where, f"state_root is {header.state_root}, not {self._map.root.hex()}")

@@ -44,6 +44,10 @@ class ReportingEngine(Engine):
         self._report()
         return super().get(key)
 
+    def get_many(self, wanted: list[bytes]) -> list[bytes | None]:
+        self._report()
+        return super().get_many(wanted)
+
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         return self._reported(super().scan(start, end))
 

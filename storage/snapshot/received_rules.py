@@ -30,7 +30,6 @@ from stele.rules.errors import ApprovalsMissing, RuleBroken
 from stele.rules.system import check_context_free, check_file_ended
 from stele.rules.table import Table, TableEntry
 from storage import keys, limits, rows
-from storage.apply.current_rows import CurrentRows
 from storage.apply.system_facts import StoredFacts
 from storage.apply.transition import Transition
 from storage.apply.well_formed import malformed
@@ -327,7 +326,7 @@ def _check_erasure(store: Store, received: Engine, found: LedgerState, seq: int)
     information = stored_block(received, found.number, seq).information
     erasure, signed = parse_erasure(information), signatures_of_erasure(information)
     rules = partial(_protection_before, received, found, before_seq=seq)
-    facts = StoredFacts(found, Transition(received, CurrentRows(received), 0), seq, rules)
+    facts = StoredFacts(found, Transition(received, 0), seq, rules)
     protection, is_older = rules(erasure.table), store.legacy.erases_kept_contexts
     stem = keys.revisions_of_table(found.number, table_number(erasure.table)) + erasure.key.encode() + b"\0"
     revisions = (rows.decode_revision(row) for _, row in received.scan(stem, keys.end_of(stem)))

@@ -12,8 +12,9 @@ since, the buckets that hold its rows now are written together, in one batch.
 from __future__ import annotations
 
 import hashlib
+import math
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
 from stele.format.limits import HASH_SIZE_BYTES
@@ -31,10 +32,15 @@ from stele.format.state_map import (
     split,
 )
 from storage import keys, limits
-from storage.disk import Batch, Disk, Rows
+from storage.cache_sizes import OF_TOOLS, CacheSizes
+from storage.disk import Batch, Disk
 from storage.errors import InvariantBroken
 from storage.rows import U64
 from storage.statemap.tree import LEVEL_MAX, NUMBERS_END, StateTree, end_of, first_of
+
+_OVERHEAD_SIZE_BYTES = 250
+"""What Python adds to a bucket in memory."""
+_USUAL_SIZE_BYTES = 512
 
 
 class _Seal(NamedTuple):
@@ -49,24 +55,18 @@ class _Seal(NamedTuple):
     nodes: list[int]
 
 
-class _Outdated(NamedTuple):
-    """The hash of an outdated bucket on the disk, and the seal that outdated it."""
-
-    hash: bytes
-    since: _Seal
-
-
 class WriteBack:
     """Decides when dirty buckets are written back, for all maps of a store.
 
-    Bounds: STATE_BUCKETS_KEPT_MAX buckets in memory, and STATE_REDO_MAX rows and blocks to redo at a start.
+    Bounds: the memory for buckets in `cache_sizes`, and STATE_REDO_MAX rows and blocks to redo at a start.
     Before each entry, only a share of the excess is written, so that none waits for all of it. So a large
     seal exceeds both bounds for a few entries.
     """
 
-    def __init__(self) -> None:
-        self.count = 0
-        """Buckets in memory."""
+    def __init__(self, cache_sizes: CacheSizes = OF_TOOLS) -> None:
+        self._cache_sizes = cache_sizes
+        self.size_bytes = 0
+        """The memory of all buckets that are kept."""
         self.age = 0
         """Rows and blocks that were sealed since the store was opened."""
         self._oldest: deque[StateBuckets] = deque()
@@ -83,11 +83,11 @@ class WriteBack:
 
     def write(self, disk: Disk) -> None:
         """Writes back some dirty buckets if they are too many or too old. Call between Raft entries."""
-        self._let_go(self.count - limits.STATE_BUCKETS_KEPT_MAX)
+        self._evict(self._cache_sizes.buckets_size_bytes)
         too_much = self._too_much()
         if too_much > 0:
             self._write(disk, limits.STATE_WRITE_BACK_MIN + too_much // limits.STATE_WRITE_BACK_SHARE)
-            self._let_go(self.count - limits.STATE_BUCKETS_KEPT_MAX)
+            self._evict(self._cache_sizes.buckets_size_bytes)
 
     def write_excess(self, disk: Disk) -> None:
         """Writes back dirty buckets until they are neither too many nor too old.
@@ -101,39 +101,38 @@ class WriteBack:
         """Writes back all dirty buckets and empties the cache. Call between entries."""
         while self._oldest:
             self._write(disk, limits.STATE_WRITE_BACK_BATCH)
-        self._let_go(self.count)
+        self._evict(0)
 
     def _too_much(self) -> int:
         if not self._oldest:
             return 0
         age = self.age - self._oldest[0].oldest_age
-        return max(self.count - limits.STATE_BUCKETS_KEPT_MAX, age - limits.STATE_REDO_MAX)
+        too_many = math.ceil((self.size_bytes - self._cache_sizes.buckets_size_bytes) / _USUAL_SIZE_BYTES)
+        return max(too_many, age - limits.STATE_REDO_MAX)
 
     def _write(self, disk: Disk, wanted: int) -> None:
         batch = disk.batch()
         while wanted > 0 and self._oldest:
             buckets = self._oldest[0]
-            wanted -= buckets.write_oldest(batch)
+            wanted -= buckets.write_oldest(batch, wanted)
             self._with_clean[buckets] = None
             if buckets.oldest_is_written(batch):
                 self._oldest.popleft()
         disk.write(batch)
 
-    def _let_go(self, wanted: int) -> None:
-        """Evicts up to `wanted` clean buckets."""
-        while wanted > 0 and self._with_clean:
-            buckets, _ = self._with_clean.popitem()
-            gone = buckets.let_go(wanted)
-            self.count -= gone
-            wanted -= gone
-            if wanted <= 0:
-                self._with_clean[buckets] = None
+    def _evict(self, size_bytes_max: int) -> None:
+        """Evicts clean buckets until all buckets take at most so much memory, or none is clean."""
+        while self.size_bytes > size_bytes_max and self._with_clean:
+            buckets = next(iter(self._with_clean))
+            self.size_bytes -= buckets.evict(self.size_bytes - size_bytes_max)
+            if not buckets.clean:
+                del self._with_clean[buckets]
 
 
 class StateBuckets:
     """The buckets of ledger `number`, by their nodes; `tree` says which nodes are buckets."""
 
-    def __init__(self, disk: Rows, number: int, tree: StateTree, write_back: WriteBack) -> None:
+    def __init__(self, disk: Disk, number: int, tree: StateTree, write_back: WriteBack) -> None:
         self.kept: dict[int, bytes] = {}
         """Buckets as of the newest seal: all dirty ones, and clean copies. Empty ones are only a head."""
         self.clean: set[int] = set()
@@ -142,8 +141,9 @@ class StateBuckets:
         self._number = number
         self._tree = tree
         self._write_back = write_back
-        # A dirty bucket that is missing here is part of one on the disk that has split; its node is here.
-        self._outdated: dict[int, _Outdated] = {}
+        # The hashes that dirty buckets have on the disk. A dirty bucket that is missing here is part of one
+        # on the disk that has split; its node is here.
+        self._outdated: dict[int, bytes] = {}
         self._seals: deque[_Seal] = deque()
         self._size = 0
 
@@ -159,17 +159,22 @@ class StateBuckets:
     def _key(self, node: int) -> bytes:
         return keys.state_bucket(self._number, first_of(node))
 
+    def _keys(self, nodes: list[int]) -> list[bytes]:
+        return keys.state_buckets(self._number, map(first_of, nodes))
+
+    def stored(self, nodes: list[int]) -> list[bytes | None]:
+        """The buckets that the disk has for these nodes."""
+        return self._disk.get_many(self._keys(nodes))
+
     def outdate(self, changed: Iterable[int]) -> None:
         """Marks buckets as dirty, and records their stored hashes. Call before the tree changes."""
-        kept, clean, outdated, hash_of = self.kept, self.clean, self._outdated, self._tree.hash_of
-        # Sorted, because RocksDB takes rows faster in order; reversed, because they are popped from the end.
-        nodes = sorted((node for node in changed if node not in kept or node in clean), reverse=True)
-        clean.difference_update(nodes)
-        seal = _Seal(self._size, self._write_back.age, nodes)
-        for node in seal.nodes:
-            outdated[node] = _Outdated(hash_of(node), seal)
-        if seal.nodes:
-            self._seals.append(seal)
+        kept, clean = self.kept, self.clean
+        # Sorted, because RocksDB takes rows faster in order.
+        nodes = sorted([node for node in changed if node not in kept or node in clean])
+        if nodes:
+            clean.difference_update(nodes)
+            self._outdated.update(zip(nodes, map(self._tree.hash_of, nodes), strict=True))
+            self._seals.append(_Seal(self._size, self._write_back.age, nodes))
             self._write_back.sealed(self)
 
     def divided(self, node: int, into: Iterable[int]) -> None:
@@ -177,26 +182,28 @@ class StateBuckets:
 
         If the disk has no rows of the old bucket, the new buckets need not be written in one batch.
         """
-        outdated = self._outdated.get(node)
-        if outdated is not None and outdated.hash == EMPTY:
+        if self._outdated.get(node) == EMPTY:
             del self._outdated[node]
-            self._apart(into, outdated.since)
+            self._apart(into)
 
-    def _apart(self, nodes: Iterable[int], since: _Seal) -> None:
-        """Notes buckets of which the disk has no rows, so that each can be written alone."""
-        self._outdated |= dict.fromkeys(nodes, _Outdated(EMPTY, since))
-        since.nodes.extend(nodes)
+    def _apart(self, nodes: Iterable[int]) -> None:
+        """Notes buckets of which the disk has no rows, so that each can be written alone.
+
+        They are written with the oldest seal's buckets, because they may have rows of that seal.
+        """
+        self._outdated |= dict.fromkeys(nodes, EMPTY)
+        self._seals[0].nodes.extend(nodes)
 
     def change(self, changed: dict[int, bytes], divided: Iterable[int], size: int, rows: int) -> None:
         """Replaces buckets by those that a seal has changed, and forgets those that have split.
 
         `size` is that of the journal with the seal; `rows` is how many rows it put into buckets.
         """
-        before = len(self.kept)
-        self.kept.update(changed)
-        for node in divided:
-            self.kept.pop(node, None)
-        self._write_back.count += len(self.kept) - before
+        kept = self.kept
+        replaced = [*filter(None, map(kept.get, changed))]
+        replaced += [kept.pop(node) for node in divided if node in kept]
+        kept.update(changed)
+        self._write_back.size_bytes += _size_bytes(changed.values()) - _size_bytes(replaced)
         self._write_back.age += rows + size - self._size
         self._size = size
 
@@ -207,55 +214,56 @@ class StateBuckets:
     def drop(self) -> None:
         """Forgets everything, because the ledger was deleted."""
         self._write_back.forget(self)
-        self._write_back.count -= len(self.kept)
+        self._write_back.size_bytes -= _size_bytes(self.kept.values())
         self.kept, self.clean, self._outdated, self._seals = {}, set(), {}, deque()
 
-    def let_go(self, wanted: int) -> int:
-        """Evicts up to `wanted` clean buckets; returns how many."""
-        gone = min(wanted, len(self.clean))
-        for _ in range(gone):
-            del self.kept[self.clean.pop()]
-        return gone
+    def evict(self, wanted_bytes: int) -> int:
+        """Evicts clean buckets until that many bytes are free, or none is left. Returns the freed bytes."""
+        kept, clean, freed_bytes = self.kept, self.clean, 0
+        while clean and freed_bytes < wanted_bytes:
+            freed_bytes += len(kept.pop(clean.pop())) + _OVERHEAD_SIZE_BYTES
+        return freed_bytes
 
-    def write_oldest(self, batch: Batch) -> int:
-        """Writes what replaces the oldest outdated bucket; returns how many buckets that is."""
-        node = self._seals[0].nodes.pop()
-        outdated = self._outdated.pop(node, None)
-        if outdated is None:
-            return 0  # It has split, and the disk had nothing there.
-        written = [node] if node in self.kept else self._homes(node, outdated)
-        for each in written:
-            bucket = self.kept[each]
+    def write_oldest(self, batch: Batch, wanted: int) -> int:
+        """Replaces up to `wanted` stored buckets that the oldest seal has outdated.
+
+        Returns how many buckets it has written in their place.
+        """
+        waiting, kept, outdated, put = self._seals[0].nodes, self.kept, self._outdated, batch.put
+        nodes, written = waiting[-wanted:], []
+        del waiting[-wanted:]
+        for node in nodes:
+            hashed = outdated.pop(node, None)
+            if node in kept:
+                written.append(node)
+            elif hashed is not None:  # Otherwise it has split, and the disk had nothing there.
+                homes = self._homes(node, hashed)
+                if len(kept[homes[0]]) == BUCKET_HEAD_SIZE_BYTES:
+                    batch.delete(self._key(node))
+                written += homes
+        for key, bucket in zip(self._keys(written), map(kept.__getitem__, written), strict=True):
             if len(bucket) > BUCKET_HEAD_SIZE_BYTES:
-                batch.put(self._key(each), bucket)
-            elif each == written[0] and outdated.hash != EMPTY:
-                batch.delete(self._key(each))
+                put(key, bucket)
         self.clean.update(written)
         return len(written)
 
-    def _homes(self, node: int, outdated: _Outdated) -> list[int]:
-        """The buckets to write together in place of one that has split.
+    def _homes(self, node: int, hashed: bytes) -> list[int]:
+        """The buckets to write together in place of one that has split, and has this hash on the disk.
 
         First the one that takes its key, then those with rows that the disk would lose. The other parts are
         new to the disk.
         """
         stored = self._disk.get(self._key(node)) or BUCKET_PREFIX
-        if not has_hash(stored, outdated.hash):
+        if not has_hash(stored, hashed):
             raise InvariantBroken(
                 f"ledger {self._number}: state bucket {first_of(node)} is not the one that was sealed"
             )
-        rows = range(BUCKET_HEAD_SIZE_BYTES, len(stored), ROW_SIZE_BYTES)
-        place = first_of(node)
-        homes = [self._tree.bucket_over(place)]
-        homes += [self._tree.bucket_of(stored[row : row + HASH_SIZE_BYTES]) for row in rows]
-        others = []
-        while place < end_of(node):
-            bucket = self._tree.bucket_over(place)
-            if bucket not in homes:
-                others.append(bucket)
-            place = end_of(bucket)
-        self._apart(others, outdated.since)
-        return list(dict.fromkeys(homes))
+        starts = range(BUCKET_HEAD_SIZE_BYTES, len(stored), ROW_SIZE_BYTES)
+        parts = self._tree.buckets_below(node)
+        with_rows = self._tree.buckets_of([stored[start : start + HASH_SIZE_BYTES] for start in starts])
+        homes = dict.fromkeys([parts[0], *with_rows])
+        self._apart([each for each in parts if each not in homes])
+        return list(homes)
 
     def oldest_is_written(self, batch: Batch) -> bool:
         """Whether all buckets that the oldest seal made dirty are written back.
@@ -273,8 +281,7 @@ class StateBuckets:
         """The first bucket from number `start` on that the disk must have: its node and hash."""
         while start < NUMBERS_END:
             node = self._outdated_at(start) or self._tree.bucket_over(start)
-            outdated = self._outdated.get(node)
-            hashed = self._tree.hash_of(node) if outdated is None else outdated.hash
+            hashed = self._outdated.get(node) or self._tree.hash_of(node)
             if hashed != EMPTY and first_of(node) == start:
                 return node, hashed
             start = end_of(node)
@@ -286,6 +293,10 @@ class StateBuckets:
         while bucket > 1 and bucket not in self._outdated:
             bucket >>= BITS_PER_LEVEL
         return bucket if bucket in self._outdated else None
+
+
+def _size_bytes(buckets: Collection[bytes]) -> int:
+    return sum(map(len, buckets)) + len(buckets) * _OVERHEAD_SIZE_BYTES
 
 
 def merge(rows: bytes, others: list[bytes]) -> bytes:

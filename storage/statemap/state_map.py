@@ -31,7 +31,7 @@ from stele.format.state_map import (
     split,
 )
 from storage import keys
-from storage.disk import Rows
+from storage.disk import Disk
 from storage.errors import InvariantBroken
 from storage.rows import U64
 from storage.statemap.buckets import StateBuckets, WriteBack, has_hash, hash_of_stored, merge, stored_hash
@@ -43,13 +43,10 @@ from storage.statemap.tree import (
     StateTree,
     first_of,
     level_of,
-    no_changes,
 )
 
 _u32 = struct.Struct(">I")
-_first_u32 = _u32.unpack_from
 _REST = ROW_SIZE_BYTES - HASH_SIZE_BYTES
-_SHIFT = 32 - BITS_PER_LEVEL * LEVEL_MAX
 _HEADS: Final = [bucket_head(BITS_PER_LEVEL * level) for level in range(LEVEL_MAX + 1)]
 _HEAD = BUCKET_HEAD_SIZE_BYTES
 _STAGED_ROWS_MAX: Final = 4 * BUCKET_ROWS_MAX
@@ -67,7 +64,7 @@ _sha256 = hashlib.sha256
 class StateMap:
     """The map of ledger `number` as of its newest seal, and what is staged for the next one."""
 
-    def __init__(self, disk: Rows, number: int, write_back: WriteBack, tree: StateTree | None = None) -> None:
+    def __init__(self, disk: Disk, number: int, write_back: WriteBack, tree: StateTree | None = None) -> None:
         """Opens the state map of ledger `number`. `tree` is its tree at the newest seal, if known."""
         self._disk = disk
         self._number = number
@@ -75,14 +72,13 @@ class StateMap:
         self.buckets = StateBuckets(disk, number, self.tree, write_back)
         # For the next seal: changed buckets by their nodes, and changes of the tree.
         self._staged: dict[int, bytes] = {}
-        self._changes = no_changes()
+        self._changes: dict[int, bytes] = {}
         # Staged buckets with too many rows, which the seal splits; and further rows of very full ones, kept
         # apart because the bucket would be copied for each.
         self._full: set[int] = set()
         self._more: dict[int, list[bytes]] = {}
         # By number of depth 20: whether this process has checked the large bucket there.
         self._checked = bytearray()
-        self._level = 0
         self.staged_rows = 0
         """Rows staged since the newest seal; several of one key count each."""
 
@@ -100,7 +96,7 @@ class StateMap:
         stored = self._disk.get(keys.state_written(self._number))
         try:
             if self.root == EMPTY:
-                self.tree.load(self._loaded(len(prefix), self._disk.scan(prefix, keys.end_of(prefix))))
+                self.tree.load(self._loaded(len(prefix), self._disk.walk(prefix, keys.end_of(prefix))))
             size: int = 0 if stored is None else U64.unpack(stored)[0]
         except (IndexError, struct.error) as error:
             raise InvariantBroken(
@@ -109,7 +105,7 @@ class StateMap:
         self.buckets.loaded(size)
         return size
 
-    def _loaded(self, start: int, stored: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[int, int, bytes]]:
+    def _loaded(self, start: int, stored: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[int, bytes]]:
         for key, bucket in stored:
             first, hashed = _u32.unpack(key[start:])[0], stored_hash(bucket)
             level = bucket[1]
@@ -117,38 +113,51 @@ class StateMap:
             # Under another key it would not be found, though the root is right.
             if first != number << SHIFTS[level] or first >= NUMBERS_END:
                 raise IndexError("a bucket is at an invalid position")
-            yield level, number, hashed
+            yield NODES[level] | number, hashed
 
     def stage(self, rows: Sequence[bytes]) -> None:
         """Stages packed rows for the next seal; each replaces an older one of its key."""
-        sha256, inner, shifts, nodes = _sha256, self.tree.inner, SHIFTS, NODES
-        staged, kept, changes = self._staged, self.buckets.kept, self._changes
-        level = self._level
-        for row in rows:
-            number = _first_u32(row)[0] >> _SHIFT
-            # Nearly all buckets are at one or two levels, so start at that of the one before.
-            while inner[level][number >> shifts[level]]:
-                level += 1
-            while level and not inner[level - 1][number >> shifts[level - 1]]:
-                level -= 1
-            place = number >> shifts[level]
-            node = nodes[level] | place
-            bucket = staged.get(node) or kept.get(node) or self._stored(node)
+        staged, changes = self._staged, self._changes
+        nodes = self.tree.buckets_of(rows)
+        self._fetch(nodes)
+        for node, row in zip(nodes, rows, strict=True):
+            bucket = staged[node]
             if len(bucket) >= _STAGED_SIZE_BYTES_MAX:
-                staged[node] = bucket
                 self._more.setdefault(node, []).append(row)
                 continue
-            staged[node] = bucket = _put(bucket, row)
+            hashes = _hashes_of[len(bucket)](bucket)
+            place = bisect_left(hashes, row)  # A row sorts right after its own key hash.
+            start = end = _HEAD + place * ROW_SIZE_BYTES
+            if place and hashes[place - 1] == row[:HASH_SIZE_BYTES]:
+                start -= ROW_SIZE_BYTES
+            staged[node] = row.join((bucket[:start], bucket[end:]))
+        for node in set(nodes):
+            bucket = staged[node]
             if len(bucket) <= BUCKET_SIZE_BYTES_MAX:
-                changes[level][place] = sha256(bucket).digest()
+                changes[node] = _sha256(bucket).digest()
             else:
                 self._full.add(node)
-        self._level = level
         self.staged_rows += len(rows)
 
-    def _stored(self, node: int) -> bytes:
-        """The bucket of a node, as of the newest seal. An empty one is not stored."""
-        bucket, head, hashed = self.buckets.at(node), _HEADS[level_of(node)], self.tree.hash_of(node)
+    def _fetch(self, nodes: list[int]) -> None:
+        """Stages the buckets of these nodes unchanged. Buckets that are not in memory are read together."""
+        staged, hash_of, missing = self._staged, self.tree.hash_of, []
+        wanted = set(nodes).difference(staged)
+        for node, bucket in zip(wanted, map(self.buckets.kept.get, wanted), strict=True):
+            if bucket is None:
+                missing.append(node)
+            else:
+                staged[node] = bucket
+        missing.sort()
+        for node, bucket in zip(missing, self.buckets.stored(missing), strict=True):
+            if bucket and _sha256(bucket).digest() == hash_of(node):
+                staged[node] = bucket
+            else:
+                staged[node] = self._empty_or_large(node, bucket)
+
+    def _empty_or_large(self, node: int, bucket: bytes | None) -> bytes:
+        """Checks a stored bucket whose SHA-256 is not its node's hash. An empty bucket is not stored."""
+        head, hashed = _HEADS[level_of(node)], self.tree.hash_of(node)
         if bucket is None and hashed == EMPTY:
             return head
         if bucket is None or not bucket.startswith(head):
@@ -178,7 +187,7 @@ class StateMap:
         staged = self._staged
         self.buckets.outdate(staged)
         divided = []
-        for node in self._full | self._more.keys():
+        for node in self._full:
             bucket = staged.pop(node)
             level, rows = bucket[1], bucket[_HEAD:]
             if node in self._more:
@@ -186,36 +195,32 @@ class StateMap:
             if level == LEVEL_MAX or is_bucket(rows):
                 # Not split: it is at depth 20, or has few keys that were written many times.
                 staged[node] = bucket = _HEADS[level] + rows
-                self._changes[level][node ^ NODES[level]] = hash_of_stored(bucket)
+                self._changes[node] = hash_of_stored(bucket)
                 continue
             divided.append(node)
-            self.buckets.divided(node, self._divide(level, node ^ NODES[level], rows))
+            self.buckets.divided(node, self._divide(level, node, rows))
         self.tree.seal(self._changes)
         self.buckets.change(staged, divided, size, self.staged_rows)
         self.forget()
         return staged
 
-    def _divide(self, level: int, number: int, rows: bytes) -> list[int]:
+    def _divide(self, level: int, node: int, rows: bytes) -> list[int]:
         """Stages a node with too many rows as several buckets; returns their nodes."""
-        self._changes[level].pop(number, None)
-        self.tree.set_inner(level, number)
-        children = split(rows, BITS_PER_LEVEL * level)
-        level, number = level + 1, number << BITS_PER_LEVEL
-        head, first, changes = _HEADS[level], NODES[level] | number, self._changes[level]
-        into = []
-        for child, own in enumerate(children):
-            if level < LEVEL_MAX and not is_bucket(own):
-                into += self._divide(level, number | child, own)
+        self._changes.pop(node, None)
+        self.tree.set_inner(node)
+        head, into = _HEADS[level + 1], []
+        for child, own in enumerate(split(rows, BITS_PER_LEVEL * level), node * CHILDREN):
+            if level + 1 < LEVEL_MAX and not is_bucket(own):
+                into += self._divide(level + 1, child, own)
                 continue
-            bucket = head + own
-            self._staged[first | child] = bucket
-            changes[number | child] = hash_of_stored(bucket)
-            into.append(first | child)
+            self._staged[child] = bucket = head + own
+            self._changes[child] = hash_of_stored(bucket)
+            into.append(child)
         return into
 
     def forget(self) -> None:
         """Drops what was staged."""
-        self._staged, self._changes = {}, no_changes()
+        self._staged, self._changes = {}, {}
         self._full, self._more = set(), {}
         self.staged_rows = 0
 
@@ -233,7 +238,7 @@ class StateMap:
             raise self._damaged(node) from None
         if not bucket.startswith(_HEADS[level]) or proof.top(key_hash) != self.tree.hash_of(node):
             raise self._damaged(node)
-        return proof._replace(siblings=proof.siblings + self.tree.siblings(level, node ^ NODES[level]))
+        return proof._replace(siblings=proof.siblings + self.tree.siblings(node))
 
 
 def _proof_below(rows: bytes, level: int, key_hash: bytes) -> StateProof:
@@ -247,13 +252,3 @@ def _proof_below(rows: bytes, level: int, key_hash: bytes) -> StateProof:
         below.append([node_hash(children[i], depth) for i in range(CHILDREN) if i != own])
         rows = children[own]
     return StateProof(depth, rows, [sibling for each in reversed(below) for sibling in each])
-
-
-def _put(bucket: bytes, row: bytes) -> bytes:
-    """Puts a row into a bucket of less than _STAGED_ROWS_MAX rows, head included."""
-    hashes = _hashes_of[len(bucket)](bucket)
-    hashed = row[:HASH_SIZE_BYTES]
-    place = bisect_left(hashes, hashed)
-    start = _HEAD + place * ROW_SIZE_BYTES
-    known = place < len(hashes) and hashes[place] == hashed
-    return bucket[:start] + row + bucket[start + ROW_SIZE_BYTES if known else start :]

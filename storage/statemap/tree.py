@@ -1,15 +1,17 @@
 """The upper nodes of a state map, depths 0 to 20, in memory, as of its newest seal.
 
 A node has a level (half its depth) and a number in that level; `NODES[level] | number` has both in one
-integer, and names buckets. The hashes of four siblings lie side by side after an 03, as their parent hashes
-them, so that a node costs one slice and one hash. 64 such groups make a page, which is allocated when one of
-its nodes is set. So the tree of a small ledger is small; with rows under all 2^20 nodes at depth 20 it takes
-45 MB, however many keys there are.
+integer. The children of node n are 4n to 4n + 3, so one array holds all hashes, and siblings lie side by
+side. The array is an anonymous mapping, which takes memory only where it was written. So the tree of a small
+ledger is small; with rows under all 2^20 nodes at depth 20 it takes 45 MB, however many keys there are.
 """
 
 from __future__ import annotations
 
 import hashlib
+import mmap
+import struct
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from typing import Final
 
@@ -34,32 +36,15 @@ So nodes of all levels fit in one dictionary. A node's first position at depth 2
 multiples of 4, 16 or 64 collide in the hash table.
 """
 
+_ROOT = NODES[0]
+_LOWEST_BITS = NUMBERS_END.bit_length()
+_CHILDREN_SIZE_BYTES = CHILDREN * HASH_SIZE_BYTES
 _PAGE_GROUPS = 64
-_PAGE_NODES = CHILDREN * _PAGE_GROUPS
-_GROUP_SIZE_BYTES = len(INNER_PREFIX) + CHILDREN * HASH_SIZE_BYTES
+"""A page of a saved tree has so many groups. A group is the hash input of an inner node."""
 _NO_CHILDREN = INNER_PREFIX + EMPTY * CHILDREN
-_UNTOUCHED = _NO_CHILDREN * _PAGE_GROUPS
 
-
-def _node(place: int) -> slice:
-    group, child = divmod(place, CHILDREN)
-    start = group * _GROUP_SIZE_BYTES + len(INNER_PREFIX) + child * HASH_SIZE_BYTES
-    return slice(start, start + HASH_SIZE_BYTES)
-
-
-# Computed once: making a slice costs as much as a third of a hash.
-_GROUPS = [slice(n * _GROUP_SIZE_BYTES, (n + 1) * _GROUP_SIZE_BYTES) for n in range(_PAGE_GROUPS)]
-_NODES = [_node(n) for n in range(_PAGE_NODES)]
-
-_NONE_INNER = bytes(1 << BITS_PER_LEVEL * LEVEL_MAX)
+_first_u32 = struct.Struct(">I").unpack_from
 _sha256 = hashlib.sha256
-
-Changes = list[dict[int, bytes]]
-"""By level: the number of a node that changed, and its hash."""
-
-
-def no_changes() -> Changes:
-    return [{} for _ in range(LEVEL_MAX + 1)]
 
 
 def level_of(node: int) -> int:
@@ -68,7 +53,7 @@ def level_of(node: int) -> int:
 
 def first_of(node: int) -> int:
     """The first 20-bit prefix of the key hashes under a node."""
-    return node << SHIFTS[level_of(node)] ^ NUMBERS_END
+    return node << _LOWEST_BITS - node.bit_length() ^ NUMBERS_END
 
 
 def end_of(node: int) -> int:
@@ -77,133 +62,172 @@ def end_of(node: int) -> int:
 
 
 class StateTree:
-    """The hashes of a state map's Merkle tree, by level and number. Unset nodes are empty.
-
-    `inner[level][number]` is true of an inner node. The last level in `inner` has no inner nodes yet.
-    """
+    """The hashes of a state map's Merkle tree, by node. Unset nodes are empty."""
 
     def __init__(self) -> None:
-        self.root = EMPTY
-        self.inner: list[bytearray | bytes] = [bytearray(1)]
         self.buckets = 1
         """How many nodes are buckets, empty ones too."""
-        self._pages: list[dict[int, bytearray]] = [{} for _ in range(LEVEL_MAX + 1)]
+        self._level = 0  # The lowest level so far.
+        self._inner = bytearray(1)  # By node above that level: whether it is an inner node.
+        self._hashes = _array_for(self._level)
 
-    def set_inner(self, level: int, number: int) -> None:
+    @property
+    def root(self) -> bytes:
+        return self.hash_of(_ROOT)
+
+    def hash_of(self, node: int) -> bytes:
+        start = node * HASH_SIZE_BYTES
+        return self._hashes[start : start + HASH_SIZE_BYTES]
+
+    def _set(self, node: int, hashes: bytes) -> None:
+        """Sets the hashes of consecutive nodes, from `node` on."""
+        start = node * HASH_SIZE_BYTES
+        self._hashes[start : start + len(hashes)] = hashes
+
+    def _group(self, node: int) -> bytes:
+        start = node * _CHILDREN_SIZE_BYTES
+        return INNER_PREFIX + self._hashes[start : start + _CHILDREN_SIZE_BYTES]
+
+    def set_inner(self, node: int) -> None:
         """Makes a bucket with too many rows an inner node. Its parent is one already."""
-        if level + 1 == len(self.inner):
-            size = 1 << BITS_PER_LEVEL * (level + 1)
-            self.inner.append(_NONE_INNER if level + 1 == LEVEL_MAX else bytearray(size))
-        flags = self.inner[level]
-        if not isinstance(flags, bytearray):
-            raise IndexError(f"nodes of level {level} do not split in memory")
-        flags[number] = 1
+        if node >= NODES[LEVEL_MAX]:
+            raise IndexError(f"nodes of level {LEVEL_MAX} do not split in memory")
+        if node >= len(self._inner):
+            self._hashes = self._copied_hashes(self._level + 1)
+            self._inner += bytes(2 * NODES[self._level] - len(self._inner))
+            self._level += 1
+        self._inner[node] = 1
         self.buckets += CHILDREN - 1
 
-    def seal(self, changes: Changes) -> None:
-        """Set these nodes, and hash each node above them once."""
-        sha256 = _sha256
-        for level in range(LEVEL_MAX, 0, -1):
-            pages, above = self._pages[level], changes[level - 1]
-            parents: dict[int, bytearray] = {}
-            for number, hashed in changes[level].items():
-                page = pages.get(number >> 8)
-                if page is None:
-                    page = pages[number >> 8] = bytearray(_UNTOUCHED)
-                page[_NODES[number & 255]] = hashed
-                parents[number >> 2] = page
-            for number, page in parents.items():
-                above[number] = sha256(page[_GROUPS[number & 63]]).digest()
-        self.root = changes[0].get(0, self.root)
+    def copy(self) -> StateTree:
+        other = StateTree()
+        other.buckets, other._level = self.buckets, self._level
+        other._inner, other._hashes = self._inner.copy(), self._copied_hashes(self._level)
+        return other
 
-    def load(self, buckets: Iterable[tuple[int, int, bytes]]) -> None:
-        """Fill an empty tree with its buckets, in order, as (level, number, hash).
+    def _copied_hashes(self, level: int) -> mmap.mmap:
+        """The hashes in a new array that reaches down to `level`. Unused pages still take no memory."""
+        copied = _array_for(level)
+        copied[HASH_SIZE_BYTES : 2 * HASH_SIZE_BYTES] = self.root
+        for parents in self._parents_of_pages():
+            page = slice(parents.start * _CHILDREN_SIZE_BYTES, parents.stop * _CHILDREN_SIZE_BYTES)
+            copied[page] = self._hashes[page]
+        return copied
+
+    def _parents_of_pages(self) -> Iterator[range]:
+        """For each page that has hashes, the nodes whose children it holds. The root comes last."""
+        end = len(self._inner)
+        while (node := self._inner.rfind(1, 0, end)) > 0:
+            width = min(_PAGE_GROUPS, NODES[level_of(node)])
+            end = node - node % width
+            yield range(end, end + width)
+
+    def seal(self, changes: dict[int, bytes]) -> None:
+        """Sets the hashes of these buckets, and hashes each node above them once."""
+        hashes = self._hashes
+        for node, hashed in changes.items():
+            start = node * HASH_SIZE_BYTES
+            hashes[start : start + HASH_SIZE_BYTES] = hashed
+        waiting = sorted(changes)
+        parents: set[int] = set()
+        for first in NODES[self._level : 0 : -1]:
+            start = bisect_left(waiting, first)
+            parents = {node >> BITS_PER_LEVEL for node in (*parents, *waiting[start:])}
+            del waiting[start:]
+            self._hash_inner(parents)
+
+    def _hash_inner(self, nodes: Iterable[int]) -> None:
+        # A seal spends most of its time here, so the loop calls neither `_group` nor `_set`.
+        hashes = self._hashes
+        for node in nodes:
+            start, below = node * HASH_SIZE_BYTES, node * _CHILDREN_SIZE_BYTES
+            group = INNER_PREFIX + hashes[below : below + _CHILDREN_SIZE_BYTES]
+            hashes[start : start + HASH_SIZE_BYTES] = _sha256(group).digest()
+
+    def load(self, buckets: Iterable[tuple[int, bytes]]) -> None:
+        """Fill an empty tree with its buckets, in order, as (node, hash).
 
         Raises IndexError for a bucket that no tree can have, or that lies in another one.
         """
-        for level, number, hashed in buckets:
-            self._make_room(level, number)
-            self._set(level, number, hashed)
-        for level in range(len(self.inner) - 2, -1, -1):
-            flags = self.inner[level]
-            number = flags.find(1)
-            while number >= 0:
-                page = self._pages[level + 1][number // _PAGE_GROUPS]
-                self._set(level, number, _sha256(page[_GROUPS[number % _PAGE_GROUPS]]).digest())
-                number = flags.find(1, number + 1)
+        for node, hashed in buckets:
+            self._make_room(node)
+            self._set(node, hashed)
+        for parents in self._parents_of_pages():
+            self._hash_inner([node for node in parents if self._inner[node]])
+
+    def _make_room(self, node: int) -> None:
+        """Make the nodes above this one inner nodes. So far, only buckets have hashes."""
+        parent = node >> BITS_PER_LEVEL
+        if parent and not (parent < len(self._inner) and self._inner[parent]):
+            self._make_room(parent)
+            if self.hash_of(parent) != EMPTY:
+                raise IndexError("a bucket overlaps another")
+            self.set_inner(parent)
 
     def pages(self) -> Iterator[tuple[int, int, bytes]]:
         """All pages for `restore`, as (level, number, hashes); that of the root's children comes last."""
-        for level in range(LEVEL_MAX, 0, -1):
-            for number, page in self._pages[level].items():
-                yield level, number, bytes(page)
+        for parents in self._parents_of_pages():
+            above = level_of(parents.start)
+            page = b"".join(map(self._group, parents)) + _NO_CHILDREN * (_PAGE_GROUPS - len(parents))
+            yield above + 1, (parents.start - NODES[above]) // _PAGE_GROUPS, page
 
     def restore(self, root: bytes, pages: Iterable[tuple[int, int, bytes]]) -> None:
         """Fill an empty tree with the `pages` of another one, those of upper levels first.
 
         Raises IndexError if there are none, or if a hash does not lead to `root`.
         """
-        self.root = root
+        self._set(_ROOT, root)
+        size_bytes = len(_NO_CHILDREN)
+        starts = range(0, _PAGE_GROUPS * size_bytes, size_bytes)
         for level, number, page in pages:
-            self._pages[level][number] = bytearray(page)
-            for parent, group in enumerate(_GROUPS, number * _PAGE_GROUPS):
-                children = page[group]
-                if children == _NO_CHILDREN:
+            for parent, start in enumerate(starts, NODES[level - 1] + number * _PAGE_GROUPS):
+                group = page[start : start + size_bytes]
+                if group == _NO_CHILDREN:
                     continue
-                if _sha256(children).digest() != self.node(level - 1, parent):
+                if _sha256(group).digest() != self.hash_of(parent):
                     raise IndexError(f"page {number} of level {level} is not one of this tree")
-                self.set_inner(level - 1, parent)
+                self.set_inner(parent)
+                self._set(parent * CHILDREN, group[len(INNER_PREFIX) :])
         if self.buckets == 1:
             raise IndexError("there are no pages")
 
-    def _make_room(self, level: int, number: int) -> None:
-        """Make the nodes above this one inner nodes. So far, only buckets have hashes."""
-        if level and not (level < len(self.inner) and self.inner[level - 1][number >> BITS_PER_LEVEL]):
-            level, number = level - 1, number >> BITS_PER_LEVEL
-            self._make_room(level, number)
-            if self.node(level, number) != EMPTY:
-                raise IndexError("a bucket overlaps another")
-            self.set_inner(level, number)
-
-    def _set(self, level: int, number: int, hashed: bytes) -> None:
-        if level == 0:
-            self.root = hashed
-            return
-        page = self._pages[level].get(number >> 8)
-        if page is None:
-            page = self._pages[level][number >> 8] = bytearray(_UNTOUCHED)
-        page[_NODES[number & 255]] = hashed
-
-    def node(self, level: int, number: int) -> bytes:
-        """The hash of a node."""
-        if level == 0:
-            return self.root
-        page = self._pages[level].get(number // _PAGE_NODES)
-        return EMPTY if page is None else bytes(page[_NODES[number % _PAGE_NODES]])
-
-    def hash_of(self, node: int) -> bytes:
-        """The hash of a node, given its id `NODES[level] | number`."""
-        level = level_of(node)
-        return self.node(level, node ^ NODES[level])
-
-    def bucket_over(self, number: int) -> int:
-        """The node id of the bucket for key hashes whose first 20 bits are `number`."""
-        inner, level = self.inner, 0
-        while inner[level][number >> SHIFTS[level]]:
-            level += 1
-        return NODES[level] | number >> SHIFTS[level]
+    def buckets_of(self, key_hashes: Iterable[bytes]) -> list[int]:
+        """The node that is the bucket of each key hash, or of each row that begins with a key hash."""
+        inner, lowest, shift = self._inner, NODES[self._level], 32 - BITS_PER_LEVEL * self._level
+        found = []
+        for (prefix,) in map(_first_u32, key_hashes):
+            # Nearly all buckets are at the two lowest levels, so the search goes upwards.
+            node = lowest | prefix >> shift
+            while not inner[node >> BITS_PER_LEVEL] and node != _ROOT:
+                node >>= BITS_PER_LEVEL
+            found.append(node)
+        return found
 
     def bucket_of(self, key_hash: bytes) -> int:
         """The node that is the bucket of a key."""
-        return self.bucket_over(int.from_bytes(key_hash[:4], "big") >> 32 - BITS_PER_LEVEL * LEVEL_MAX)
+        return self.buckets_of([key_hash])[0]
 
-    def siblings(self, level: int, number: int) -> list[bytes]:
-        """Three hashes a level, from `level` up: the other children of each node above this one."""
-        found: list[bytes] = []
-        for each in range(level, 0, -1):
-            page: bytes | bytearray = self._pages[each].get(number // _PAGE_NODES) or _UNTOUCHED
-            place = number % _PAGE_NODES
-            first = place - place % CHILDREN
-            found += [bytes(page[_NODES[n]]) for n in range(first, first + CHILDREN) if n != place]
-            number //= CHILDREN
+    def bucket_over(self, number: int) -> int:
+        """The node id of the bucket for key hashes whose first 20 bits are `number`."""
+        return self.bucket_of((number << 32 - SHIFTS[0]).to_bytes(4))
+
+    def buckets_below(self, node: int) -> list[int]:
+        """The buckets under an inner node, in the order of their keys."""
+        inner, found = self._inner, []
+        for child in range(node * CHILDREN, (node + 1) * CHILDREN):
+            found += self.buckets_below(child) if child < len(inner) and inner[child] else [child]
         return found
+
+    def siblings(self, node: int) -> list[bytes]:
+        """Three hashes a level, from `node` up: the other children of each node above it."""
+        found: list[bytes] = []
+        while node != _ROOT:
+            first = node - node % CHILDREN
+            found += [self.hash_of(each) for each in range(first, first + CHILDREN) if each != node]
+            node >>= BITS_PER_LEVEL
+        return found
+
+
+def _array_for(level: int) -> mmap.mmap:
+    """An array of empty hashes for all nodes down to `level`."""
+    return mmap.mmap(-1, 2 * NODES[level] * HASH_SIZE_BYTES, flags=mmap.MAP_PRIVATE)

@@ -25,7 +25,7 @@ from stele.query.plan.statement import plan
 from stele.query.syntax.declarations import parse_declaration
 from stele.query.values import timestamps
 from stele.query.values.model import Exact
-from storage import limits as storage_limits
+from storage.cache_sizes import CacheSizes
 from storage.commands import BuildIndex, Erase
 from tests.query import random_queries
 from tests.query.test_transactions import _CALL, _done, _turn
@@ -289,7 +289,7 @@ def test_a_group_does_not_keep_its_values(monkeypatch):
 )
 @pytest.mark.parametrize("source", ["t", "t AS OF SEQ {}"])
 def test_a_wide_range_of_an_index_becomes_a_scan(tmp_path, monkeypatch, field, below, scans, source):
-    monkeypatch.setattr(storage_limits, "BLOCK_CACHE_SIZE_BYTES", 1 << 10)
+    monkeypatch.setattr(CacheSizes, "blocks_size_bytes", 1 << 10)
     driver = Driver(tmp_path / "store")
     driver.create("t")
     order = Random(1).sample(range(500), 500)

@@ -138,4 +138,4 @@ def refused(outcome: Outcome) -> Refused:
 
 def forge_entry(table, **changes):
     """Change a table in memory alone, as the owner of a node can."""
-    table.entry = replace(table.entry, **changes)
+    table.take(replace(table.entry, **changes))

@@ -187,7 +187,7 @@ def test_a_scan_stops_at_its_end(tmp_path: Path) -> None:
     engine.close()
 
 
-def test_a_walk_does_not_take_a_bad_block_for_the_end(tmp_path: Path) -> None:
+def test_reads_do_not_take_a_bad_block_for_missing_rows(tmp_path: Path) -> None:
     engine = Engine(tmp_path / "db")
     batch = engine.batch()
     for n in range(2_000):
@@ -195,12 +195,16 @@ def test_a_walk_does_not_take_a_bad_block_for_the_end(tmp_path: Path) -> None:
     engine.write(batch)
     engine.flush()
     assert sum(1 for _ in engine.walk(b"a00010", b"b")) == 1_990
+    wanted = [b"a%05d" % (n * 7 % 2_100) for n in range(3_000)] + [b"a%05d" % n for n in range(2_000)]
+    assert engine.get_many(wanted) == [*map(engine.get, wanted)]
     engine.close()
     table = max((tmp_path / "db").glob("*.sst"), key=lambda each: each.stat().st_size)
     content = bytearray(table.read_bytes())
     content[len(content) // 2] ^= 1
     table.write_bytes(content)
     engine = Engine(tmp_path / "db")
+    with pytest.raises(StorageFailed):
+        engine.get_many(wanted)
     with pytest.raises(StorageFailed):
         list(engine.walk(b"a", b"b"))
     engine.close()

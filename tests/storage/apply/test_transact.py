@@ -197,7 +197,7 @@ def test_two_stores_given_the_same_entries_hold_the_same_bytes(driver: Driver, t
 def test_versions_count_up_however_little_is_remembered(
     driver: Driver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "RECENT_CURRENT_ROWS", 3)
+    monkeypatch.setattr(limits, "ENTRY_ROWS_KEPT_MAX", 3)
     chance = random.Random(1)
     places = [(table, f"k{n}") for table in ("cars", "people") for n in range(12)]
     expected = dict.fromkeys(places, 0)

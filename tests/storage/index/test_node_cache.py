@@ -3,6 +3,7 @@
 import random
 
 from storage import limits
+from storage.cache_sizes import CacheSizes
 from storage.index.node_cache import NodeCache
 from tests.storage.index.replica import Replica
 from tests.storage.index.test_provable import Books
@@ -48,7 +49,7 @@ def test_an_erased_value_leaves_the_cache(monkeypatch):
 
 
 def test_the_caches_of_a_store_share_their_bounds(monkeypatch):
-    monkeypatch.setattr(limits, "INDEX_NODES_CACHED_SIZE_BYTES_MAX", 35_000)
+    monkeypatch.setattr(CacheSizes, "index_nodes_size_bytes", 35_000)
     monkeypatch.setattr(limits, "INDEX_TREES_CACHED_MAX", 2)
     disk = Replica().disk
     first, second, third, of_another_store = *(NodeCache(disk) for _ in range(3)), NodeCache(Replica().disk)

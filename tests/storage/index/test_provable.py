@@ -14,6 +14,7 @@ from stele.format.merkle import leaf_hash
 from stele.rules.declaration import Field
 from stele.rules.index_layout import key_of
 from storage import keys, limits, rows
+from storage.cache_sizes import CacheSizes
 from storage.check.findings import FsckReport, no_progress
 from storage.check.fsck_trees import check_trees
 from storage.commands import (
@@ -150,7 +151,7 @@ def some_command(books, chance):
 def test_after_any_history_roots_and_ranges_equal_a_scan(seed, monkeypatch):
     monkeypatch.setattr(limits, "INDEX_BUILD_DOCUMENTS", 20)
     if seed % 2:
-        monkeypatch.setattr(limits, "INDEX_NODES_CACHED_SIZE_BYTES_MAX", 5_000)
+        monkeypatch.setattr(CacheSizes, "index_nodes_size_bytes", 5_000)
     chance, books, other = random.Random(seed), Books(), Books()
     for each in (books, other):
         each.apply(each.provable())

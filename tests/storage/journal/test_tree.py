@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+from functools import partial
 
 import pytest
 from hypothesis import given, settings
@@ -11,7 +12,7 @@ from hypothesis import strategies as st
 from stele.format.merkle import consistency_proof, inclusion_proof, node_hash, root_of_leaves
 from stele.verify.merkle import verify_consistency, verify_inclusion
 from storage.errors import InvariantBroken
-from storage.journal.tree import TILE_SIZE_BYTES, JournalTree
+from storage.journal.tree import TILE_SIZE_BYTES, JournalTree, TileCache
 
 LEAVES = [hashlib.sha256(b"%d" % n).digest() for n in range(66_000)]
 
@@ -104,3 +105,20 @@ def test_tiles_of_the_tree_that_the_specification_counts() -> None:
     for level, index, width in [(0, 273, 113), (0, 274, 1), (1, 1, 18), (2, 0, 2), (3, 0, 1), (0, 0, 0)]:
         with pytest.raises(InvariantBroken):
             tree.tile(level, index, width)
+
+
+def test_journals_share_a_bounded_cache_without_mixing_their_tiles() -> None:
+    cache, reads, stored, trees = TileCache(100 << 10), [], {}, {}
+
+    def read(name, level, index):
+        reads.append(name)
+        return stored[name, level, index]
+
+    for name in b"abc":
+        trees[name] = JournalTree(partial(read, name), cache)
+        for _ in range(256):
+            for level, index, tile in trees[name].append(bytes([name]) * 32):
+                stored[name, level, index] = tile
+    for name in b"abacab":
+        assert trees[name].node(0, 7) == bytes([name]) * 32
+    assert bytes(reads) == b"abcb"

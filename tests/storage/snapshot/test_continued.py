@@ -20,6 +20,7 @@ from stele.rules.table import TableEntry
 from storage import keys, limits, rows
 from storage.apply import catalogue, transact
 from storage.apply.transition import Transition
+from storage.cache_sizes import CacheSizes
 from storage.check import fsck
 from storage.commands import (
     BuildIndex,
@@ -576,7 +577,7 @@ def test_an_honest_database_is_installed_and_sound(
     before: list[tuple[str, int]], missed: list[tuple[str, int]], has_ledger: bool
 ) -> None:
     with tempfile.TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
-        patch.setattr(limits, "STATE_BUCKETS_KEPT_MAX", 4)
+        patch.setattr(CacheSizes, "buckets_size_bytes", 4 * 700)
         patch.setattr(limits, "STATE_WRITE_BACK_MIN", 1)
         follower = Driver(Path(folder, "follower"))
         follower.one(RequireVersion(STRICT_VERSION))

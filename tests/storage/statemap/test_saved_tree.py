@@ -53,7 +53,7 @@ def test_a_start_after_a_clean_stop_reads_no_bucket(
     replica.restart()
     after = replica.state.map.tree
     assert after is not before
-    assert list(map(bytes, after.inner)) == list(map(bytes, before.inner))
+    assert after.buckets_below(1) == before.buckets_below(1)
     assert (after.root, after.buckets, list(after.pages())) == (
         before.root,
         before.buckets,

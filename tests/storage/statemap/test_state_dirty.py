@@ -12,9 +12,11 @@ import pytest
 from stele.format.state_map import BUCKET_HEAD_SIZE_BYTES
 from storage import keys, limits
 from storage.apply import seal as sealing
+from storage.cache_sizes import CacheSizes
 from storage.check import fsck
 from storage.commands import DropLedger, SetLedger
 from storage.errors import InvariantBroken, StorageFailed
+from storage.statemap.buckets import _size_bytes
 from storage.statemap.state_map import StateMap
 from storage.store import Store
 from tests.storage.check.test_fsck import store_row
@@ -26,7 +28,7 @@ STEPS: list[list[int]] = [list(range(60)), [], list(range(40, 200)), [], [7, 8, 
 
 @pytest.fixture
 def few_are_dirty(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "STATE_BUCKETS_KEPT_MAX", 20)
+    monkeypatch.setattr(CacheSizes, "buckets_size_bytes", 20 * 700)
     monkeypatch.setattr(limits, "STATE_WRITE_BACK_MIN", 1)
 
 
@@ -198,13 +200,15 @@ def test_what_was_written_back_stays_while_there_is_room(
     buckets = driver.store.machine.ledgers[LEDGER].map.buckets
     assert len(buckets.clean) > 10
     with monkeypatch.context() as patch:
-        patch.setattr(StateMap, "_stored", lambda *_: pytest.fail("a bucket was read"))
+        patch.setattr(buckets, "stored", lambda nodes: nodes and pytest.fail("a bucket was read"))
         load(driver, 8, seed=4)
     dirty = dirty_of(driver.store.machine.ledgers[LEDGER].map)
-    monkeypatch.setattr(limits, "STATE_BUCKETS_KEPT_MAX", len(dirty) + 5)
+    room_bytes = _size_bytes([buckets.kept[each] for each in dirty]) + 3_000
+    monkeypatch.setattr(CacheSizes, "buckets_size_bytes", room_bytes)
     monkeypatch.setattr(limits, "STATE_REDO_MAX", 262_144)
     committed(driver.one(driver.transact(driver.put("cars", "k1", {}))))
-    assert (dirty_of(driver.store.machine.ledgers[LEDGER].map), len(buckets.clean)) == (dirty, 5)
+    assert dirty_of(driver.store.machine.ledgers[LEDGER].map) == dirty
+    assert room_bytes - 1_500 < _size_bytes(buckets.kept.values()) <= room_bytes
     before = root(driver)
     started_again(driver)
     assert root(driver) == before

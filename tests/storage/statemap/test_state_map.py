@@ -17,7 +17,8 @@ from stele.verify import state_map as verifier
 from stele.verify.errors import InvalidProof, Malformed, VerificationError
 from stele.verify.state_map import StateRow, verify_state
 from storage import keys, limits
-from storage.statemap.buckets import WriteBack
+from storage.cache_sizes import CacheSizes
+from storage.statemap.buckets import WriteBack, _size_bytes
 from storage.statemap.state_map import StateMap
 from tests.storage.driver import Driver
 from tests.storage.near import as_json
@@ -148,7 +149,7 @@ def test_the_journal_makes_up_for_what_was_not_written_back(
 ) -> None:
     """Whatever is on the disk when a node dies, and dies again."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(limits, "STATE_BUCKETS_KEPT_MAX", kept_max)
+        patch.setattr(CacheSizes, "buckets_size_bytes", kept_max * 700)
         patch.setattr(limits, "STATE_REDO_MAX", redo_max)
         patch.setattr(limits, "STATE_WRITE_BACK_MIN", 1)
         rows = Rows()
@@ -162,7 +163,7 @@ def test_the_journal_makes_up_for_what_was_not_written_back(
             rows = rows.loaded_again()
             assert rows.map.root == state_map.state_root(list(rows.rows.values()))
         rows.write_back.write_all(rows.disk)
-        assert rows.write_back.count == len(rows.map.buckets.kept) == 0
+        assert rows.write_back.size_bytes == len(rows.map.buckets.kept) == 0
         at_once = Rows()
         at_once.put(list(rows.rows.values()))
         at_once.write_back.write_all(at_once.disk)
@@ -171,7 +172,7 @@ def test_the_journal_makes_up_for_what_was_not_written_back(
 
 def test_dirty_buckets_are_few_and_not_old(monkeypatch: pytest.MonkeyPatch) -> None:
     """In the end: each entry writes back a share of what is too much."""
-    monkeypatch.setattr(limits, "STATE_BUCKETS_KEPT_MAX", 200)
+    monkeypatch.setattr(CacheSizes, "buckets_size_bytes", 200 * 700)
     monkeypatch.setattr(limits, "STATE_REDO_MAX", 2_000)
     monkeypatch.setattr(limits, "STATE_WRITE_BACK_MIN", 8)
     rows, chosen = Rows(), random.Random(9)
@@ -179,7 +180,8 @@ def test_dirty_buckets_are_few_and_not_old(monkeypatch: pytest.MonkeyPatch) -> N
     for version in range(2):
         for start in range(0, len(hashes), 50):
             rows.put([row_of(each, version) for each in hashes[start : start + 50]])
-            assert rows.write_back.count == len(rows.map.buckets.kept) <= 200 + 8 * 50
+            assert rows.write_back.size_bytes == _size_bytes(rows.map.buckets.kept.values())
+            assert rows.write_back.size_bytes <= (200 + 8 * 50) * 700
     # One bucket that changes all the time does not keep the start of a ledger from getting old.
     for version in range(3_000):
         rows.put([row_of(hashes[0], version)])

@@ -12,6 +12,7 @@ from stele.format.state_map import BUCKET_HEAD_SIZE_BYTES, ROW_SIZE_BYTES, state
 from stele.verify.state_map import StateReplay
 from storage import limits
 from storage.apply import seal as sealing
+from storage.cache_sizes import CacheSizes
 from tests.storage.near import ID, LEDGER, Replica, commands_of, near
 
 _writes = st.builds(
@@ -35,7 +36,7 @@ def test_every_way_to_a_seal_stores_the_same_bytes(
             commands.append(command)
             leader.apply(command)
         patch.setattr(limits, "UNSEALED_KEYS_KEPT_MAX", unsealed_max)
-        patch.setattr(limits, "STATE_BUCKETS_KEPT_MAX", kept_max)
+        patch.setattr(CacheSizes, "buckets_size_bytes", kept_max * 700)
         patch.setattr(limits, "STATE_WRITE_BACK_MIN", 1)
         at = turn = 0
         while at < len(commands):

@@ -1,0 +1,25 @@
+"""Divides one memory budget among the caches of a store."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+
+class CacheSizes(NamedTuple):
+    """The bounds of a store's caches, for all its ledgers together. A cache takes memory as it fills."""
+
+    buckets_size_bytes: int
+    blocks_size_bytes: int
+    """RocksDB's blocks of rows, indexes and filters."""
+    index_nodes_size_bytes: int
+    tiles_size_bytes: int
+
+    @classmethod
+    def within(cls, budget_mib: int) -> CacheSizes:
+        """Buckets get most, because every write needs one, and a miss costs a read and a hash."""
+        percent_bytes = (budget_mib << 20) // 100
+        return cls(55 * percent_bytes, 28 * percent_bytes, 13 * percent_bytes, 4 * percent_bytes)
+
+
+OF_TOOLS = CacheSizes.within(96)
+"""For a database that no node serves from, such as a snapshot that is being checked."""
