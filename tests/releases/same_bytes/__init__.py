@@ -1,0 +1,1 @@
+"""The entries and the child process of test_same_bytes.py."""
