@@ -14,6 +14,7 @@ import uvloop
 from cyclopts import App, Parameter, validators
 
 from bench import (
+    application,
     attachment,
     backup,
     balance,
@@ -26,6 +27,7 @@ from bench import (
     etcd,
     flights,
     gateway,
+    growth,
     instructions,
     limits,
     local,
@@ -45,6 +47,7 @@ from bench import (
 )
 from bench.connection import BenchmarkError
 from bench.large_ledger import run as large_ledger
+from bench.large_ledger.nodes import Code
 from bench.maintenance import run as maintenance
 from bench.maintenance.session import Plan as MaintenancePlan
 from bench.peer import Peer
@@ -128,6 +131,69 @@ def sustained_command(
     if only is None and not etcd.installed():
         raise BenchmarkError("etcd is not on the PATH; install it (Debian: etcd-server), or use --only stele")
     _with_clusters(lambda peers, _: sustained.run(peers, documents, seconds, rounds, _show), data, only)
+
+
+@app.command(name="application")
+def application_command(
+    *,
+    against: str | None = None,
+    documents: Documents = limits.APPLICATION_DOCUMENTS,
+    seconds: Seconds = limits.APPLICATION_SECONDS,
+    rounds: Repeats = limits.APPLICATION_ROUNDS,
+    data: Path | None = None,
+) -> None:
+    """Measure the nodes' processor time for an application's puts and when idle, and a start after a kill.
+
+    Parameters
+    ----------
+    against: also measure the nodes of this commit, and print the ratios
+    documents: number of documents that each cluster gets first
+    seconds: duration of each measurement
+    rounds: how often the clusters take turns in each row
+    data: empty folder for the clusters' data; by default a temporary one under var/
+    """
+
+    def measured(folder: Path) -> None:
+        codes = [_compiled(commit, folder) for commit in ([None, against] if against else [None])]
+        uvloop.run(application.run(codes, folder, documents, seconds, rounds, _show))
+
+    _with_folder(measured, data)
+
+
+@app.command(name="growth")
+def growth_command(
+    *,
+    documents: Annotated[
+        tuple[int, ...], Parameter(consume_multiple=True, negative=())
+    ] = limits.GROWTH_DOCUMENTS,
+    seconds: Seconds = limits.GROWTH_SECONDS,
+    commit: str | None = None,
+    data: Path | None = None,
+) -> None:
+    """Measure an overwrite, the memory and a start after a kill on one node, as its ledger grows.
+
+    Parameters
+    ----------
+    documents: sizes of the ledger, separated by spaces
+    seconds: duration of the warm-up, and of the measurement, at each size
+    commit: measure the node of this commit
+    data: empty folder for the node's data; by default a temporary one under var/
+    """
+    sizes = sorted(set(documents))
+    if not sizes or sizes[0] < 1 or sizes[-1] > limits.DOCUMENTS_MAX:
+        raise BenchmarkError(f"--documents takes numbers from 1 to {limits.DOCUMENTS_MAX}")
+
+    def measured(folder: Path) -> None:
+        uvloop.run(growth.run(_compiled(commit, folder), folder.resolve(), sizes, seconds, _show))
+
+    _with_folder(measured, data)
+
+
+def _compiled(commit: str | None, folder: Path) -> Code:
+    """The code of a commit or of this checkout, with bytecode, so that a timed start compiles nothing."""
+    code, _ = large_ledger.code_of(commit, folder, folder)
+    builds.compile_packages(code.python_path)
+    return code
 
 
 @app.command(name="bank")

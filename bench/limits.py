@@ -43,6 +43,17 @@ SUSTAINED_SPARE_S: Final = 315.0
 SUSTAINED_OTHERS_CORES_MAX: Final = 0.1
 """If the peer that is not being measured uses more, the report says so."""
 
+APPLICATION_DOCUMENTS: Final = 1_000_000
+APPLICATION_SECONDS: Final = 15.0
+APPLICATION_ROUNDS: Final = 3
+APPLICATION_CALLERS: Final = 64
+APPLICATION_ACCOUNTS: Final = 100_000
+
+GROWTH_DOCUMENTS: Final = (1_000_000, 5_000_000, 10_000_000)
+GROWTH_SECONDS: Final = 120.0
+GROWTH_CONNECTIONS: Final = 64
+GROWTH_STREAM_DOCUMENTS: Final = 250_000
+
 RESPONSE_SIZE_BYTES_MAX: Final = 1 << 20
 SAMPLES_MAX: Final = 20_000_000
 # A run is aborted if a connection gets no response for this long.

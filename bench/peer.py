@@ -15,7 +15,15 @@ class Load(NamedTuple):
     again: bool = False
 
 
-class Peer(Protocol):
+class Running(Protocol):
+    """Nodes whose processor time can be read."""
+
+    def pids(self) -> Sequence[int]:
+        """The process ids of the nodes."""
+        ...
+
+
+class Peer(Running, Protocol):
     """A cluster of three nodes on the loopback interface."""
 
     name: str
@@ -33,10 +41,6 @@ class Peer(Protocol):
 
     async def leader(self) -> Address:
         """The HTTP address of the current leader."""
-        ...
-
-    def pids(self) -> Sequence[int]:
-        """The process ids of the nodes."""
         ...
 
     def puts(self) -> Sequence[bytes]:

@@ -12,51 +12,85 @@ from pathlib import Path
 from bench import limits, processes, throughput
 from bench.connection import Address, BenchmarkError, Measurement, ask, measure, request
 from bench.stele import LEDGER, NODES, TABLE, Stele
+from stele.client import Client
 
 HEAD = "| cluster | puts a second | p99 ms | leader, ms a put |\n|:--|--:|--:|--:|"
+_STELED = str(Path(sys.executable).with_name("steled"))
 
 
 class Secured:
     """Nodes with the settings of `steled init`, each on a loopback address of its own."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, python_path: str | None = None) -> None:
+        """`python_path` has the packages of another build."""
+        self._python_path = python_path
         self._folder = folder.resolve()
         self._port = processes.free_ports(0, 100)
         self._hosts = {f"n{number}": f"127.0.0.{number + 1}" for number in range(NODES)}
         self._nodes: dict[str, subprocess.Popen[bytes]] = {}
+        self._tls: ssl.SSLContext | None = None
 
     async def start(self) -> tuple[Address, int]:
         """Start the nodes and create the table; returns the leader's address and process id."""
-        steled = str(Path(sys.executable).with_name("steled"))
         nodes = [f"{name},zone-{name},{host}" for name, host in self._hosts.items()]
         ports = "--http-port", str(self._port), "--raft-port", str(self._port + 100)
-        command = [steled, "init", "--out", str(self._folder), *ports, *nodes]
+        command = [_STELED, "init", "--out", str(self._folder), *ports, *nodes]
         await asyncio.to_thread(subprocess.run, command, check=True, capture_output=True)
         for name in self._hosts:
             settings = self._folder / f"{name}.toml"
             text = settings.read_text().replace("/etc/stele", str(self._folder))
             settings.write_text(text.replace("/var/lib/stele", str(self._folder / name)))
-            command = [steled, "serve", "--config", str(settings)]
-            self._nodes[name] = processes.start(command, self._folder / f"{name}.log")
-        tls = ssl.create_default_context(cafile=self._folder / "ca.pem")
-        first = Address(self._hosts["n0"], self._port, tls)
-        await self._until_done(first, request("PUT", LEDGER, b"{}"))
-        await self._until_done(first, request("PUT", TABLE, b"{}"))
-        leader = json.loads(await self._until_done(first, request("GET", "/v1/cluster")))["leader"]
-        return Address(self._hosts[leader], self._port, tls), self._nodes[leader].pid
+            self._launch(name)
+        self._tls = ssl.create_default_context(cafile=self._folder / "ca.pem")
+        await self._until_done("n0", request("PUT", LEDGER, b"{}"))
+        await self._until_done("n0", request("PUT", TABLE, b"{}"))
+        leader = await self._leader()
+        return self._address(leader), self._nodes[leader].pid
+
+    def _launch(self, name: str) -> None:
+        command = [_STELED, "serve", "--config", str(self._folder / f"{name}.toml")]
+        self._nodes[name] = processes.start(command, self._folder / f"{name}.log", self._python_path)
+
+    def _address(self, name: str) -> Address:
+        return Address(self._hosts[name], self._port, self._tls)
+
+    async def _leader(self) -> str:
+        return str(json.loads(await self._until_done("n0", request("GET", "/v1/cluster")))["leader"])
+
+    async def follower(self) -> str:
+        return max(self._hosts.keys() - {await self._leader()})
+
+    async def kill_and_start(self, name: str) -> float:
+        """Kill a node, start it, and return the seconds until it is ready."""
+        self._nodes[name].kill()
+        self._nodes[name].wait()
+        began_s = time.monotonic()
+        self._launch(name)
+        await self._until_done(name, request("GET", "/readyz"))
+        return time.monotonic() - began_s
 
     def stop(self) -> None:
         processes.stop(list(self._nodes.values()))
 
+    def pids(self) -> Sequence[int]:
+        return [each.pid for each in self._nodes.values()]
+
+    def admin_token(self) -> str:
+        return (self._folder / "admin.token").read_text().strip()
+
+    def client(self, token: str) -> Client:
+        endpoints = [f"https://{host}:{self._port}" for host in self._hosts.values()]
+        return Client(endpoints, token=token, tls=self._tls)
+
     def with_token(self, requests: Sequence[bytes]) -> list[bytes]:
-        header = b"\r\nAuthorization: Bearer %b\r\n" % (self._folder / "admin.token").read_bytes().strip()
+        header = f"\r\nAuthorization: Bearer {self.admin_token()}\r\n".encode()
         return [each.replace(b"\r\n", header, 1) for each in requests]
 
-    async def _until_done(self, address: Address, asked: bytes) -> bytes:
+    async def _until_done(self, name: str, asked: bytes) -> bytes:
         deadline_s, failure = time.monotonic() + limits.START_TIMEOUT_S, ""
         while time.monotonic() < deadline_s:
             try:
-                status, body = await ask(address, *self.with_token([asked]))
+                status, body = await ask(self._address(name), *self.with_token([asked]))
             except ConnectionError as error:
                 failure = str(error)
             else:

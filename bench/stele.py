@@ -122,7 +122,8 @@ class Stele:
     def puts(self) -> Sequence[bytes]:
         return [self.put(number) for number in range(limits.KEYS)]
 
-    def put(self, number: int) -> bytes:
+    @staticmethod
+    def put(number: int) -> bytes:
         return request("PUT", f"{TABLE}/documents/{key(number)}", DOCUMENT_BYTES)
 
     def get(self, number: int) -> bytes:

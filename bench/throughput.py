@@ -5,11 +5,14 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import zip_longest
 from time import monotonic, process_time
+from typing import TypeVar
 
 from bench import limits
 from bench.connection import BenchmarkError, Measurement, measure
-from bench.peer import Load, Peer
+from bench.peer import Load, Peer, Running
 from bench.processes import processor_s
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -78,13 +81,13 @@ async def run(peers: Sequence[Peer], plan: Plan, report: Callable[[Row], None]) 
     return rows
 
 
-async def rest(peers: Sequence[Peer]) -> None:
+async def rest(peers: Sequence[Running]) -> None:
     """Wait until all peers are idle, so that compactions or snapshots do not slow the next measurement."""
     if not await came_to_rest(peers, limits.REST_TIMEOUT_S):
         raise BenchmarkError(f"the peers were still busy after {limits.REST_TIMEOUT_S:g} s")
 
 
-async def came_to_rest(peers: Sequence[Peer], timeout_s: float) -> bool:
+async def came_to_rest(peers: Sequence[Running], timeout_s: float) -> bool:
     """Wait until all peers are idle; returns False if the time is over first."""
     deadline_s = monotonic() + timeout_s
     used_s, rested_s = [peer_cpu_s(peer) for peer in peers], 0.0
@@ -130,11 +133,11 @@ def median_row(rows: Sequence[Row]) -> Row:
     return sorted(rows, key=lambda row: row.per_s)[len(rows) // 2]
 
 
-def peer_cpu_s(peer: Peer) -> float:
+def peer_cpu_s(peer: Running) -> float:
     return sum(processor_s(pid) for pid in peer.pids())
 
 
-def in_turns(peers: Sequence[Peer], rounds: int) -> Iterator[Peer]:
+def in_turns(peers: Sequence[T], rounds: int) -> Iterator[T]:
     """Yield each peer once per round, in reverse order every other round."""
     for number in range(rounds):
         yield from peers if number % 2 == 0 else reversed(peers)

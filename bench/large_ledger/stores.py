@@ -82,7 +82,7 @@ class Store:
             await node.settle()
             processor_s, memory_bytes = node.processor_s() - before_s, node.memory_bytes()
             node.stop()
-        disk_bytes = sum(each.stat().st_size for each in _files(node.data))
+        disk_bytes = size_bytes(node.data)
         Load(count, elapsed_s, processor_s, disk_bytes, memory_bytes, old_seq).keep(loading, self.folder)
 
     @asynccontextmanager
@@ -110,6 +110,10 @@ def sync(folder: Path) -> None:
     for path in _files(folder):
         with path.open("rb") as file:
             os.fsync(file.fileno())
+
+
+def size_bytes(folder: Path) -> int:
+    return sum(each.stat().st_size for each in _files(folder))
 
 
 def _files(folder: Path) -> Iterator[Path]:
