@@ -52,7 +52,9 @@ class DocumentRules:
         self.declaration = declaration
         self._check_members = _object_test(declaration.fields, declaration.closed, (ION,))
         self._checks = _compiled_checks(declaration)
-        self._fields = [(each, _needs_no_conversion(each)) for each in declaration.fields]
+        self._fields = [(each.name, _needs_no_conversion(each), each) for each in declaration.fields]
+        self.fields_by_path = dict(_with_paths(declaration.fields, ()))
+        """The declared fields outside of arrays, by their paths of exact names."""
 
     def check(self, document: Document) -> None:
         """Check a document in its stored form. Raises ConstraintViolated."""
@@ -83,9 +85,9 @@ class DocumentRules:
         """
         found = dict(document)
         try:
-            for field, is_done in self._fields:
-                if (value := found.get(field.name)) is not None and not is_done(value):
-                    found[field.name] = _converted(field, value, stored_value, field.name)
+            for name, is_done, field in self._fields:
+                if (value := found.get(name)) is not None and not is_done(value):
+                    found[name] = _converted(field, value, stored_value, name)
         except _Violation as violation:
             raise violation.complete() from None
         return found
@@ -114,6 +116,13 @@ class DocumentRules:
 def rules_of(declaration: Declaration) -> DocumentRules:
     """Prepare a declaration. Raises DeclarationInvalid if no table can have it."""
     return DocumentRules(declaration)
+
+
+def _with_paths(fields: Sequence[Field], start: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...], Field]]:
+    for field in fields:
+        path = (*start, field.name)
+        yield path, field
+        yield from _with_paths(field.fields, path)
 
 
 def _converted_object(fields: Sequence[Field], members: Mapping[str, Any], convert: Convert) -> Document:
@@ -159,19 +168,30 @@ def _test(field: Field, is_closed: bool) -> _Test:
     return _array_test(field.items, is_closed) if field.type == "ARRAY" else is_stored(field)
 
 
+def _sufficient_type(field: Field) -> type | None:
+    """A type of which every value fits the field, so that it needs no further test."""
+    return None if field.subtype else {"STRING": str, "BOOL": bool, "FLOAT": float}.get(field.type)
+
+
 def _object_test(fields: Sequence[Field], is_closed: bool, also_known: Sequence[str] = ()) -> _Test:
-    tests = [(each.name, _test(each, is_closed), each) for each in fields]
+    tests = [(each.name, _sufficient_type(each), _test(each, is_closed), each) for each in fields]
     known = frozenset([*(each.name for each in fields), *also_known])
     namesakes = {folded(each.name): each.name for each in fields}
+    # Names that `folded` makes equal are also equal in lower case, which is quicker to test.
+    lowered = frozenset(map(str.lower, namesakes))
 
     def test(members: Any) -> bool:
         if type(members) is not dict:
             return False
-        if not known.issuperset(members):
+        if not known.issuperset(members) and (
+            is_closed or not lowered.isdisjoint(map(str.lower, members.keys() - known))
+        ):
             _check_undeclared([name for name in members if name not in known], namesakes, is_closed)
         try:
-            for name, fits, field in tests:
+            for name, sufficient, fits, field in tests:
                 value = members.get(name)
+                if type(value) is sufficient:
+                    continue
                 if field.not_null if value is None else not fits(value):
                     raise _fault(field, value)
         except _Violation as violation:

@@ -16,7 +16,7 @@ import msgspec
 from stele.format.canonical import canonicalize
 from stele.format.errors import CanonicalError
 from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX, INTEGER_MAX
-from stele.rules.declaration import ION, Declaration, Field, quoted
+from stele.rules.declaration import ION, PRECISION_MAX, Declaration, Field, quoted
 from stele.rules.documents import Document, rules_of
 from stele.rules.errors import ConstraintViolated
 from stele.rules.values import kind_of, number_in
@@ -27,7 +27,7 @@ Path = tuple[str, ...]
 FIELDS_MAX = 100
 """The fields that one update names."""
 
-_EXACT = Context(prec=400, Emin=MIN_EMIN, Emax=MAX_EMAX, traps=[Inexact, InvalidOperation])
+_EXACT = Context(prec=400, Emin=MIN_EMIN, Emax=MAX_EMAX, capitals=1, traps=[Inexact, InvalidOperation])
 _is_ion_decimal = re.compile(r"-?[0-9]{1,200}\.[0-9]{0,200}").fullmatch
 _path_of = itemgetter(0)
 _decode = msgspec.json.Decoder(Document).decode
@@ -77,10 +77,12 @@ def updated(declaration: Declaration | None, payload: bytes, change: Change) -> 
         if (holder := _holder(document, path, "set")) is not None:
             _ion_entries(document, path, "set").pop(path[-1], None)
             holder[path[-1]] = value
+    rules = None if declaration is None else rules_of(declaration)
     for path, amount in change.add:
-        _add(document, path, number_in(amount) or Decimal(0), _declared(declaration, path))
-    if declaration is not None:
-        document = rules_of(declaration).stored(document)
+        field = None if rules is None else rules.fields_by_path.get(path)
+        _add(document, path, number_in(amount) or Decimal(0), field)
+    if rules is not None:
+        document = rules.stored(document)
     try:
         found = canonicalize(document)
     except CanonicalError as error:  # Its message may quote a value.
@@ -114,18 +116,6 @@ def _ion_entries(document: Document, path: Path, rule: str) -> Document:
     return entries if type(entries) is dict else {}
 
 
-def _declared(declaration: Declaration | None, path: Path) -> Field | None:
-    found, fields = None, () if declaration is None else declaration.fields
-    for name in path:
-        for found in fields:
-            if found.name == name:
-                break
-        else:
-            return None
-        fields = found.fields
-    return found
-
-
 def _add(document: Document, path: Path, amount: Decimal, field: Field | None) -> None:
     holder, name = document if len(path) == 1 else _holder(document, path, "add") or {}, path[-1]
     value = holder.get(name)
@@ -144,7 +134,9 @@ def _add(document: Document, path: Path, amount: Decimal, field: Field | None) -
     except ArithmeticError:
         raise _violation(path, "add", f"would have more than {_EXACT.prec} digits") from None
     if field is not None:
-        holder[name] = total
+        # The plain digits of a sum are mostly its stored form, and then need no conversion.
+        text = _EXACT.to_sci_string(total)
+        holder[name] = text if is_decimal and len(text) <= PRECISION_MAX and "E" not in text else total
     elif is_decimal:
         _store_ion_number(document, holder, path, total, is_whole=entry == "int")
     elif (number := _json_number(total)) is not None:
