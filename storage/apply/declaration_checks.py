@@ -48,7 +48,9 @@ def violations(
             written.add(key)
             if references.referrers and (found := references.referring(table.entry, operation.key, document)):
                 referring[index] = found
-    wanted = {target[:2] for each in referring.values() for target in each.targets} if referring else ()
+    if not referring:
+        return
+    wanted = {target[:2] for each in referring.values() for target in each.targets}
     if not all(has_key(state, transition, *each) for each in wanted):
         kept = [each for at, each in enumerate(operations) if at not in left_out and at not in refused]
         yield from _dangling(state, transition, kept, referring)

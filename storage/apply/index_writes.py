@@ -6,8 +6,10 @@ values.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any, NamedTuple
+from collections.abc import Container, Sequence
+from typing import Any
+
+import msgspec
 
 from stele.format.index_keys import encode
 from stele.format.index_tree import tag_of
@@ -16,6 +18,7 @@ from stele.rules.errors import ConstraintViolated, RuleBroken
 from stele.rules.index_layout import Document
 from stele.rules.provable import tree_key
 from storage import rows
+from storage.apply.newest_revisions import newest_revision
 from storage.apply.transition import Transition
 from storage.commands import Operation
 from storage.index.change_log import DocumentChange, Entry
@@ -26,7 +29,7 @@ from storage.outcomes import Refused, Violated
 _PUT = rows.OP_NUMBERS["put"]
 
 
-class TableChange(NamedTuple):
+class TableChange(msgspec.Struct, frozen=True):
     """What a transaction changes in the indexes of one table."""
 
     table: TableState
@@ -62,8 +65,9 @@ def write_changes(
 ) -> None:
     """Applies the changes that block `seq` makes in indexes, and logs them."""
     for change in changes:
-        transition.indexes.change(change.indexes, change.documents)
-        transition.indexes.log(change.table, change.indexes, change.documents, seq)
+        step = transition.indexes
+        step.change(change.indexes, change.documents)
+        step.log(change.table, change.indexes, change.documents, seq)
         for place, index in enumerate(change.indexes):
             if index.provable:
                 _change_tree(state, transition, change, place, seq)
@@ -101,34 +105,43 @@ def _changes_of_table(
     for key, operation in written.items():
         after: tuple[Entry, ...] = nothing
         if operation.op == "put":
-            document, entries = Document(operation.payload), list[bytes]()
+            document, after = Document(operation.payload), ()
             for index in indexes:
                 if isinstance(found := _new_entry(table, index, key, document), Refused):
                     return found
                 values, encoded, amount = found
                 if index.provable:
                     change.amounts[index.number, key] = amount
-                entries.append(encoded)
+                after += (encoded,)
                 if index.definition.unique and None not in values:
                     other = holders.setdefault(index.prefix + encoded, key)
                     if other != key:
                         return _violation(table, index, key)
-            after = tuple(entries)
-        current = transition.current(table, table.current_prefix + key.encode())
-        if current is not None and current.op == rows.CURRENT_ERASED:
-            change.were_erased.add(key)
-        documents.append(DocumentChange(key, _entries_now(transition, table, key, current) or nothing, after))
-    for place, index in enumerate(indexes):
+        before = nothing
+        if current := transition.current_row(table, table.current_prefix + key.encode()):
+            if current[-1] == _PUT:
+                before = entries_of(indexes, newest_revision(transition, table, key, current))
+            elif current[-1] == rows.CURRENT_ERASED:
+                change.were_erased.add(key)
+        documents.append(DocumentChange(key, before, after))
+    if holders and (refused := _taken_refusal(transition, change, holders)):
+        return refused
+    return change
+
+
+def _taken_refusal(transition: Transition, change: TableChange, wanted: Container[bytes]) -> Refused | None:
+    """Refuses a change if a document that it does not write has one of the `wanted` unique values."""
+    for place, index in enumerate(change.indexes):
         if not index.definition.unique:
             continue
-        for each in documents:
+        for each in change.documents:
             entry = each.after[place]
-            if entry and entry != each.before[place] and index.prefix + entry in holders:
+            if entry and entry != each.before[place] and index.prefix + entry in wanted:
                 holder = transition.indexes.holder(index, entry)
-                # Another document that the transaction writes has other values now, or was found above.
-                if holder and holder not in written:
-                    return _violation(table, index, each.key)
-    return change
+                # Another document that the transaction writes has other values now, or was refused before.
+                if holder and holder not in change.written:
+                    return _violation(change.table, index, each.key)
+    return None
 
 
 def forbidden_lines(
@@ -148,8 +161,7 @@ def forbidden_lines(
         place, key = (operation.table, operation.key), operation.key
         if place not in held:
             indexes = table.kept_indexes
-            current = transition.current(table, table.current_prefix + key.encode())
-            entries = _entries_now(transition, table, key, current) or ()
+            entries = _entries_now(transition, table, key)
             held[place] = [index.prefix + entry for index, entry in zip(indexes, entries, strict=False)]
         refused = _line_refusal(transition, table, operation, holders)
         if isinstance(refused, Refused):
@@ -214,13 +226,12 @@ def _violation(table: TableState, index: Index, key: str) -> Refused:
     )
 
 
-def _entries_now(
-    transition: Transition, table: TableState, key: str, current: rows.Current | None
-) -> tuple[bytes, ...] | None:
-    """The entries of a document's newest revision in each index; None if it does not exist."""
-    if current is None or current.op != _PUT:
-        return None
-    return entries_of(table.kept_indexes, transition.newest(table, key, current))
+def _entries_now(transition: Transition, table: TableState, key: str) -> tuple[bytes, ...]:
+    """The entries of a document's newest revision in each index; empty if it does not exist."""
+    current = transition.current_row(table, table.current_prefix + key.encode())
+    if current is None or current[-1] != _PUT:
+        return ()
+    return entries_of(table.kept_indexes, newest_revision(transition, table, key, current))
 
 
 def entries_of(indexes: Sequence[Index], revision: bytes) -> tuple[bytes, ...]:

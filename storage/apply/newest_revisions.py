@@ -7,14 +7,24 @@ from heapq import merge
 from itertools import groupby
 from operator import itemgetter
 
-from storage import keys
+from storage import keys, rows
 from storage.apply.transition import Transition
 from storage.disk import Disk
+from storage.errors import InvariantBroken
 from storage.ledger_state import TableState
 
 _STEM_END = -keys.REVISION_SUFFIX_SIZE_BYTES
 _SKIPPED_SIZE_BYTES_MAX = 2_048
 """Up to this size, a scan reads through a document's older revisions instead of seeking past them."""
+
+
+def newest_revision(transition: Transition, table: TableState, key: str, current: bytes) -> bytes:
+    """The row of the revision to which a document's current row points."""
+    _, seq, leaf_index, _ = rows.current_fields(current)
+    place = key.encode() + b"\0" + keys.revision_suffix(seq, leaf_index)
+    if (row := transition.revision(table.revisions_prefix + place)) is None:
+        raise InvariantBroken(f"the newest revision of {key!r} in table {table.id!r} is missing")
+    return row
 
 
 def newest_revisions(transition: Transition, table: TableState, after: str) -> Iterator[tuple[bytes, bytes]]:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from stele.rules.errors import ConstraintViolated
 from stele.rules.updates import decode_change, updated
-from storage import keys, limits, rows
+from storage import limits, rows
+from storage.apply.newest_revisions import newest_revision
 from storage.apply.transition import Transition
 from storage.commands import Operation, Updating
-from storage.errors import InvariantBroken
 from storage.ledger_state import LedgerState, TableState
 from storage.outcomes import Missing, Refused, Violated
 
@@ -53,17 +53,11 @@ def evaluated(
 
 def _stored(transition: Transition, table: TableState, key: str) -> bytes | Refused:
     """A document's content, or the refusal of its update."""
-    encoded = key.encode()
-    current = transition.current_row(table, table.current_prefix + encoded)
+    current = transition.current_row(table, table.current_prefix + key.encode())
     if current is None:
         return Missing(0).refused(table.name, key)
-    version, seq, leaf_index, op = rows.current_fields(current)
-    if op == _DELETE:
-        return Missing(0, version, seq).refused(table.name, key)
-    if op != _PUT:
-        return Refused("document-missing", f"the content of document {key!r} was erased")
-    place = encoded + b"\0" + keys.revision_suffix(seq, leaf_index)
-    row = transition.revision(table.revisions_prefix + place)
-    if row is None:
-        raise InvariantBroken(f"the newest revision of {key!r} in table {table.id!r} is missing")
-    return row[rows.REVISION_HEAD_SIZE_BYTES :]
+    if current[-1] == _PUT:
+        return newest_revision(transition, table, key, current)[rows.REVISION_HEAD_SIZE_BYTES :]
+    if current[-1] == _DELETE:
+        return Missing(0, *rows.current_version_and_seq(current)).refused(table.name, key)
+    return Refused("document-missing", f"the content of document {key!r} was erased")

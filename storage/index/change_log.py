@@ -6,7 +6,7 @@ deleted a generation at a time: between `limits.INDEX_CHANGES_KEPT` changes and 
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import Final
 
 import msgspec
 
@@ -24,7 +24,7 @@ class DocumentChange(msgspec.Struct, array_like=True, frozen=True, gc=False):
     after: tuple[Entry, ...]
 
 
-class Bounds(NamedTuple):
+class Bounds(msgspec.Struct, array_like=True, frozen=True, forbid_unknown_fields=True, gc=False):
     """What a table's log covers: all changes from block `first_seq` on.
 
     The current generation began with block `turn_seq`. `changes_total` counts all changes ever logged.

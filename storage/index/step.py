@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from operator import attrgetter
 
 from stele.format.index_tree import Changes
 from storage import keys, limits
@@ -14,6 +15,7 @@ from storage.index.provable import StoredTree
 from storage.ledger_state import TableState
 
 _SIZE_OF_VALUES_SIZE_BYTES = 2
+_number_of = attrgetter("number")
 
 
 def entry_row(values: bytes) -> bytes:
@@ -162,13 +164,12 @@ class IndexStep:
     def change(self, indexes: Sequence[Index], documents: Sequence[DocumentChange]) -> None:
         """Updates the entries of changed documents."""
         for place, index in enumerate(indexes):
-            moved = [each for each in documents if each.before[place] != each.after[place]]
             # Delete the old entries first: two documents may exchange their values.
-            for each in moved:
-                if values := each.before[place]:
+            for each in documents:
+                if (values := each.before[place]) and values != each.after[place]:
                     self._remove(index, values, each.key)
-            for each in moved:
-                if values := each.after[place]:
+            for each in documents:
+                if (values := each.after[place]) and values != each.before[place]:
                     self.add(index, values, each.key)
 
     def begin_log(self, table: TableState, seq: int) -> None:
@@ -181,12 +182,12 @@ class IndexStep:
     ) -> None:
         """Logs what block `seq` has changed, and deletes rows that are too old."""
         log, first_seq = self._log(table), table.index_log.first_seq
-        table.index_log = table.index_log.after(seq, len(documents))
-        row = BlockChanges(table.index_log, tuple([each.number for each in indexes]), tuple(documents))
+        bounds = table.index_log = table.index_log.after(seq, len(documents))
+        row = BlockChanges(bounds, tuple(map(_number_of, indexes)), tuple(documents))
         log.append(seq, row)
         self._batch.put(log.key(seq), change_log.encode(row))
-        if table.index_log.first_seq > first_seq:
-            self._batch.delete_range(log.key(first_seq), log.key(table.index_log.first_seq))
+        if bounds.first_seq > first_seq:
+            self._batch.delete_range(log.key(first_seq), log.key(bounds.first_seq))
 
     def logged(self, table: TableState, seq: int) -> BlockChanges | None:
         """What block `seq` has changed, if the log has it."""
