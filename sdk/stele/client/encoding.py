@@ -20,6 +20,7 @@ from copy import copy
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from gc import get_referents
+from itertools import chain
 from typing import Any
 from uuid import UUID
 
@@ -33,6 +34,7 @@ _encoder = msgspec.json.Encoder()
 _PLAIN = frozenset({str, int, float, bool, type(None), msgspec.Raw, msgspec.UnsetType})
 _SCALARS = frozenset({str, int, float, bool, type(None)})
 _WRITTEN = _PLAIN | {dict, list, tuple}
+_WRITTEN_OR_DECIMAL = _WRITTEN | {Decimal}
 _KEYS_AS_TEXT = frozenset({date, UUID})
 _MODULES_OF_TEXTS = frozenset({"ipaddress", "pathlib", "pathlib._local", "pydantic.networks", "zoneinfo"})
 
@@ -174,12 +176,16 @@ def _is_plain(value: Any) -> bool:
     elif isinstance(value, msgspec.Struct):
         level = msgspec.structs.astuple(value)
     for _ in range(DOCUMENT_DEPTH_MAX):
-        if not _WRITTEN.issuperset(map(type, level)):
+        kinds = {*map(type, level)}
+        if not kinds <= _WRITTEN_OR_DECIMAL:
             level = _opened(level)
-            if not _WRITTEN.issuperset(map(type, level)):
-                level = [each for each in level if type(each) is not Decimal or not each.is_finite()]
-                if not _WRITTEN.issuperset(map(type, level)) or _has_decimal_key(parents):
-                    return False
+            kinds = {*map(type, level)}
+            if not kinds <= _WRITTEN_OR_DECIMAL:
+                return False
+        if Decimal in kinds:
+            level = [each for each in level if type(each) is not Decimal or not each.is_finite()]
+            if Decimal in map(type, level) or _has_decimal_key(parents):
+                return False
         parents, level = level, get_referents(*level)
         if not level:
             return True
@@ -188,7 +194,7 @@ def _is_plain(value: Any) -> bool:
 
 def _has_decimal_key(members: Sequence[Any]) -> bool:
     """Whether a dict among `members` has a Decimal key. get_referents cannot tell keys from values."""
-    return Decimal in {type(key) for member in members if type(member) is dict for key in member}
+    return Decimal in map(type, chain(*[member for member in members if type(member) is dict]))
 
 
 def _opened(level: Sequence[Any]) -> list[Any]:

@@ -258,12 +258,10 @@ class _Call:
 
         The error for a malformed response needs both.
         """
-        request = self._request
-        if not request.writes:
-            return answer
-        return Answer(
-            answer.status, answer.headers, answer.body, self.uncertain, True, request.idempotency_key
-        )
+        if self._request.writes:
+            answer.follows_doubt, answer.is_of_write = self.uncertain, True
+            answer.idempotency_key = self._request.idempotency_key
+        return answer
 
 
 class Transport:

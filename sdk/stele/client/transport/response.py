@@ -17,7 +17,8 @@ from stele.wire.numbers import decode_exactly
 T = TypeVar("T")
 
 
-@dataclass(frozen=True, slots=True)
+# Not frozen: that would make each request several percent slower.
+@dataclass(slots=True)
 class Answer:
     """A successful answer, read completely."""
 
