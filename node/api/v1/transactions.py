@@ -117,16 +117,26 @@ def draft_of(
     canonical: bytes,
 ) -> Transact:
     """The command of a transaction, without its id and time. Raises Problem."""
-    operations = tuple(
-        [_operation(stamps, payloads, index, each) for index, each in enumerate(wanted.operations)]
-    )
+    operations: list[Operation] = []
+    whole: list[schemas.PutBody | schemas.DeleteBody] = []
+    is_signed = False
+    for index, each in enumerate(wanted.operations):
+        field = f"operations[{index}]"
+        check_names(field, each.table, each.key)
+        if isinstance(each, schemas.UpdateBody):
+            operations.append(
+                Operation("update", each.table, each.key, change_of(each, field), stamps.salt())
+            )
+        else:
+            operations.append(_operation(stamps, payloads, field, each))
+            whole.append(each)
+            is_signed = is_signed or each.signed is not UNSET
     conditions = (
         tuple([_condition(wanted, index) for index in range(len(wanted.conditions))])
         if wanted.conditions
         else ()
     )
-    whole = [each for each in wanted.operations if not isinstance(each, schemas.UpdateBody)]
-    signed, has_updates = _signatures(whole), len(whole) < len(operations)
+    signed, has_updates = _signatures(whole) if is_signed else (), len(whole) < len(operations)
     if signed and has_updates:
         detail = "a signed transaction cannot contain updates: replace each update with a put"
         raise Problem("invalid-field", detail, field="operations")
@@ -136,7 +146,7 @@ def draft_of(
         b"",
         0,
         call.principal.name,
-        operations,
+        tuple(operations),
         conditions,
         None if wanted.read_seq is UNSET else wanted.read_seq,
         repeat_key,
@@ -173,19 +183,12 @@ def committed_body(store: Store, command: Transact, block: Committed, *, has_val
 
 
 def _operation(
-    stamps: Stamps,
-    payloads: Iterator[bytes],
-    index: int,
-    operation: schemas.PutBody | schemas.DeleteBody | schemas.UpdateBody,
+    stamps: Stamps, payloads: Iterator[bytes], field: str, operation: schemas.PutBody | schemas.DeleteBody
 ) -> Operation:
-    """Build an operation. Raises Problem.
+    """Build a put or a delete. Raises Problem.
 
     `payloads` yields the documents of this put and of the following ones.
     """
-    field = f"operations[{index}]"
-    check_names(field, operation.table, operation.key)
-    if isinstance(operation, schemas.UpdateBody):
-        return Operation("update", operation.table, operation.key, change_of(operation, field), stamps.salt())
     signed = operation.signed
     salt = stamps.salt() if isinstance(signed, UnsetType) else bytes.fromhex(signed.salt)
     if isinstance(operation, schemas.DeleteBody):
@@ -199,10 +202,8 @@ def _operation(
 def _signatures(
     operations: Sequence[schemas.PutBody | schemas.DeleteBody],
 ) -> tuple[SignedOperation | None, ...]:
-    """The signatures of each operation; empty if none is signed."""
+    """The signatures of each operation."""
     given = [each.signed for each in operations]
-    if given.count(UNSET) == len(given):
-        return ()
     return tuple(
         [
             None if isinstance(signed, UnsetType) else SignedOperation(signed.version, signed.signed())
