@@ -9,6 +9,7 @@ from hashlib import sha256
 
 from stele.rules.provable import root_key
 from storage import rows
+from storage.apply.newest_revisions import newest_revision
 from storage.apply.transact import append_block
 from storage.apply.transition import Transition
 from storage.commands import Operation
@@ -61,5 +62,7 @@ def root_keys(transition: Transition, roots: TableState) -> list[str]:
 
 def root_document(transition: Transition, roots: TableState, key: str) -> bytes:
     """A document of the roots table; empty if there is none."""
-    current = transition.current(roots, roots.current_prefix + key.encode())
-    return b"" if current is None else transition.newest(roots, key, current)[rows.REVISION_HEAD_SIZE_BYTES :]
+    current = transition.current_row(roots, roots.current_prefix + key.encode())
+    if current is None:
+        return b""
+    return newest_revision(transition, roots, key, current)[rows.REVISION_HEAD_SIZE_BYTES :]

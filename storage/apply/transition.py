@@ -275,13 +275,6 @@ class Transition:
         version, seq, leaf_index, _ = rows.current_fields(row)
         return stem + keys.revision_suffix(seq, leaf_index), version
 
-    def newest(self, table: TableState, key: str, current: rows.Current) -> bytes:
-        """The row of a document's current revision."""
-        place = key.encode() + b"\0" + keys.revision_suffix(current.seq, current.leaf_index)
-        if (row := self.revision(table.revisions_prefix + place)) is None:
-            raise InvariantBroken(f"the newest revision of {key!r} in table {table.id!r} is missing")
-        return row
-
     def erase_revisions(self, state: LedgerState, chosen: list[tuple[bytes, bytes]], seq: int) -> None:
         """Deletes salt and payload from these rows of one document, for the erasure in block `seq`."""
         if not chosen:
