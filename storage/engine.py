@@ -61,6 +61,7 @@ _LOSS_ACCEPTED = "000001.log"
 _LOGGED_KEY = re.compile(rb"'([0-9A-F]+)(?:'|$)", re.MULTILINE)
 """Matches a hex key in RocksDB's info log, even if the line is truncated within the key."""
 _CHECK_CACHE_SIZE_BYTES = 1 << 20
+_WINDOW_BITS_DEFAULT = -14
 
 
 class Batch:
@@ -156,6 +157,9 @@ class Engine:
         cache = Cache(cache_sizes.blocks_size_bytes)
         tracks_logs = not os.path.exists(path / _LOSS_ACCEPTED)
         self._options = _options(limits.WRITE_BUFFER_SIZE_BYTES, cache, tracks_logs)
+        # Nearly all rows end up in the last level, which is rewritten least (docs/internals/storage.md).
+        self._options.set_bottommost_compression_type(DBCompressionType.zstd())
+        self._options.set_bottommost_compression_options(_WINDOW_BITS_DEFAULT, limits.ZSTD_LEVEL, 0, 0, True)
         # With a filter, most lookups need not search the memtables.
         self._options.set_memtable_prefix_bloom_ratio(limits.WRITE_BUFFER_FILTER_SHARE)
         self._options.set_memtable_whole_key_filtering(True)

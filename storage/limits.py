@@ -143,6 +143,8 @@ WRITE_BUFFER_SIZE_BYTES = 32 << 20
 WRITE_BUFFERS_MAX = 3
 WRITE_BUFFER_FILTER_SHARE = 0.02
 """The size of a memtable's Bloom filter, as a share of the memtable."""
+ZSTD_LEVEL = 1
+"""Most rows are short texts beside hashes. The default level 3 takes longer, and saves no space."""
 LEVEL_ZERO_FILES = 12
 """Level-0 files at which RocksDB compacts them into the next level. With its default of four, at 16 MiB each,
 some hundred MB were rewritten for every 64 MiB of new data. Each waiting file costs a lookup about 0.2 us."""
