@@ -210,9 +210,10 @@ class Engine:
     def get_many(self, wanted: list[bytes]) -> list[bytes | None]:
         """The rows with these keys. Neighbours in the list share work if their keys are close."""
         values: list[bytes | None] = []
+        read: Any = self._database.get
         try:
             for start in range(0, len(wanted), limits.READ_TOGETHER_ROWS_MAX):
-                values += self._database.get(wanted[start : start + limits.READ_TOGETHER_ROWS_MAX])
+                values += read(wanted[start : start + limits.READ_TOGETHER_ROWS_MAX])
         except Exception as error:
             raise failure(f"cannot read {len(wanted)} rows from {keys.shown(wanted[0])} on", error) from error
         return values

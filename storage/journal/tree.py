@@ -57,7 +57,10 @@ class TileCache:
 
     def tile(self, tree_id: object, level: int, index: int, read_tile: TileReader) -> Tile:
         key = tree_id, level, index
-        tile = self._tiles[key] = self._tiles.pop(key, None) or Tile(split_tile(read_tile(level, index)))
+        if (tile := self._tiles.get(key)) is not None:
+            self._tiles.move_to_end(key)
+            return tile
+        tile = self._tiles[key] = Tile(split_tile(read_tile(level, index)))
         if len(self._tiles) > self._count_max:
             self._tiles.popitem(last=False)
         return tile
