@@ -46,6 +46,9 @@ class Reads:
         self._store = store
         self._machine = machine
         self._turn = asyncio.Lock()
+        self._waiting: list[asyncio.Future[None]] = []
+        """The strong reads of this iteration of the event loop."""
+        self._confirming: set[asyncio.Task[None]] = set()
 
     @asynccontextmanager
     async def turn(self) -> AsyncIterator[None]:
@@ -80,11 +83,34 @@ class Reads:
         """
         if not self._reader.is_leader:
             raise NotLeader(self._reader.leader_id)
+        if not self._waiting:
+            self._loop = asyncio.get_running_loop()  # It makes a system call in Python 3.11.
+            task = self._loop.create_task(self._confirm())
+            self._confirming.add(task)
+            task.add_done_callback(self._confirming.discard)
+        self._waiting.append(self._loop.create_future())
+        await self._waiting[-1]
+
+    async def _confirm(self) -> None:
+        """Pass one barrier, with one timer, for the reads that began before it. Later reads must not join."""
+        waiting, self._waiting = self._waiting, []
+        failure: Exception | None = ReadFailed("the node is stopping")  # If this task is cancelled.
         try:
             async with asyncio.timeout(limits.READ_TIMEOUT_S):
                 await self._reader.read_barrier()
-        except TimeoutError as error:
-            raise ReadFailed(f"leadership was not confirmed within {limits.READ_TIMEOUT_S:g} s") from error
+            failure = None
+        except TimeoutError:
+            failure = ReadFailed(f"leadership was not confirmed within {limits.READ_TIMEOUT_S:g} s")
+        except Exception as error:
+            failure = error
+        finally:
+            for each in waiting:
+                if each.cancelled():
+                    continue
+                if failure is None:
+                    each.set_result(None)
+                else:
+                    each.set_exception(failure)
 
     async def at_least(self, ledger: str, min_seq: int | None, ledger_id: bytes = b"") -> None:
         """Wait until this node has applied block `min_seq` of the ledger.

@@ -1,4 +1,4 @@
-"""Pages of many clients at once, and what goes in between."""
+"""Pages and strong reads of many clients at once."""
 
 from __future__ import annotations
 
@@ -6,6 +6,9 @@ import asyncio
 import time
 from typing import Any
 
+import pytest
+
+from consensus.errors import NotLeader, ReadFailed
 from node.ledger.reads import Reads
 
 
@@ -25,3 +28,42 @@ async def test_much_goes_in_between_two_long_pieces_of_work() -> None:
         await asyncio.sleep(0)
     assert pieces == 1
     await asyncio.gather(*pages)
+
+
+class Leader:
+    """A replica whose read barriers the test completes."""
+
+    is_leader = True
+
+    def __init__(self):
+        self.barriers = asyncio.Queue()
+
+    async def read_barrier(self):
+        barrier = asyncio.get_running_loop().create_future()
+        self.barriers.put_nowait(barrier)
+        await barrier
+
+
+@pytest.mark.virtual_time
+async def test_reads_share_only_a_barrier_that_begins_after_them():
+    reads = Reads(leader := Leader(), None, None)
+    cancelled, *early = [asyncio.create_task(reads.strong()) for _ in range(3)]
+    first = await leader.barriers.get()
+    late = [asyncio.create_task(reads.strong()) for _ in range(2)]
+    second = await leader.barriers.get()
+    cancelled.cancel()
+    first.set_result(None)
+    await asyncio.gather(*early)
+    second.set_exception(NotLeader("n1"))
+    assert [type(each) for each in await asyncio.gather(*late, return_exceptions=True)] == [NotLeader] * 2
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize("is_cancelled", [False, True])
+async def test_all_reads_fail_if_their_barrier_is_not_passed(is_cancelled):
+    reads = Reads(leader := Leader(), None, None)
+    waiting = asyncio.gather(reads.strong(), reads.strong(), return_exceptions=True)
+    barrier = await leader.barriers.get()
+    if is_cancelled:
+        barrier.cancel()
+    assert [type(each) for each in await waiting] == [ReadFailed] * 2
