@@ -6,6 +6,7 @@ They are chosen before replication, because `apply` must be deterministic.
 from __future__ import annotations
 
 import os
+import struct
 import time
 from collections.abc import Callable
 from io import BytesIO
@@ -14,6 +15,7 @@ from stele.wire.transactions import transaction_id
 
 _POOL_SIZE_BYTES = 8 << 10
 _SALT_SIZE_BYTES = 32
+_SALT = struct.Struct(f"{_SALT_SIZE_BYTES}s")
 _ID_ENTROPY_SIZE_BYTES = 10
 _LEDGER_ID_SIZE_BYTES = 16
 
@@ -43,7 +45,7 @@ class Stamps:
     def salts(self, count: int) -> list[bytes]:
         """`count` salts of 32 bytes."""
         taken = self._take(count * _SALT_SIZE_BYTES)
-        return [taken[start : start + _SALT_SIZE_BYTES] for start in range(0, len(taken), _SALT_SIZE_BYTES)]
+        return [salt for (salt,) in _SALT.iter_unpack(taken)]
 
     def ledger_id(self) -> bytes:
         return self._take(_LEDGER_ID_SIZE_BYTES)

@@ -172,16 +172,26 @@ class View:
         return [table for table in found if table is not None], behind
 
     def table(self, name: str) -> TableInfo | None:
-        state = self._table_state(name)
+        state = self._as_declared(name)
         if state is None:
             return None
-        if self.seq < self._state.tables[CATALOGUE_TABLE].last_seq:
-            state = self._stored_table(name) or state  # The catalogue has no entry for itself.
         shown: Literal["active", "dropped"] = "active" if state.active else "dropped"
         use, entry = self.use_of(name, state.number), state.entry
         return TableInfo(
             name, state.id, state.number, shown, *use, entry.declaration, entry.write_once_seq, entry.system
         )
+
+    def declaration(self, name: str) -> Declaration | None:
+        """A table's declaration at the view's block; None if it has none, or is unknown."""
+        state = self._as_declared(name)
+        return None if state is None else state.entry.declaration
+
+    def _as_declared(self, name: str) -> TableState | None:
+        """The table that had a name at the view's block, with its entry of that time."""
+        state = self._table_state(name)
+        if state is not None and self.seq < self._state.tables[CATALOGUE_TABLE].last_seq:
+            return self._stored_table(name) or state  # The catalogue has no entry for itself.
+        return state
 
     def use_of(self, name: str, created_seq: int) -> tuple[int, int]:
         """The newest block that touched a table, and its number of documents, both as of now."""
@@ -535,9 +545,11 @@ class View:
 
     def _of_id(self, table: str) -> TableState:
         """A table by its name or id. Raises `TableUnknown`."""
+        if (named := self._table_state(table)) is not None:
+            return named
         name, number = split_table_id(table)
         if not number.isdecimal():
-            return self._known(table)
+            raise TableUnknown(table)
         found = View(self._disk, self._state, int(number))._table_state(name)
         if found is None or found.id != table or found.number > self.seq:
             raise TableUnknown(table)

@@ -54,7 +54,7 @@ class Views:
         state at that time is final afterwards, or `Past.reached` raises an error.
         """
         ledger, wanted = reading.ledger, reading.ledger_id
-        here = self.store.ledger(ledger)
+        here = None if reading.is_strong else self.store.ledger(ledger)
         if reading.is_strong or (wanted and (here is None or here.id != wanted)):
             # Only the leader knows which of two ledgers with the same name was deleted.
             await self.reads.strong()

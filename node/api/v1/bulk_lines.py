@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import chain, repeat, starmap
 from operator import attrgetter
 from typing import Literal, NamedTuple
@@ -154,8 +155,7 @@ class LineReader:
                 self._check_table(table)
         except (Problem, InvalidName):
             return None
-        each = zip(tables, keys, payloads, self._new_salts(len(puts)), strict=True)
-        return [Operation("put", table, key, payload, salt) for table, key, payload, salt in each]
+        return [*map(partial(Operation, "put"), tables, keys, payloads, self._new_salts(len(puts)))]
 
     def _key(self, members: dict[str, msgspec.Raw], op: str, table: str) -> str:
         if "key" not in members:

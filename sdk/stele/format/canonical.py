@@ -214,7 +214,7 @@ def _parse_fast(data: bytes) -> tuple[object, bytes] | None:
         if value is None:
             return None
     canonical = _fast_encode(value)
-    if canonical.count(_COLON) != data.count(_COLON):
+    if canonical != data and canonical.count(_COLON) != data.count(_COLON):
         return None
     return value, canonical
 
