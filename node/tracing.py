@@ -13,9 +13,8 @@ import threading
 from collections.abc import MutableMapping
 from typing import Any
 
-from aiohttp import web
-
 from node.api.edge.answers import Response
+from node.api.edge.request import Request
 from node.api.edge.server import RequestHandler
 from node.config import ConfigInvalid
 from node.telemetry import Observe
@@ -66,7 +65,7 @@ class Tracing:
     def traced(self, handle: RequestHandler) -> RequestHandler:
         """Wrap the request handler in a span that continues the sender's trace."""
 
-        async def handler(request: web.BaseRequest) -> Response:
+        async def handler(request: Request) -> Response:
             parent = self._propagate.extract(dict(request.headers))
             kind = self._trace.SpanKind.SERVER
             with self._tracer.start_as_current_span(request.method, parent, kind):

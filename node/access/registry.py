@@ -143,10 +143,12 @@ class Registry:
         self._catch_up()
         return self._grants
 
-    def authenticated(self, token: str, *, may_be_expired: bool = False) -> Principal | None:
-        """The principal of a token; None if it is invalid, expired or revoked."""
+    def authenticated(
+        self, token: str, digest: str = "", *, may_be_expired: bool = False
+    ) -> Principal | None:
+        """The principal of a token; None if it is invalid, expired or revoked. `digest` is its hash."""
         self._catch_up()
-        digest = token_hash(token)
+        digest = digest or token_hash(token)
         holder = self._holders.get(digest)
         if holder is None:
             known = self._tokens.get(key_id_of(token) or "")

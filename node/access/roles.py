@@ -86,12 +86,14 @@ class Grant(msgspec.Struct, frozen=True, omit_defaults=True):
 class Principal:
     """An authenticated sender with its grants at that time, which include those of a person's groups."""
 
-    __slots__ = ("grants", "groups", "name")
+    __slots__ = ("grants", "groups", "name", "permitted")
 
     def __init__(self, name: str, grants: tuple[Grant, ...], groups: tuple[str, ...] = ()) -> None:
         self.name = name
         self.grants = grants
         self.groups = groups
+        self.permitted: set[tuple[Permission, bool, tuple[str, ...]]] = set()
+        """Caches the checks of routes that have passed. A change of grants makes a new Principal."""
 
     def may(
         self,

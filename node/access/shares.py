@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
-
 
 class Shares:
     """Counts the units that each principal holds, such as requests in progress.
@@ -14,17 +12,17 @@ class Shares:
 
     def __init__(self) -> None:
         self.total = 0
-        self._held: Counter[str] = Counter()
+        self._held: dict[str, int] = {}
 
     def held_by(self, principal: str) -> int:
-        return self._held[principal]
+        return self._held.get(principal, 0)
 
     def has_its_share(self, principal: str, capacity: int) -> bool:
         """Whether the principal must not take another unit."""
-        return self._held[principal] >= capacity - self.total
+        return self._held.get(principal, 0) >= capacity - self.total
 
     def take(self, principal: str) -> None:
-        self._held[principal] += 1
+        self._held[principal] = self._held.get(principal, 0) + 1
         self.total += 1
 
     def release(self, principal: str) -> None:

@@ -80,7 +80,7 @@ def returned(call: Call, config: Config, query: str) -> tuple[Attempt, dict[str,
     unknown = Problem("unauthenticated", "this sign-in did not begin here, or took too long: sign in again")
     try:
         response = dict(parse_qsl(query, max_num_fields=limits.CONSOLE_FIELDS_MAX))
-        stored = urlsafe_b64decode(call.request.cookies.get(_COOKIE, "") + "==")
+        stored = urlsafe_b64decode(call.request.full.cookies.get(_COOKIE, "") + "==")
         attempt = msgspec.json.decode(stored, type=Attempt)
         is_same = hmac.compare_digest(attempt.state.encode(), response.get("state", "").encode())
     except ValueError as error:

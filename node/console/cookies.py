@@ -19,7 +19,7 @@ TOKEN_LENGTH_MAX = len(_NAMES) * _PART_LENGTH
 
 def stored_token(call: Call) -> str:
     """The token in a request's cookies; empty if there is none."""
-    return "".join([call.request.cookies.get(name, "") for name in _NAMES])
+    return "".join([call.request.full.cookies.get(name, "") for name in _NAMES])
 
 
 def store_token(response: web.Response, token: str, origin: str) -> None:

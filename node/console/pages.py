@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from contextlib import nullcontext
 from functools import partial, wraps
 from http import HTTPStatus
+from inspect import signature
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -174,13 +175,14 @@ async def show_of_ledger(call: Call, api: OwnApi, template: str, **values: Any) 
 
 def page(handler: _Handler) -> _Handler:
     """Decorate a handler: show errors as pages, and missing credentials as sign-in."""
+    _, *names = signature(handler).parameters
 
     @wraps(handler)
-    async def answer(call: Call, **parts: Any) -> web.StreamResponse:
+    async def answer(call: Call, *parts: Any) -> web.StreamResponse:
         try:
             # Only the pages of ledgers show contents, which may be large.
-            async with parts["api"].admitted(call) if call.names else nullcontext():
-                return await handler(call, **parts)
+            async with parts[names.index("api")].admitted(call) if call.names else nullcontext():
+                return await handler(call, *parts)
         except (Refused, Problem) as error:
             if call.streaming:
                 raise  # The server resets the connection, so the browser discards the download.

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Mapping, MutableMapping, Sequence
-from email.utils import formatdate
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
-from http import HTTPStatus
-from typing import Any, Generic, TypeAlias, TypeVar, cast
+from typing import Any, cast
 
 import msgspec
 from aiohttp import HttpVersion11, web
 
-from node.api.edge.connection import PART_SIZE_BYTES, Connection
-from node.api.edge.problems import SERVER
+from node.api.edge.connection import Connection
 from node.api.edge.route import JSON, NDJSON, Call
+from node.api.edge.whole_answer import Response as Response
+from node.api.edge.whole_answer import Shown
+from node.api.edge.whole_answer import WholeAnswer as WholeAnswer
 from node.problems import Problem
 from stele.format.times import format_time
 from stele.rules.declaration import Declaration
@@ -27,86 +26,6 @@ HELD_ANSWER_SIZE_BYTES_MAX = 16 << 20
 """The largest part of an answer that is held back until the end of its request's body."""
 
 encode = msgspec.json.Encoder().encode
-
-
-Shown = TypeVar("Shown", bound=msgspec.Struct)
-
-
-class WholeAnswer(Generic[Shown]):
-    """A complete answer, whose body is JSON of `Shown`.
-
-    It replaces aiohttp's Response, which also supports chunks, compression and cookies, and would cost a
-    fifth of all reads a second.
-    """
-
-    __slots__ = ("body", "headers", "keep_alive", "status")
-
-    prepared = False
-
-    def __init__(self, body: bytes, status: int, headers: MutableMapping[str, str]) -> None:
-        self.body = body
-        self.status = status
-        self.headers = headers
-        self.keep_alive = True
-
-    async def prepare(self, request: web.BaseRequest) -> None:
-        """Send the answer, and wait while the client is slow to read."""
-        connection = request.protocol
-        transport = connection.transport
-        if transport is None or transport.is_closing():
-            raise ConnectionResetError("the client is gone")
-        head = self.head()
-        if request.version < HttpVersion11 or not request.keep_alive:
-            self.keep_alive = request.keep_alive
-            head = _with_connection(head, request)
-        data = head if request.method == "HEAD" else head + self.body
-        request.writer.output_size += len(head) + len(self.body)
-        # The connection keeps a reference to its last answer; free the body.
-        self.body = b""
-        if len(data) > PART_SIZE_BYTES:
-            await cast(Connection, connection).write_in_parts(data, request.writer.drain)
-            return
-        transport.write(data)
-        if connection.writing_paused:
-            await request.writer.drain()
-
-    def head(self) -> bytes:
-        """The status line and headers. Raises ValueError for a line break in a header."""
-        given = "\r\n".join([*map(": ".join, self.headers.items()), ""])
-        if given.count("\n") != len(self.headers):
-            raise ValueError("a line break in a header")
-        start = _STATUS_LINES[self.status]
-        return f"{start}Content-Length: {len(self.body)}\r\n{date_header()}\r\n{given}\r\n".encode()
-
-    async def write_eof(self) -> None:
-        """Do nothing: `prepare` has sent everything."""
-
-
-def _with_connection(head: bytes, request: web.BaseRequest) -> bytes:
-    """Adapt a head to HTTP/1.0, or to the last answer of a connection.
-
-    See RFC 9112, section 9.3.
-    """
-    if request.version < HttpVersion11:
-        head = head.replace(b"HTTP/1.1", b"HTTP/1.0", 1)
-        return head[:-2] + b"Connection: keep-alive\r\n\r\n" if request.keep_alive else head
-    return head if request.keep_alive else head[:-2] + b"Connection: close\r\n\r\n"
-
-
-Response: TypeAlias = WholeAnswer[Any] | web.StreamResponse
-"""What a handler returns."""
-
-_STATUS_LINES = {each.value: f"HTTP/1.1 {each.value} {each.phrase}\r\n" for each in HTTPStatus}
-_now: tuple[int, str] = (0, "")
-
-
-def date_header() -> str:
-    """The Date header (RFC 9110, section 6.6.1), formatted once a second."""
-    global _now
-    second = int(time.time())
-    if _now[0] != second:
-        _now = second, f"Date: {formatdate(second, usegmt=True)}"
-    return _now[1]
 
 
 def answer(
@@ -142,7 +61,7 @@ class StreamedAnswer(web.StreamResponse):
 
     async def begin(self) -> None:
         await self._call.log_reads()
-        request = self._call.request
+        request = self._call.request.full
         if request.content.is_eof() or (request.content_length is None and request.version >= HttpVersion11):
             await self._send_head()
         else:
@@ -167,15 +86,15 @@ class StreamedAnswer(web.StreamResponse):
 
     async def _send_head(self) -> None:
         self._call.streaming = True
-        if self._call.request.version < HttpVersion11 and self.content_length is None:
+        if self._call.request.message.version < HttpVersion11 and self.content_length is None:
             self.force_close()
-        await self.prepare(self._call.request)
+        await self.prepare(self._call.request.full)
 
     def _hold(self, data: bytes) -> bool:
         """Hold back a part of the answer; False when it does not fit."""
         size_bytes = self._held_size_bytes + len(data)
         if size_bytes > HELD_ANSWER_SIZE_BYTES_MAX:
-            if self._call.request.version >= HttpVersion11:
+            if self._call.request.message.version >= HttpVersion11:
                 return False
             raise Problem(
                 "body-too-large",
@@ -202,18 +121,9 @@ async def begin_stream(
     call: Call, node_id: str, media_type: str = NDJSON, headers: Mapping[str, str] | None = None
 ) -> web.StreamResponse:
     """Begin an answer that is sent in parts."""
-    response = StreamedAnswer(
-        call,
-        200,
-        {
-            "Content-Type": media_type,
-            "X-Stele-Node": node_id,
-            "X-Request-Id": call.request_id,
-            "Server": SERVER,
-            **call.shown_headers(),
-            **(headers or {}),
-        },
-    )
+    common = {"Content-Type": media_type}
+    call.add_common_headers(common, node_id)
+    response = StreamedAnswer(call, 200, {**common, **(headers or {})})
     await response.begin()
     return response
 
@@ -224,8 +134,7 @@ def types_member(view: View, table: str, written_seq: int | None = None) -> byte
     With `written_seq`, use the types of a revision written in that block. `table` is a name or an id.
     """
     if written_seq is None:
-        info = view.table(table)
-        declaration = None if info is None else info.declaration
+        declaration = view.declaration(table)
     else:
         declaration = view.declarations(table).of_revision(written_seq, view.seq)
     return declared_types_member(declaration)

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 import msgspec
-from aiohttp import ClientPayloadError
+from aiohttp import ClientPayloadError, hdrs
 from aiohttp.http_exceptions import HttpProcessingError
 
 from node import limits
@@ -183,7 +183,7 @@ class Bodies:
         return body
 
     async def _await_body(self, call: Call, size_bytes_max: int) -> bytes:
-        length = call.request.content_length
+        length = call.request.full.content_length
         if length is not None and length > size_bytes_max:
             raise _too_large(size_bytes_max)
         await accept_body(call)
@@ -261,9 +261,9 @@ async def accept_body(call: Call) -> None:
     See RFC 9110, section 10.1.1.
     """
     if call.request.headers.get("Expect", "").lower() == "100-continue":
-        await call.request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+        await call.request.full.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
         # The interim response does not count as output of the final one.
-        call.request.writer.output_size = 0
+        call.request.full.writer.output_size = 0
 
 
 def check_encoding(call: Call) -> None:
@@ -272,7 +272,7 @@ def check_encoding(call: Call) -> None:
     See RFC 9110, section 15.5.16, and RFC 9112, section 6.1.
     """
     headers = call.request.headers
-    if "Content-Encoding" not in headers and "Transfer-Encoding" not in headers:
+    if hdrs.CONTENT_ENCODING not in headers and hdrs.TRANSFER_ENCODING not in headers:
         return
     for header, plain in (("Content-Encoding", "identity"), ("Transfer-Encoding", "chunked")):
         encoding = headers.get(header)

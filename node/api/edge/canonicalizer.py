@@ -37,8 +37,6 @@ class Canonicalizer:
     def __init__(self) -> None:
         # The largest bodies have their own process, so that medium ones do not wait for them.
         self._medium, self._large = _Process(), _Process()
-        self._read_size_bytes = 0
-        """The size of small bodies since other tasks could last run."""
 
     async def parts(
         self,
@@ -54,10 +52,10 @@ class Canonicalizer:
         Returns the list from `canonical_parts`. Raises CanonicalError and Problem (client-gone, overloaded).
         """
         if len(text) <= limits.CANONICAL_AT_ONCE_SIZE_BYTES_MAX:
-            self._read_size_bytes += len(text)
-            if self._read_size_bytes > limits.CANONICAL_AT_ONCE_SIZE_BYTES_MAX:
+            call.parsed_size_bytes += len(text)
+            if call.parsed_size_bytes > limits.CANONICAL_AT_ONCE_SIZE_BYTES_MAX:
                 # Yield to other tasks, because one request may have thousands of documents.
-                self._read_size_bytes = 0
+                call.parsed_size_bytes = 0
                 await asyncio.sleep(0)
             return canonical_parts(text, size_bytes_max, is_transaction=is_transaction, declared=declared)
         process = self._medium if len(text) <= CANONICAL_MEDIUM_SIZE_BYTES_MAX else self._large

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import re
-from typing import Any
+from typing import cast
 
-from multidict import CIMultiDict
+from aiohttp import StreamReader, web
+from multidict import CIMultiDict, CIMultiDictProxy
 
 from node import limits
 from node.access.node_requests import HARDWARE_MAC
+from node.api.edge.request import Request
 from node.api.edge.route import FORWARDED, FORWARDED_EXPIRY, FORWARDED_KEY, Call
 from node.problems import Problem
 from stele.wire.writes import SingleWrite, is_write
@@ -57,22 +59,15 @@ class _Content:
         return self._body
 
 
-class CarriedRequest:
-    """A sub-request of POST …/writes, with the interface of an aiohttp request.
+class CarriedRequest(Request):
+    """A sub-request of POST …/writes.
 
     Attributes of the connection come from the outer request, `carrier`.
     """
 
-    __slots__ = (
-        "body_exists",
-        "carrier",
-        "content",
-        "headers",
-        "is_counted",
-        "method",
-        "protocol",
-        "raw_path",
-    )
+    __slots__ = ("body_exists", "carrier", "is_counted")
+
+    body_exists: bool
 
     def __init__(
         self, carrier: Call, inherited: CIMultiDict[str], write: SingleWrite, *, is_counted: bool
@@ -87,25 +82,28 @@ class CarriedRequest:
                 "percent-encoded path that follows the ledger's, such as PUT /tables/books/documents/emma"
             )
             raise Problem("invalid-field", detail, field="target")
-        self.headers = inherited.copy()
+        headers = inherited.copy()
         for name, value in write.headers.items():
             if name.lower() not in _OWN or not _VALUE.fullmatch(value):
                 detail = f"a write may have only these headers, each of one line: {', '.join(sorted(_OWN))}"
                 raise Problem("invalid-header", detail, field=name[:64])
-            self.headers[name] = value.strip(" \t")
+            headers[name] = value.strip(" \t")
+        self.headers = CIMultiDictProxy(headers)
         self.carrier = carrier
         self.is_counted = is_counted
         self.protocol = carrier.request.protocol
+        self.message = carrier.request.message
         self.method = write.method
         self.raw_path = f"/v1/ledgers/{carrier.names[0]}{write.target}"
         self.body_exists = bool(write.body)
-        self.content = _Content(write.body.encode())
+        self.content = cast(StreamReader, _Content(write.body.encode()))
 
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self.carrier.request, name)
+    @property
+    def full(self) -> web.BaseRequest:
+        return self.carrier.request.full
 
 
 def carried(call: Call) -> CarriedRequest | None:
     """The call's request if it is a sub-request of POST …/writes; otherwise None."""
-    request: object = call.request
+    request = call.request
     return request if isinstance(request, CarriedRequest) else None

@@ -6,29 +6,27 @@ import asyncio
 import select
 import socket
 import struct
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
-from typing import Any, Protocol, cast
+from typing import Any, cast
 
 import structlog
-from aiohttp import web
+from aiohttp import StreamReader, web
 from aiohttp.http_exceptions import HttpProcessingError
 
 from node import limits
-from node.api.edge.heads import BoundedHeads
 from node.api.edge.problems import SERVER, problem_response
+from node.api.edge.request import RequestLoop
 from node.api.edge.route import Call
 from node.api.edge.tracebacks import drop_tracebacks
 from node.api.edge.unread import UnreadAnswers
 from node.problems import Problem
+from node.upkeep.open_files import connections_max
 
 UNREAD_TIMEOUT_S = 30.0
 """A client that reads nothing of its buffered answers for this long is disconnected."""
 
 _log = structlog.get_logger("node.http")
-
-PART_SIZE_BYTES = 256 << 10
-"""A larger answer is written in parts."""
 
 KERNEL_UNSENT_SIZE_BYTES = 128 << 10
 """Bytes of answers that the kernel buffers for a connection besides those in transit (TCP_NOTSENT_LOWAT)."""
@@ -46,25 +44,7 @@ _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 """struct linger with a timeout of zero: closing the socket resets the connection."""
 
 
-class ConnectionsServer(Protocol):
-    """The interface through which a connection learns that its server is draining."""
-
-    is_draining: bool
-
-
-class Request(web.BaseRequest):
-    """A request whose answer has `Connection: close` while the node drains, or if it asks to upgrade."""
-
-    _protocol: Connection
-
-    @property
-    def keep_alive(self) -> bool:  # pyright: ignore[reportIncompatibleVariableOverride]
-        # aiohttp's parser loses input behind a declined upgrade, and would resume within another request.
-        message = self._message
-        return not (message.upgrade or message.should_close) and self._protocol.is_kept
-
-
-class Connection(BoundedHeads):
+class Connection(RequestLoop):
     """An aiohttp connection with deadlines, and problem+json for invalid HTTP.
 
     A connection without a complete request head within KEEPALIVE_TIMEOUT_S is closed; aiohttp checks only
@@ -77,15 +57,17 @@ class Connection(BoundedHeads):
         "_is_aborted",
         "_lost",
         "_made_s",
+        "_poll",
         "_socket_transport",
         "_unread",
         "_unread_size_bytes",
         "_unread_timer",
-        "_unwritten_size_bytes",
         "_was_paused",
+        "connections_max",
         "left",
         "on_left",
         "relayed_size_bytes",
+        "token_hashes",
         "unread_timeout_s",
     )
 
@@ -94,7 +76,13 @@ class Connection(BoundedHeads):
         self._unread = unread
         self._unread_timer: asyncio.TimerHandle | None = None
         self._unread_size_bytes = 0
-        self._unwritten_size_bytes = 0
+        self._poll = select.poll()
+        self.connections_max = connections_max()
+        """The node's limit when the connection was made. Reading it takes a system call."""
+
+        self.token_hashes: dict[str, str] = {}
+        """The hash of the last bearer token. Unlike `==`, a lookup does not reveal a prefix by its time."""
+
         self.unread_timeout_s = UNREAD_TIMEOUT_S
         self._was_paused = False
         self._is_aborted = False
@@ -126,15 +114,12 @@ class Connection(BoundedHeads):
         self._stop_watching()
         super().connection_lost(exc)
 
-    async def start(self) -> None:
-        if self._lost:
-            return  # Reset before its task started, because of too many connections. aiohttp would fail.
-        try:
-            await super().start()
-        finally:
-            # Buffered answers are still sent before the connection closes, if the client reads them.
-            if self._socket_transport.is_closing():
-                self._watch()
+    def force_close(self) -> None:
+        was_open = self.transport is not None and not self._lost
+        super().force_close()
+        # Buffered answers are still sent before the connection closes, if the client reads them.
+        if was_open:
+            self._watch()
 
     def pause_writing(self) -> None:
         super().pause_writing()
@@ -143,13 +128,6 @@ class Connection(BoundedHeads):
     def resume_writing(self) -> None:
         self._stop_watching()
         super().resume_writing()
-
-    @property
-    def is_kept(self) -> bool:
-        """Whether the connection stays open after the present answer, if the client wants that."""
-        server: ConnectionsServer | None = self._manager  # type: ignore[assignment]
-        # Pipelined requests were sent before the client could know that the connection closes.
-        return server is not None and (not server.is_draining or bool(self._messages))
 
     @property
     def is_answering(self) -> bool:
@@ -238,9 +216,8 @@ class Connection(BoundedHeads):
         descriptor = -1 if open_socket is None else open_socket.fileno()
         if descriptor < 0:
             return True
-        poll = select.poll()
-        poll.register(descriptor, event)
-        return bool(poll.poll(0))
+        self._poll.register(descriptor, event)  # This replaces the previous event.
+        return bool(self._poll.poll(0))
 
     def hold(self, size_bytes: int) -> None:
         """Count the bytes of an answer that is held back; 0 when it is released."""
@@ -248,28 +225,6 @@ class Connection(BoundedHeads):
             self._unread.hold(self, size_bytes)
         else:
             self._unread.release(self)
-
-    async def write_in_parts(self, data: bytes, drain: Callable[[], Awaitable[None]]) -> None:
-        """Write as fast as the client reads; the rest counts as unread. Raises ConnectionResetError.
-
-        A TLS transport copies one large write into buffers that it neither reports nor shrinks.
-        """
-        rest = memoryview(data)
-        try:
-            while rest:
-                if self._socket_transport.is_closing():
-                    raise ConnectionResetError("the client is gone")
-                part, rest = rest[:PART_SIZE_BYTES], rest[PART_SIZE_BYTES:]
-                self._unwritten_size_bytes = len(rest)
-                self._socket_transport.write(bytes(part))
-                if self.writing_paused:
-                    await drain()
-        except ConnectionError as error:
-            # aiohttp's future references this error, so raising it again would put the answer in a cycle.
-            drop_tracebacks(error)
-            raise ConnectionResetError("the client is gone") from error
-        finally:
-            self._unwritten_size_bytes = 0
 
     def abort(self) -> None:
         """Reset the connection and discard unsent answers.
@@ -346,24 +301,24 @@ class Connection(BoundedHeads):
     def _finish_after_eof(self) -> None:
         if self.transport is None:
             return
-        if self._messages or (self._waiter is None and self._current_request is None):
+        if self._messages or (self._waiter is None and self._handled_body is None):
             # A request is queued, about to be handled, or being answered.
             self._loop.call_later(HALF_CLOSED_POLL_S, self._finish_after_eof)
-        elif self._current_request is None:
+        elif self._handled_body is None:
             self.force_close()
         else:
-            self._end_body(self._current_request)
+            self._end_body(self._handled_body)
             self.close()
 
-    def _end_body(self, request: web.BaseRequest) -> None:
+    def _end_body(self, body: StreamReader) -> None:
         """Signal the end of the input to the reader of an incomplete body."""
-        if request.content.is_eof() or self._parser is None:
+        if body.is_eof() or self._parser is None:
             return
         try:
             self._parser.feed_eof()
         except HttpProcessingError as error:
-            request.content.set_exception(error)
-            request.content.feed_eof()
+            body.set_exception(error)
+            body.feed_eof()
 
     def handle_error(
         self,
@@ -392,7 +347,7 @@ def check_client(call: Call) -> None:
     Call this when the body is complete and before the write begins: a client that has given up may have sent
     the write to another node. Bulk streams may be half-closed.
     """
-    if call.only_reads or call.route.streams:
+    if not call.route.writes or call.route.streams:
         return
     if cast(Connection, call.request.protocol).client_has_closed():
         raise Problem(

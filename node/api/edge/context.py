@@ -19,7 +19,7 @@ CONTEXT = Header(
 
 def check_context_is_taken(call: Call) -> None:
     """Raise Problem (invalid-header) if a write sends Stele-Context to a route that ignores it."""
-    if CONTEXT.name in call.request.headers and call.method != "GET" and CONTEXT not in call.route.headers:
+    if call.method != "GET" and CONTEXT.name in call.request.headers and CONTEXT not in call.route.headers:
         detail = (
             "this request takes no context: only writes of documents, statements, batches and the commit of "
             "a transaction do"

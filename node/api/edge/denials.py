@@ -42,7 +42,7 @@ class Denials:
             principal=call.principal.name,
             method=call.method,
             path=call.raw_path.partition("?")[0],
-            client=call.request.remote,
+            client=call.request.full.remote,
             request_id=call.request_id,
             **({"others_left_out": left_out} if left_out else {}),
         )

@@ -211,7 +211,7 @@ class Forwarder:
     def check_membership(self) -> None:
         """Raise Problem (not-a-member) on a removed node, whose data is outdated."""
         membership = self._replica.membership
-        if membership.get(self._node_id) is None and self._node_id in membership.retired:
+        if self._node_id in membership.retired and membership.get(self._node_id) is None:
             voters = membership.voters[:_NAMED_MAX]
             others = " or ".join(self.url_of_node(each.id) or each.http for each in voters)
             raise Problem(

@@ -13,6 +13,7 @@ from typing import cast
 
 import msgspec
 import structlog
+from aiohttp import hdrs
 
 from consensus.errors import NotLeader, ReadFailed
 from consensus.replica import Replica
@@ -42,14 +43,14 @@ from node.api.edge.route import FORWARDED_EXPIRY, FORWARDED_KEY, Call
 from node.config import Config
 from node.ledger.reads import Reads
 from node.problems import Problem
-from node.upkeep.open_files import connections_max
-from stele.format.api_token import is_sign_in_token
+from stele.format.api_token import is_sign_in_token, token_hash
 from stele.wire.problem_rules import EXPIRED_RULE
 
 DENIALS_WAITING_MAX = 64
 """Requests with credentials unknown to this node that may wait for the leader's check at the same time."""
 
 CERTIFICATES_NOTED_MAX = 1_024
+PERMITTED_KEPT_MAX = 64
 
 _log = structlog.get_logger("node.access")
 
@@ -112,7 +113,7 @@ class Gate:
         Access control may have been turned on while this node was down, or before it lost its disk, so it
         first asks the leader.
         """
-        return self.is_open and self._has_heard
+        return self._has_heard and not self._registry.is_required
 
     async def admit(self, call: Call) -> None:
         """Authenticate, authorize and count a request.
@@ -122,12 +123,13 @@ class Gate:
         """
         if call.route.permission not in ("public", "monitor"):
             self._forwarder.check_membership()
-        if self.is_open and not self._has_heard:
+        if not self._has_heard and self.is_open:
             if call.route.is_without_contents:
                 return
             await self._ask_access_mode(call)
         if self._admits_all:
-            self._name_signed_sender(call)
+            if hdrs.AUTHORIZATION in call.request.headers:
+                self._name_signed_sender(call)
             return
         if call.route.permission == "public":  # Health probes are never refused.
             with suppress(Problem):  # The route then treats the sender as one without credentials.
@@ -138,6 +140,9 @@ class Gate:
         if known is not None:  # Count denied requests, too.
             call.principal = known
             self.count(call)
+            # Only a denial and a new leader need the newest state of access control.
+            if self._permits(call, known) and not self._replica.is_new_leader:
+                return
         await self.check(call)
         if known is None:
             self.count(call)
@@ -236,7 +241,7 @@ class Gate:
             raise too_fast(call)
         self.release(call)
         # A request that waits for the node holds a connection that cannot be evicted.
-        if self._in_progress.has_its_share(name, connections_max()):
+        if self._in_progress.has_its_share(name, cast(Connection, call.request.protocol).connections_max):
             raise Problem(
                 "rate-limited",
                 f"{name!r} has reached its limit of concurrent requests on this node; send fewer at once",
@@ -305,9 +310,20 @@ class Gate:
         if principal is None:
             raise self._unauthenticated(call)
         call.principal = principal
-        ledger = None if route.scope == "cluster" else call.names[0]
-        table = call.named("table") if route.scope == "table" else None
-        require(principal, route.permission, ledger, table, partly=route.by_table)
+        require(principal, route.permission, *call.names[route.scope_names], partly=route.by_table)
+
+    def _permits(self, call: Call, principal: Principal) -> bool:
+        """Whether the principal has the permission of the request's route."""
+        route = call.route
+        names = call.names[route.scope_names]
+        asked = route.permission, route.by_table, names
+        if asked not in principal.permitted:
+            if not principal.may(route.permission, *names, partly=route.by_table):
+                return False
+            if len(principal.permitted) >= PERMITTED_KEPT_MAX:
+                principal.permitted.clear()
+            principal.permitted.add(asked)
+        return True
 
     async def _known_to_leader(self, call: Call) -> Principal | None:
         """Ask the leader who sends a request; None for invalid credentials.
@@ -326,13 +342,17 @@ class Gate:
 
     def _principal(self, call: Call) -> Principal | None:
         """The sender of a request; None without valid credentials."""
-        header = call.header("Authorization")
+        header = call.request.headers.get(hdrs.AUTHORIZATION)
         if header is None:
             return self._certified(call)
         scheme, _, credentials = header.partition(" ")
         if scheme.lower() == "bearer":
             token = credentials.strip()
-            holder = self._registry.authenticated(token, may_be_expired=call.may_be_expired)
+            hashes = cast(Connection, call.request.protocol).token_hashes
+            if token not in hashes:
+                hashes.clear()
+                hashes[token] = token_hash(token)
+            holder = self._registry.authenticated(token, hashes[token], may_be_expired=call.may_be_expired)
             return holder or self._known_person(call, token)
         if scheme == SCHEME:
             if self._registry.is_void(call.header(FORWARDED_KEY) or "", may_be_expired=call.may_be_expired):

@@ -6,10 +6,12 @@ to five times their size, before any credentials are checked.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 from aiohttp import StreamReader, web
-from aiohttp.http_exceptions import BadHttpMessage
+from aiohttp.http import RawRequestMessage
+from aiohttp.http_exceptions import BadHttpMessage, HttpProcessingError
 from aiohttp.streams import EMPTY_PAYLOAD
 from aiohttp.web_protocol import _ErrInfo
 
@@ -28,7 +30,14 @@ _WAITING_REQUESTS_MAX = 2
 class BoundedHeads(web.RequestHandler):
     """An aiohttp connection that refuses a head or trailers beyond HEAD_SIZE_BYTES_MAX."""
 
-    __slots__ = ("_head_size_bytes", "_newest_body", "_newest_head_s", "_unparsed", "received_size_bytes")
+    __slots__ = (
+        "_head_size_bytes",
+        "_is_input_ignored",
+        "_newest_body",
+        "_newest_head_s",
+        "_unparsed",
+        "received_size_bytes",
+    )
 
     def __init__(self, manager: web.Server, **options: Any) -> None:
         super().__init__(manager, **options)
@@ -39,12 +48,12 @@ class BoundedHeads(web.RequestHandler):
         self._newest_body: StreamReader = EMPTY_PAYLOAD
         self._newest_head_s = self._loop.time()
         self._head_size_bytes = 0
+        self._is_input_ignored = False
+        """Set after a refused head or a request to upgrade, whose response closes the connection."""
         self.received_size_bytes = 0
 
     def data_received(self, data: bytes) -> None:
         self.received_size_bytes += len(data)
-        if self._is_refused:
-            return  # The connection closes after the refusal.
         if not data:
             self._parse(b"")  # aiohttp resumes the parser.
         elif len(data) > _PART_SIZE_BYTES or self._unparsed or self._reading_paused or self._messages:
@@ -62,22 +71,36 @@ class BoundedHeads(web.RequestHandler):
         self._unparsed.clear()  # A closed connection may stay in a reference cycle.
         super().connection_lost(exc)
 
-    @property
-    def _is_refused(self) -> bool:
-        return self._head_size_bytes > limits.HEAD_SIZE_BYTES_MAX
-
     def _parse(self, part: bytes) -> None:
-        requests, body_size_bytes = self._request_count, self._newest_body.total_bytes
-        super().data_received(part)
-        if self._request_count != requests:
-            self._head_size_bytes, self._newest_body = 0, self._messages[-1][1]
-            self._newest_head_s = self._loop.time()
+        if self._parser is None or self._is_input_ignored or self._force_close or self._close:
+            return
+        body_size_bytes = self._newest_body.total_bytes
+        try:
+            messages, self._is_input_ignored, _ = self._parser.feed_data(part)
+        except HttpProcessingError as error:
+            self._queue_error(error)
+            return
+        if messages:
+            self._queue(messages)
         elif self._newest_body.total_bytes != body_size_bytes:
             self._head_size_bytes = 0
         else:
             self._head_size_bytes += len(part)
-            if self._is_refused:
+            if self._head_size_bytes > limits.HEAD_SIZE_BYTES_MAX:
                 self._refuse()
+
+    def _queue(self, messages: Sequence[tuple[RawRequestMessage | _ErrInfo, StreamReader]]) -> None:
+        self._request_count += len(messages)
+        self._messages += messages
+        self._head_size_bytes, self._newest_body = 0, messages[-1][1]
+        self._newest_head_s = self._loop.time()
+        if self._waiter is not None and not self._waiter.done():
+            self._waiter.set_result(None)
+        if len(self._messages) >= _WAITING_REQUESTS_MAX and not self._buffer_paused:
+            self._pause_reading_for_buffer()
+
+    def _queue_error(self, error: HttpProcessingError) -> None:
+        self._queue([(_ErrInfo(status=400, exc=error, message=error.message), EMPTY_PAYLOAD)])
 
     def _refuse(self) -> None:
         error = BadHttpMessage(f"the headers of a request may have {limits.HEAD_SIZE_BYTES_MAX} bytes in all")
@@ -85,7 +108,5 @@ class BoundedHeads(web.RequestHandler):
             self._newest_body.set_exception(error)
             self._newest_body.feed_eof()
         self._unparsed.clear()
-        self._request_count += 1
-        self._messages.append((_ErrInfo(status=400, exc=error, message=error.message), EMPTY_PAYLOAD))
-        if self._waiter is not None and not self._waiter.done():
-            self._waiter.set_result(None)
+        self._is_input_ignored = True
+        self._queue_error(error)

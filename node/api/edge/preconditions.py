@@ -6,6 +6,8 @@ import hashlib
 import re
 from functools import lru_cache
 
+from aiohttp import hdrs
+
 from node import limits
 from node.api.edge.route import IDEMPOTENCY_KEY, IF_MATCH, IF_NONE_MATCH, IMPORT, Call
 from node.problems import Problem, idempotency_key_refused
@@ -15,7 +17,6 @@ _IF_MATCH = re.compile(IF_MATCH.pattern)
 _KEY = re.compile(IDEMPOTENCY_KEY.pattern)
 _LEDGER_ID = re.compile(IMPORT.pattern)
 _REQUEST_DIGEST_SIZE_BYTES = 16
-_PRECONDITIONS = ("If-Match", "If-None-Match", "If-Unmodified-Since")
 
 
 def refuse_if_ignored(call: Call) -> None:
@@ -23,13 +24,10 @@ def refuse_if_ignored(call: Call) -> None:
 
     Raises Problem (bad-precondition, invalid-header).
     """
-    if call.method in ("GET", "HEAD"):
-        return
-    headers, supported = call.request.headers, call.route.header_names
-    if IDEMPOTENCY_KEY.name in headers and IDEMPOTENCY_KEY.name not in supported:
-        raise idempotency_key_refused(f"{call.method} {call.route.path}")
-    for name in _PRECONDITIONS:
-        if name in headers and name not in supported:
+    for name in call.route.ignored_conditions:
+        if name in call.request.headers:
+            if name == IDEMPOTENCY_KEY.name:
+                raise idempotency_key_refused(f"{call.method} {call.route.path}")
             detail = (
                 f"{name} has no effect here. If-Match applies to PUT and DELETE of one document, and "
                 "If-None-Match to PUT. A transaction conflicts with changes of what is read in it, or "
@@ -54,10 +52,10 @@ def write_conditions(call: Call, table: str, key: str) -> tuple[Condition, ...]:
     Raises Problem (bad-precondition).
     """
     headers = call.request.headers
-    match = headers.getall("If-Match", None)
-    none_match = headers.getall("If-None-Match", None)
-    if match is None and none_match is None:
+    if hdrs.IF_MATCH not in headers and hdrs.IF_NONE_MATCH not in headers:
         return ()
+    match = headers.getall(hdrs.IF_MATCH, None)
+    none_match = headers.getall(hdrs.IF_NONE_MATCH, None)
     if match is not None and none_match is not None:
         raise Problem("bad-precondition", "If-Match and If-None-Match exclude each other", field="If-Match")
     if match is not None:
@@ -84,7 +82,7 @@ def _tags(text: str) -> tuple[str, ...]:
 
 def matches_copy(call: Call, etag: str) -> bool:
     """Whether the client's copy is current, by If-None-Match and this ETag."""
-    text = call.header("If-None-Match")
+    text = call.request.headers.get(hdrs.IF_NONE_MATCH)
     if text is None:
         return False
     if text.strip() == "*":
@@ -130,8 +128,8 @@ def request_digest(call: Call, canonical_body: bytes, route_path: str | None = N
         call.method,
         route_path or call.route.path,
         *call.names,
-        headers.get("If-Match", ""),
-        headers.get("If-None-Match", ""),
+        headers.get(hdrs.IF_MATCH, ""),
+        headers.get(hdrs.IF_NONE_MATCH, ""),
     ]
     digest = hashlib.sha256(b"".join(map(_with_length, parts[1:] if call.is_legacy_repeat else parts)))
     digest.update(canonical_body)

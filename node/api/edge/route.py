@@ -4,18 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, MutableMapping
 from dataclasses import dataclass, field
-from functools import cached_property, partial
+from functools import cached_property
 from time import monotonic
 from typing import Any, Literal, TypeVar, get_type_hints
 
 import msgspec
-from aiohttp import web
 from msgspec import UNSET
 
 from node import limits
 from node.access.read_notes import ReadNotes
 from node.access.roles import ANONYMOUS, Permission
 from node.api.edge.parameters import LedgerQuery, Query, ReadQuery, TimedQuery, ViewQuery
+from node.api.edge.problems import SERVER
+from node.api.edge.request import Request
 from node.problems import Problem
 from node.service.views import Reading
 from stele.wire.query_time import extra_wait_s
@@ -56,6 +57,7 @@ class Call:
         "may_be_expired",
         "method",
         "names",
+        "parsed_size_bytes",
         "principal",
         "query",
         "raw_path",
@@ -69,15 +71,18 @@ class Call:
         "tx",
     )
 
-    def __init__(self, request: web.BaseRequest, request_id: str) -> None:
+    def __init__(self, request: Request, request_id: str) -> None:
         self._arrived_s = monotonic()
         self.request = request
         self.method = request.method
         self.request_id = request_id
-        self.raw_path = ""
+        self.raw_path = request.raw_path
         self.reserved_bytes = 0
         self.body: bytes | None = None
         """The body, if it may be needed again to forward the request."""
+
+        self.parsed_size_bytes = 0
+        """The size of the JSON that was canonicalized since the request last yielded to other tasks."""
 
         self.streaming = False
         self.ledger_id: bytes | None = None
@@ -145,12 +150,16 @@ class Call:
             reading.as_of = query.as_of_time
         return reading
 
-    def shown_headers(self) -> dict[str, str]:
-        """Response headers that name the ledger and block that the answer shows."""
-        headers = {} if self.ledger_id is None else {"Stele-Ledger-Id": self.ledger_id.hex()}
+    def add_common_headers(self, headers: MutableMapping[str, str], node_id: str) -> None:
+        """Name the node, the request, and the ledger and block that the response shows."""
+        if "X-Stele-Node" not in headers:
+            headers["X-Stele-Node"] = node_id
+        headers["X-Request-Id"] = self.request_id
+        headers["Server"] = SERVER
+        if self.ledger_id is not None:
+            headers["Stele-Ledger-Id"] = self.ledger_id.hex()
         if self.read_seq is not None:
-            headers["Stele-Read-Seq"] = str(self.read_seq)
-        return headers
+            headers["Stele-Read-Seq"] = f"{self.read_seq}"
 
     def add_cors_headers(self, headers: MutableMapping[str, str]) -> None:
         """Complete the headers of a response, which caches must then keep apart by origin."""
@@ -171,7 +180,7 @@ class Call:
 
     @property
     def only_reads(self) -> bool:
-        return self.method in ("GET", "HEAD") or self.route.only_reads
+        return not self.route.writes
 
     def named(self, parameter: str) -> str | None:
         """The value of a path parameter; None if the route does not have it."""
@@ -280,11 +289,15 @@ class Route:
     def bound(self, parts: Mapping[type, object]) -> Callable[[Call], Awaitable[Any]]:
         """The handler with its dependencies injected from `parts`, by the types of its parameters.
 
-        Raises KeyError for a type that node/wiring.py does not provide.
+        The handler's first parameters are `call` and, if it has one, `query`. Raises KeyError for a type that
+        node/wiring.py does not provide.
         """
-        named = self.types.keys() - {"call", "query", "return"}
-        handle = partial(self.handler, **{name: parts[self.types[name]] for name in named})
-        return (lambda call: handle(call, query=call.query)) if "query" in self.types else handle
+        handler, has_query = self.handler, "query" in self.types
+        kinds = [kind for name, kind in self.types.items() if name != "return"]
+        given = tuple([parts[kind] for kind in kinds[2 if has_query else 1 :]])
+        if has_query:
+            return lambda call: handler(call, call.query, *given)
+        return lambda call: handler(call, *given)
 
     @cached_property
     def query(self) -> type[Query]:
@@ -309,7 +322,15 @@ class Route:
             return "cluster"
         return "table" if "{table}" in self.path else "ledger"
 
-    @property
+    @cached_property
+    def scope_names(self) -> slice:
+        """Selects the scope from a request's names: none, the ledger, or the ledger and the table."""
+        if self.scope == "table":
+            place = self.parameters["table"]  # A session's id may precede it.
+            return slice(0, place + 1, place)
+        return slice(1 if self.scope == "ledger" else 0)
+
+    @cached_property
     def is_without_contents(self) -> bool:
         """Whether the route is open while the node does not know whether there is access control.
 
@@ -318,15 +339,21 @@ class Route:
         return self.permission in ("public", "monitor") or self.shows_cluster_only
 
     @cached_property
-    def header_names(self) -> frozenset[str]:
-        return frozenset([each.name for each in self.headers])
+    def ignored_conditions(self) -> tuple[str, ...]:
+        """The headers that make a write conditional, and that this route does not read."""
+        names = (IDEMPOTENCY_KEY.name, IF_MATCH.name, IF_NONE_MATCH.name, "If-Unmodified-Since")
+        read = {each.name for each in self.headers}
+        return () if self.method == "GET" else tuple([name for name in names if name not in read])
+
+    @cached_property
+    def writes(self) -> bool:
+        return self.method != "GET" and not self.only_reads
 
     @cached_property
     def transacts(self) -> bool:
         """Whether a request is a single transaction of a ledger, with an id."""
         has_many = self.streams or self.path.endswith(("/batches", "/writes"))
-        may_write = self.method != "GET" and not self.only_reads
-        return may_write and self.path.startswith("/v1/ledgers/") and not has_many
+        return self.writes and self.path.startswith("/v1/ledgers/") and not has_many
 
 
 class Routes(list[Route]):

@@ -13,12 +13,10 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 from time import perf_counter
-from typing import cast
+from typing import Any, cast
 
 import structlog
-from aiohttp import StreamReader, web
-from aiohttp.abc import AbstractStreamWriter
-from aiohttp.http import RawRequestMessage
+from aiohttp import web
 
 from consensus.errors import InvariantBroken as ReplicationBroken
 from consensus.errors import NotLeader
@@ -27,7 +25,7 @@ from node import limits
 from node.access.read_log import ReadLog
 from node.api.edge.answers import Response, WholeAnswer
 from node.api.edge.bodies import Bodies
-from node.api.edge.connection import Connection, Request, check_client
+from node.api.edge.connection import Connection, check_client
 from node.api.edge.context import check_context_is_taken
 from node.api.edge.denials import Denials
 from node.api.edge.failures import problem_of
@@ -36,7 +34,8 @@ from node.api.edge.gate import Gate
 from node.api.edge.logged_reads import with_reads_logged
 from node.api.edge.parameters import parse_query
 from node.api.edge.preconditions import refuse_if_ignored
-from node.api.edge.problems import SERVER, problem_response_to
+from node.api.edge.problems import problem_response_to
+from node.api.edge.request import Request
 from node.api.edge.route import FORWARDED, Call
 from node.api.edge.router import Router
 from node.api.edge.tracebacks import drop_tracebacks
@@ -47,7 +46,6 @@ from node.ledger.series import CURRENT_LINK
 from node.problems import Problem
 from node.service.referencing import revealed
 from node.telemetry import Metrics
-from node.upkeep.open_files import connections_max
 from stele.format.expiring_key import is_expiring
 from stele.format.names import OWN_LEDGERS
 from storage.errors import InvariantBroken, LedgerUnknown, StorageError, StorageFailed
@@ -117,7 +115,7 @@ class Dispatcher:
         self._request_ids = map(f"{self.node_id}-{os.urandom(4).hex()}-{{:x}}".format, itertools.count(1))
         self.metrics.requests_in_flight.set_function(lambda: self._in_flight)
 
-    async def __call__(self, request: web.BaseRequest) -> Response:
+    async def __call__(self, request: Request) -> Response:
         started = perf_counter()
         given = request.headers.get("X-Request-Id")
         call = Call(request, given if given and _REQUEST_ID.fullmatch(given) else next(self._request_ids))
@@ -134,18 +132,19 @@ class Dispatcher:
             if (broken := request.content.exception()) is not None:
                 drop_tracebacks(broken)
             self._in_flight -= 1
-            self.gate.release(call)
+            if call.counted_for is not None:
+                self.gate.release(call)
             if call.reserved_bytes:
                 self.bodies.release(call)
         if not response.prepared:
-            headers = response.headers
-            headers.setdefault("X-Stele-Node", self.node_id)
-            headers["X-Request-Id"] = call.request_id
-            headers["Server"] = SERVER
-            headers.update(call.shown_headers())
+            call.add_common_headers(response.headers, self.node_id)
             if call.cors_headers is not None:
-                call.add_cors_headers(headers)
-        self.metrics.request(*_label(call), response.status, perf_counter() - started)
+                call.add_cors_headers(response.headers)
+        try:
+            method, path = call.route.method, call.route.path
+        except AttributeError:
+            method = path = _NO_ROUTE
+        self.metrics.request(method, path, response.status, perf_counter() - started)
         return response
 
     async def _answer(self, call: Call) -> Response:
@@ -154,10 +153,13 @@ class Dispatcher:
             return preflight_response()
         if self._in_flight > limits.REQUESTS_IN_FLIGHT_MAX:
             raise Problem("overloaded", "too many requests at once", limit=limits.REQUESTS_IN_FLIGHT_MAX)
-        await self._resolve(call)
-        content = call.request.content
-        if content.is_eof() and not content.exception():
-            check_client(call)
+        if call.raw_path[0] != "/":
+            # A server must also accept the absolute form of a target (RFC 9112, section 3.2.2).
+            call.raw_path = call.request.full.rel_url.raw_path_qs
+        path, _, query = call.raw_path.partition("?")
+        self.router.resolve(call, path)
+        await self.gate.admit(call)
+        _check_request(call, query)
         deadline_s = 0.0
         while True:
             outcome: Response | NotLeader | Problem
@@ -222,8 +224,8 @@ class Dispatcher:
         Raises NotLeader for a read that only the leader can answer, and what the handler raises.
         """
         handle = self.handlers[call.route.operation_id]
-        key = call.request.headers.get("Idempotency-Key")
-        key = key if key and key.isascii() and call.route.transacts and call.names else ""
+        key = call.request.headers.get("Idempotency-Key") if call.route.transacts else None
+        key = key if key and key.isascii() and call.names else ""
         # Keys that expire are the usual ones, and only a later client can have sent one to such a release.
         if key and not is_expiring(key):
             call.is_legacy_repeat = self.store.has_legacy_request(call.names[0], key)
@@ -247,21 +249,6 @@ class Dispatcher:
             # The ledger was deleted during the request, which must not continue in one with the same name.
             self.store.check_identity(call.names[0], deleted_id)
         return await handle(call)
-
-    async def _resolve(self, call: Call) -> None:
-        target = call.request.raw_path
-        if not target.startswith("/"):
-            # A server must also accept the absolute form of a target (RFC 9112, section 3.2.2).
-            target = call.request.rel_url.raw_path_qs
-        call.raw_path = target
-        path, _, query = target.partition("?")
-        self.router.resolve(call, path)
-        await self.gate.admit(call)
-        _check_own_ledger(call)
-        check_context_is_taken(call)
-        parse = _parse_short_query if len(query) <= _SHORT_QUERY_LENGTH_MAX else parse_query
-        call.query = parse(call.route.query, query)
-        refuse_if_ignored(call)
 
     async def _failed(self, call: Call, error: Exception) -> web.StreamResponse:
         if isinstance(error, _FATAL):
@@ -289,7 +276,7 @@ class Dispatcher:
         if call.is_postgres:
             problem.add_sqlstate()
         page = self.problem_page(call, problem)
-        return problem_response_to(problem, call.request, call.request_id) if page is None else page
+        return problem_response_to(problem, call.request.full, call.request_id) if page is None else page
 
 
 def _lacks_leader(outcome: Response | NotLeader | Problem) -> bool:
@@ -311,20 +298,20 @@ def _may_exist_elsewhere(call: Call, error: Exception) -> bool:
     return problem is not None and problem.slug in _NAMED_AND_MISSING
 
 
-def _check_own_ledger(call: Call) -> None:
-    """Refuse writes to the cluster's own ledgers. Raises Problem (system-ledger)."""
-    if call.names and call.names[0] in OWN_LEDGERS and not (call.only_reads or call.route.of_system_ledger):
+def _check_request(call: Call, query: str) -> None:
+    """Set `call.query`, and refuse what the route does not take. Raises Problem."""
+    route, content = call.route, call.request.content
+    if route.writes and call.names and call.names[0] in OWN_LEDGERS and not route.of_system_ledger:
         raise Problem("system-ledger", f"{call.names[0]} belongs to the cluster, and can only be read")
+    check_context_is_taken(call)
+    parse = _parse_short_query if len(query) <= _SHORT_QUERY_LENGTH_MAX else parse_query
+    call.query = parse(route.query, query)
+    refuse_if_ignored(call)
+    if route.writes and content.is_eof() and not content.exception():
+        check_client(call)
 
 
-def _label(call: Call) -> tuple[str, str]:
-    try:
-        return call.route.method, call.route.path
-    except AttributeError:
-        return _NO_ROUTE, _NO_ROUTE
-
-
-RequestHandler = Callable[[web.BaseRequest], Awaitable[Response]]
+RequestHandler = Callable[[Request], Awaitable[Response]]
 
 CANCEL_TIMEOUT_S = 1.0
 """How long a cancelled request may take to end."""
@@ -344,15 +331,11 @@ class HttpServer(web.Server):
         self.is_draining = False
         """Whether each connection is closed after its next answer."""
 
-        self._last_request_s = -math.inf
+        self.last_request_s = -math.inf
         self._closed_connections = 0
         self._unread = UnreadAnswers()
         super().__init__(
-            # WholeAnswer is not a StreamResponse, but has the methods that aiohttp calls.
-            cast(
-                "Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]",
-                lambda request: self.answer(request),
-            ),
+            cast(Any, None),  # Connections call `answer` (request.py).
             access_log=None,
             keepalive_timeout=limits.KEEPALIVE_TIMEOUT_S,
             max_line_size=limits.REQUEST_LINE_SIZE_BYTES_MAX,
@@ -371,7 +354,7 @@ class HttpServer(web.Server):
 
     def connection_made(self, handler: web.RequestHandler, transport: asyncio.Transport) -> None:
         super().connection_made(handler, transport)
-        if len(self._connections) <= connections_max():
+        if len(self._connections) <= cast(Connection, handler).connections_max:
             return
         # Each connection may hold a read buffer before any handler runs, so their number is bounded.
         idle = [each for each in self._open if each.is_idle]
@@ -400,17 +383,6 @@ class HttpServer(web.Server):
     def __call__(self) -> web.RequestHandler:
         return Connection(self, unread=self._unread, loop=self._loop, **self._kwargs)
 
-    def _make_request(
-        self,
-        message: RawRequestMessage,
-        payload: StreamReader,
-        protocol: web.RequestHandler,
-        writer: AbstractStreamWriter,
-        task: asyncio.Task[None],
-    ) -> web.BaseRequest:
-        self._last_request_s = self._loop.time()
-        return Request(message, payload, protocol, writer, task, self._loop)
-
     @property
     def _open(self) -> list[Connection]:
         return cast("list[Connection]", self.connections)
@@ -425,7 +397,7 @@ class HttpServer(web.Server):
         self.is_draining = True
         clock = self._loop.time
         deadline_s = clock() + timeout_s
-        while (quiet_s := self._last_request_s + DRAIN_QUIET_S) > clock():
+        while (quiet_s := self.last_request_s + DRAIN_QUIET_S) > clock():
             if clock() >= deadline_s:
                 return True
             await asyncio.sleep(min(quiet_s, deadline_s) - clock())

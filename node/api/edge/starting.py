@@ -14,6 +14,7 @@ import structlog
 from aiohttp import web
 
 from node.api.edge.problems import problem_response_to
+from node.api.edge.request import Request
 from node.problems import Problem
 
 _log = structlog.get_logger("node")
@@ -53,9 +54,9 @@ class Opening:
             tell_systemd(f"EXTEND_TIMEOUT_USEC={START_TIMEOUT_S * 1e6:.0f}\nSTATUS={self._doing}")
             await asyncio.sleep(REPORT_INTERVAL_S)
 
-    async def answer(self, request: web.BaseRequest) -> web.StreamResponse:
+    async def answer(self, request: Request) -> web.StreamResponse:
         """Answer /livez, and 503 `starting` to all other requests."""
-        if request.path == "/livez":
+        if request.full.path == "/livez":
             return web.json_response({"status": "ok"})
         problem = Problem("starting", f"the node is {self._doing}; retry in a moment")
-        return problem_response_to(problem, request, "")
+        return problem_response_to(problem, request.full, "")

@@ -10,7 +10,7 @@ import ipaddress
 from functools import lru_cache
 from urllib.parse import urlsplit
 
-from aiohttp import web
+from aiohttp import hdrs, web
 
 from node.api.edge.gate import Gate
 from node.api.edge.route import Call
@@ -49,9 +49,9 @@ class WebPages:
     def check(self, call: Call) -> None:
         """Check the headers Origin and Host, and set `call.cors_headers`. Raises Problem (cross-origin)."""
         headers = call.request.headers
-        host = headers.get("Host", "")
+        host = headers.get(hdrs.HOST, "")
         # Browsers send the page's site with its writes (RFC 6454, section 7).
-        origin = headers.get("Origin")
+        origin = headers.get(hdrs.ORIGIN)
         if self._cors_headers and call.request.raw_path.startswith(_API_PATHS):
             call.cors_headers = self._cors_headers.get(origin or "", {})
         if origin is not None and origin.partition("://")[2] != host and not call.cors_headers:

@@ -179,9 +179,9 @@ async def get_document(
     etag = view.etag(table, revision.version)
     if matches_copy(call, etag):
         return web.Response(status=304, headers={"ETag": f'"{etag}"'})
-    signers = views.store.journal(view.ledger).signers(revision)
+    signers = views.store.journal(view.ledger).signers(revision) if revision.is_signed else ()
     types = _types_of(view, table, revision, query)
-    return answer(document_body(revision, view.seq, signers=signers, types=types), etag=etag)
+    return answer(document_body(revision, view.seq, None, signers, types), etag=etag)
 
 
 @ROUTES(

@@ -10,7 +10,6 @@ from collections.abc import Awaitable, Callable
 from typing import cast
 
 import msgspec
-from aiohttp import web
 
 from node import limits
 from node.api.edge.answers import Response, WholeAnswer, begin_stream, encode
@@ -19,6 +18,7 @@ from node.api.edge.carried import CarriedRequest, inherited_headers
 from node.api.edge.connection import Connection
 from node.api.edge.parameters import LedgerQuery, field_problem
 from node.api.edge.problems import problem_response
+from node.api.edge.request import Request
 from node.api.edge.route import NDJSON, Call, Content, Routes
 from node.config import Config
 from node.ledger.committer import SERIES_INTERRUPTED
@@ -35,7 +35,7 @@ _NOT_REPEATED = frozenset(("Content-Type", "Connection", "Server"))
 class Dispatch:
     """The node's request handler. It is set after the routes are bound, because it contains them."""
 
-    answer: Callable[[web.BaseRequest], Awaitable[Response]]
+    answer: Callable[[Request], Awaitable[Response]]
 
 
 @ROUTES(
@@ -62,6 +62,7 @@ async def post_writes(
         writes = [_of_ledger(each, query.wanted_ledger) for each in writes]
     lines, inherited = _Lines(call, len(writes)), inherited_headers(call)
     tasks: list[asyncio.Task[None]] = []
+    loop = asyncio.get_running_loop()
     started_size_bytes, is_counted = 0, True
     try:
         for index, (write, link) in enumerate(zip(writes, _links(writes), strict=True)):
@@ -74,10 +75,10 @@ async def post_writes(
             except Problem as problem:
                 lines.add(index, problem_response(problem, call.request_id))
                 if link is not None:
-                    tasks.append(asyncio.create_task(link.skip()))
+                    tasks.append(loop.create_task(link.skip()))
                 continue
             is_counted = False
-            tasks.append(asyncio.create_task(_answer(dispatch, request, link, index, lines)))
+            tasks.append(loop.create_task(_answer(dispatch, request, link, index, lines)))
         return await lines.send(config.node_id)
     except asyncio.CancelledError:
         for task in tasks:
@@ -126,7 +127,7 @@ async def _answer(
         if link is not None and link.is_broken:
             response = problem_response(Problem("stream-gap", SERIES_INTERRUPTED), request.carrier.request_id)
         else:
-            response = await dispatch.answer(cast(web.BaseRequest, request))
+            response = await dispatch.answer(request)
     finally:
         if response is None:
             problem = Problem("outcome-unknown", "the write was interrupted")

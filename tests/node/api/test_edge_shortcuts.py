@@ -1,5 +1,6 @@
 """Caches and shortcuts of the edge give the results of the long way."""
 
+import inspect
 import json
 from types import SimpleNamespace
 
@@ -9,12 +10,14 @@ from node.api.edge.canonical_process import canonical_parts
 from node.api.edge.route import Call
 from node.api.edge.router import Router
 from node.api.v1.routes import ROUTES
+from node.console.routes import ROUTES as CONSOLE_ROUTES
 from node.problems import Problem
+from node.qldb.routes import ROUTES as QLDB_ROUTES
 from stele.format.canonical import canonicalize
 
 
 def resolved(router, method, path):
-    call = Call(SimpleNamespace(method=method), "")
+    call = Call(SimpleNamespace(method=method, raw_path=path), "")
     try:
         router.resolve(call, path)
     except Problem as problem:
@@ -44,3 +47,11 @@ def test_the_outline_of_a_transaction_keeps_the_values_of_updates(padding):
     assert (whole, documents) == (canonicalize(body), [canonicalize(data)])
     assert json.loads(outline)["operations"][1] == update
     assert len(outline) < 1_000
+
+
+def test_routes_select_their_scope_and_the_arguments_of_their_handlers():
+    scopes = {"cluster": [], "ledger": ["ledger"], "table": ["ledger", "table"]}
+    for route in (*ROUTES, *CONSOLE_ROUTES, *QLDB_ROUTES):
+        assert [*route.parameters][route.scope_names] == scopes[route.scope], route.path
+        first = ["call", "query"] if "query" in route.types else ["call"]
+        assert [*inspect.signature(route.handler).parameters][: len(first)] == first, route.path

@@ -8,6 +8,7 @@ import socket
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -330,7 +331,7 @@ async def test_a_browser_is_told_to_reconnect_after_a_passing_problem(
     assert node.ask("GET", "/v1/ledgers/none/stream", headers=browser).slug == "ledger-unknown"
     monkeypatch.setattr(limits, "REQUESTS_IN_FLIGHT_MAX", 0)
     assert node.ask("GET", path).slug == "overloaded"
-    starting = await Opening().answer(make_mocked_request("GET", path, browser))
+    starting = await Opening().answer(SimpleNamespace(full=make_mocked_request("GET", path, browser)))
     for slug, response in (("overloaded", node.ask("GET", path, headers=browser)), ("starting", starting)):
         assert (response.status, response.headers["Content-Type"]) == (200, "text/event-stream")
         fields = dict(line.split(": ", 1) for line in response.body.decode().splitlines() if line)
