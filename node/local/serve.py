@@ -14,11 +14,11 @@ from pathlib import Path
 
 import structlog
 import uvloop
-from aiohttp import web
 
 from consensus.errors import LogCorrupt
 from node import limits
 from node.api.edge.answers import Response
+from node.api.edge.request import Request
 from node.app import Node, run
 from node.config import Config
 from node.fatal import REBUILD_ADVICE
@@ -110,7 +110,7 @@ class LocalNode(Node):
             return None
         return f"log {history.log}\nwitness {_NODE_ID} {history.replicas[_NODE_ID][0]}\nquorum {_NODE_ID}\n"
 
-    async def _answer(self, request: web.BaseRequest) -> Response:
+    async def _answer(self, request: Request) -> Response:
         self._check_store()
         self._used_s = time.monotonic()
         return await self.services.answer(request)
