@@ -21,13 +21,16 @@ from consensus.raft.core import RaftCore
 from consensus.raft.messages import Outgoing
 from consensus.sync_watch import SyncWatch
 
+_TIMER_RESOLUTION_S = 0.001
+"""uvloop rounds delays to this, so a timer could otherwise fire before the core's deadline."""
+
 
 class Driver:
     """Runs a RaftCore on asyncio: ticks it, syncs its log and sends its messages.
 
     A pass is one run through the steps of `RaftCore.ready`. `send` gets the messages of each step. `on_done`
     is called after each pass. `on_failed` gets the exception that ended a pass, which is final. `on_sync`
-    gets the seconds of each sync.
+    gets the seconds of each sync. Call `schedule` to start: each pass sets the timer for the next.
     """
 
     def __init__(
@@ -52,6 +55,7 @@ class Driver:
         self._scheduled = False
         self._stopped = False
         self._timer: asyncio.TimerHandle | None = None
+        self._wake_at: float | None = None
         # The pass whose write is being synced on the thread, and what came meanwhile.
         self._syncing: Iterator[Outgoing] | None = None
         self._waiting: deque[tuple[Callable[[RaftCore], None], int]] = deque()
@@ -62,12 +66,24 @@ class Driver:
         """Whether a sync runs on the thread, so that messages wait."""
         return self._syncing is not None
 
-    def start(self) -> None:
-        """Starts the timer that runs the Raft core at every tick, until the driver stops."""
-        self._timer = self.loop.call_later(self.core.state.timing.tick_s, self.start)
+    def _set_timer(self, wake_at: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._wake_at = wake_at
+        delay_s = wake_at - self.core.state.clock() + _TIMER_RESOLUTION_S
+        self._timer = self.loop.call_later(delay_s, self._wake)
+
+    def _wake(self) -> None:
+        self._wake_at = None
         if self.is_syncing:
             self.syncs.tick()
+            self._watch_sync()
         self.schedule()
+
+    def _watch_sync(self) -> None:
+        """Wakes after one tick, so that `syncs` can count how long the running sync takes."""
+        state = self.core.state
+        self._set_timer(state.clock() + state.timing.tick_s - _TIMER_RESOLUTION_S)
 
     def schedule(self) -> None:
         """Schedules one run of `RaftCore.ready` on the event loop. Repeated calls are coalesced."""
@@ -116,13 +132,15 @@ class Driver:
         self._syncing = None
         try:
             for outgoing in steps:
-                self._send(outgoing)
+                if outgoing:
+                    self._send(outgoing)
                 size_bytes = self.core.written_size_bytes
                 if not size_bytes:
                     continue
                 if not self._syncs_at_once(size_bytes):
                     self._syncing = steps
                     self.syncs.began()
+                    self._watch_sync()
                     self._thread.submit(self._sync).add_done_callback(self._sync_done)
                     return
                 self._sync()
@@ -131,6 +149,8 @@ class Driver:
         except BaseException as error:
             self._on_failed(error)
             return
+        if self.core.wake_at != self._wake_at and not self._stopped:
+            self._set_timer(self.core.wake_at)
         if self.core.has_ready:
             self.schedule()
         self._on_done()

@@ -32,7 +32,10 @@ MESSAGES_WAITING_SIZE_BYTES_MAX = 64 << 20
 
 APPLY_ENTRIES_PER_TICK_MAX = 1_024
 APPLY_SIZE_BYTES_PER_TICK_MAX = 8 << 20
-"""Entries applied in one tick, so that a replay does not stall the node."""
+"""Entries applied in one pass, so that a replay does not stall the node."""
+
+TICK_SIZE_BYTES = 64 << 10
+"""Growth of the log that causes an early tick, so that compaction keeps up with a bulk load."""
 
 CLOCK_DRIFT_MAX_PPM = 10_000
 """Default bound on clock drift for leases: 1 %. Healthy clocks drift far less."""

@@ -158,8 +158,7 @@ class Membership(Struct, frozen=True, array_like=True, forbid_unknown_fields=Tru
 
         There must be a voter.
         """
-        values = sorted((value_of(each.id) for each in self.voters), reverse=True)
-        return values[self.quorum - 1]
+        return sorted(map(value_of, self.voter_ids))[-self.quorum]
 
     # Changes. Each returns a new membership, or raises MembershipRefused.
 

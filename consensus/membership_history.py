@@ -36,6 +36,7 @@ class MembershipHistory:
 
     def __init__(self) -> None:
         self._entries: list[MembershipEntry] = []
+        self.latest: MembershipEntry | None = None
 
     def append(self, entry: MembershipEntry) -> None:
         """Adds a membership entry, unless its index is already covered.
@@ -44,11 +45,13 @@ class MembershipHistory:
         """
         if not self._entries or self._entries[-1].index < entry.index:
             self._entries.append(entry)
+            self.latest = entry
 
     def truncate_from(self, index: int) -> None:
         """Reverts to the membership before `index` (thesis section 4.1)."""
         while self._entries and self._entries[-1].index >= index:
             self._entries.pop()
+        self.latest = self._entries[-1] if self._entries else None
 
     def drop_before(self, index: int) -> None:
         """Forgets memberships that were replaced by `index` or earlier."""
@@ -57,7 +60,10 @@ class MembershipHistory:
 
     def at(self, index: int) -> MembershipEntry | None:
         """The latest membership up to `index`; None while the bootstrap membership applies."""
-        return next((each for each in reversed(self._entries) if each.index <= index), None)
+        for each in reversed(self._entries):
+            if each.index <= index:
+                return each
+        return None
 
     def since(self, index: int) -> list[MembershipEntry]:
         """The latest membership up to `index`, and all later ones."""
@@ -71,7 +77,3 @@ class MembershipHistory:
         A leader appends a membership only after the previous one is committed (F9).
         """
         return self._entries[-2].index if len(self._entries) > 1 else 0
-
-    @property
-    def latest(self) -> MembershipEntry | None:
-        return self._entries[-1] if self._entries else None

@@ -132,6 +132,8 @@ class Replica:
         self._leadership_callbacks: list[Callable[[bool], None]] = []
         self._membership_callbacks: list[Callable[[Membership], None]] = []
         self._memberships: tuple[Membership, ...] = ()
+        self._told_of: tuple[object, str] | None = None
+        self._link_callbacks: list[Callable[[], None]] = []
         self._notice_callbacks: list[Callable[[str, bytes], None]] = []
         self._driver: Driver | None = None
         self._proposed: set[asyncio.Future[object]] = set()
@@ -161,7 +163,7 @@ class Replica:
         await self._transport.start(
             core.state.incarnation, addresses, self._known(core.state), _given_up(core.state)
         )
-        self._driver.start()
+        self._driver.schedule()
 
     async def stop(self) -> None:
         """Stops this member. Pending proposals fail with OutcomeUnknown. Idempotent."""
@@ -249,6 +251,10 @@ class Replica:
     def versions(self) -> dict[str, int]:
         """By id of the other members, the version of the protocol agreed on; 0 while not connected."""
         return self._transport.versions()
+
+    def on_links(self, callback: Callable[[], None]) -> None:
+        """Calls `callback()` when `versions` may have changed. It must be quick and must not raise."""
+        self._link_callbacks.append(callback)
 
     def peers_with(self, revision: int) -> list[str]:
         """The connected peers that read this revision of messages and notices."""
@@ -384,15 +390,17 @@ class Replica:
     # Called by the transport.
 
     def message_received(self, peer_id: str, message: Message | Notice) -> None:
-        if isinstance(message, Notice):
-            if not self._stopped:
-                for callback in self._notice_callbacks:
-                    callback(peer_id, message.body)
+        driver = self._driver
+        if self._stopped or driver is None:
             return
-        if not self._submit(lambda core: self._take(core, peer_id, message), size_of(message)):
+        if isinstance(message, Notice):
+            for callback in self._notice_callbacks:
+                callback(peer_id, message.body)
+            return
+        if not driver.submit(partial(self._take, peer_id, message), size_of(message)):
             self._transport.counters.messages_dropped += 1
-        if self._driver is not None and self._driver.is_syncing and not self._stopped:
-            self._preview(self._driver, peer_id, message)
+        if driver.is_syncing:
+            self._preview(driver, peer_id, message)
 
     def _preview(self, driver: Driver, peer_id: str, message: Message) -> None:
         """Inspects a message that is queued behind a log sync, without changing Raft's state.
@@ -427,7 +435,7 @@ class Replica:
         driver.core.transfer.fail(reason)
         self._tell_leadership()
 
-    def _take(self, core: RaftCore, peer_id: str, message: Message) -> None:
+    def _take(self, peer_id: str, message: Message, core: RaftCore) -> None:
         try:
             core.receive(peer_id, message)
         except MalformedMessage as error:
@@ -443,9 +451,15 @@ class Replica:
 
     def link_up(self, peer_id: str) -> None:
         self._submit(lambda core: core.peer_connected(peer_id))
+        self._tell_links()
 
     def link_down(self, peer_id: str) -> None:
         self._submit(lambda core: core.peer_disconnected(peer_id))
+        self._tell_links()
+
+    def _tell_links(self) -> None:
+        for callback in self._link_callbacks:
+            callback()
 
     def peer_lost(self, peer_id: str) -> None:
         self._submit(lambda core: core.peer_lost(peer_id))
@@ -458,9 +472,10 @@ class Replica:
         if not self._had_leader:
             self._die(error)
 
-    def _submit(self, act: Callable[[RaftCore], None], size_bytes: int = 0) -> bool:
-        """Runs `act` on the core as soon as no sync is in progress; False if the queue is full."""
-        return self._stopped or self._driver is None or self._driver.submit(act, size_bytes)
+    def _submit(self, act: Callable[[RaftCore], None]) -> None:
+        """Runs `act` on the core as soon as no sync is in progress."""
+        if self._driver is not None and not self._stopped:
+            self._driver.submit(act)
 
     # The driver.
 
@@ -507,6 +522,10 @@ class Replica:
         Runs after sending, so that a removed member still learns of its removal.
         """
         state = core.state
+        told_of = state.membership_basis, self._cluster_id_of_data()
+        if told_of == self._told_of:
+            return
+        self._told_of = told_of
         known = () if state.departed else state.known_memberships
         cluster_id = self._cluster_id_of(state)
         if (known, cluster_id) == (self._memberships, self._cluster_id):
@@ -517,6 +536,8 @@ class Replica:
         if known != self._memberships:
             self._memberships = known
             core.membership_changed()
+            self._running().schedule()
+            self._tell_links()
             for callback in self._membership_callbacks:
                 callback(state.membership)
 

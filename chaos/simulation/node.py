@@ -111,6 +111,7 @@ class SimulatedNode:
         # Pending calls, and whether each is a client's.
         self._inbox: deque[tuple[Callable[[], None], bool]] = deque()
         self._waking = False
+        self._wake_at: float | None = None
         self._went_back = False
 
     @property
@@ -206,7 +207,8 @@ class SimulatedNode:
             self.id, "starts", f"term={state.term} log={state.log.first_index}..{state.log.last_index}"
         )
         self._world.came_up(self)
-        self._plan_tick(core)
+        self._wake_at = None
+        self._set_timer(core, core.wake_at)
 
     def _lease(self) -> ReadLease | None:
         """The lease setting of this start: the same on every node, or random."""
@@ -287,12 +289,22 @@ class SimulatedNode:
 
     # What comes in.
 
-    def _plan_tick(self, core: RaftCore) -> None:
-        delay_s = self._timing.tick_s * self._scheduler.rng.uniform(0.8, 1.3) / self._clock_rate
-        self._scheduler.after(delay_s, lambda: self._put(core, lambda: self._tick(core)))
+    def _set_timer(self, core: RaftCore, wake_at: float) -> None:
+        """Like consensus/driver.py: replaces the timer when the core has a new deadline. It fires late."""
+        if wake_at == self._wake_at:
+            return
+        self._wake_at = wake_at
+        late_s = self._timing.tick_s * self._scheduler.rng.uniform(0.01, 0.3)
+        delay_s = max(0.0, wake_at - self._clock()) / self._clock_rate + self._lag_s + late_s
 
-    def _tick(self, core: RaftCore) -> None:
-        self._plan_tick(core)
+        def fire() -> None:
+            if self.core is core and self._wake_at == wake_at:
+                self._wake_at = None
+                self._put(core, lambda: None)
+
+        self._scheduler.after(delay_s, fire)
+
+    def _request_compaction(self, core: RaftCore) -> None:
         # Like node/upkeep/erasing.py: compact the log past erasures and deleted ledgers.
         erased = [
             row.raft_index for state in self.machine.ledgers.values() for row in state.erasures.values()
@@ -363,9 +375,12 @@ class SimulatedNode:
             ):
                 act, _ = self._inbox.popleft()
                 act()
-            # Otherwise what came stays staged until the next message or tick.
             if self._scheduler.rng.random() < 0.8:
                 self._drive(core)
+                self._set_timer(core, core.wake_at)
+            else:
+                # What came stays staged until the next message, or for a tick.
+                self._set_timer(core, min(core.wake_at, self._clock() + self._timing.tick_s))
         except Exception as error:
             self._failed(error)
         self._busy_until = max(self._busy_until, self._scheduler.now + self._lag_s)
@@ -389,6 +404,8 @@ class SimulatedNode:
     def _drive(self, core: RaftCore) -> None:
         state = core.state
         role, commit_index = state.role, state.commit_index
+        if self._clock() >= state.tick_at:
+            self._request_compaction(core)
         # What is sent in one step is on the wire even if the disk fails in the next.
         for outgoing in core.ready():
             if outgoing:

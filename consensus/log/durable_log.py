@@ -7,6 +7,7 @@ them before (Raft thesis section 3.8: term, vote and log are on stable storage b
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import chain
 
 from consensus import limits, membership, membership_history
 from consensus.errors import InvariantBroken, LogCorrupt
@@ -26,6 +27,7 @@ class DurableLog:
     """Entries first_index..last_index, the newest of them cached in memory.
 
     Opening it checks every record; raises LogCorrupt. `memberships` holds those of its entries.
+    Only the log itself changes its attributes.
     """
 
     def __init__(self, store: LogStore) -> None:
@@ -33,15 +35,17 @@ class DurableLog:
         self.memberships = MembershipHistory()
         self.identity = Identity()
         self._terms = TermRuns()
-        self._sizes = LogSizes()
+        self.sizes = LogSizes()
         self._cache: dict[int, bytes] = {}
-        self._cache_first = 1
+        self.cached_from = 1
+        """Entries from here on are in memory; older ones are read from disk."""
         self._cache_size_bytes = 0
-        self._synced_index = 0
+        self.synced_index = 0
+        """The last entry that is on disk."""
         self._truncated_from: int | None = None
         self._deleted_from: int | None = None
         self._hard_state: tuple[int, str | None] = (0, None)
-        self._hard_state_staged = False
+        self.hard_state_staged = False
         self._syncing = False
         self._written_index = 0
         self.written_size_bytes = 0
@@ -61,27 +65,8 @@ class DurableLog:
         return self._terms.last_term
 
     @property
-    def synced_index(self) -> int:
-        """The last entry that is on disk."""
-        return self._synced_index
-
-    @property
-    def cached_from(self) -> int:
-        """Entries from here on are in memory; older ones are read from disk."""
-        return self._cache_first
-
-    @property
-    def sizes(self) -> LogSizes:
-        """The sizes of the log's entries. Callers must not modify the result."""
-        return self._sizes
-
-    @property
     def entries_staged(self) -> bool:
-        return self._synced_index < self.last_index
-
-    @property
-    def hard_state_staged(self) -> bool:
-        return self._hard_state_staged
+        return self.synced_index < self._terms.last
 
     @property
     def _bounds_staged(self) -> bool:
@@ -90,7 +75,7 @@ class DurableLog:
     @property
     def staged(self) -> bool:
         """Whether there is anything to write."""
-        return self._bounds_staged or self._hard_state_staged or self.identity.staged
+        return self._bounds_staged or self.hard_state_staged or self.identity.staged
 
     @property
     def current_term(self) -> int:
@@ -115,8 +100,9 @@ class DurableLog:
         different histories. Raises LogCorrupt.
         """
         index, found = last, self._record_at(last)
-        lowest = max(self.first_index, last - limits.FINGERPRINT_ENTRIES_MAX)
-        while index > lowest and record.kind_of(found) is not Kind.REGULAR:
+        while record.kind_of(found) is not Kind.REGULAR:
+            if index <= max(self.first_index, last - limits.FINGERPRINT_ENTRIES_MAX):
+                break
             index -= 1
             found = self._record_at(index)
         return index, record.checksum_of(found)
@@ -160,15 +146,12 @@ class DurableLog:
         return found
 
     def _read(self, first: int, end: int) -> Iterator[bytes]:
-        if first < self._cache_first:
-            on_disk_end = min(end, self._cache_first, first + limits.LOG_SCAN_ENTRIES_MAX)
-            yield from self._read_disk(first, on_disk_end)
-            if on_disk_end < self._cache_first:
-                return
-            first = on_disk_end
-        cache = self._cache
-        for index in range(first, end):
-            yield cache[index]
+        cached = map(self._cache.__getitem__, range(max(first, self.cached_from), end))
+        if first >= self.cached_from:
+            return cached
+        on_disk_end = min(end, self.cached_from, first + limits.LOG_SCAN_ENTRIES_MAX)
+        on_disk = self._read_disk(first, on_disk_end)
+        return on_disk if on_disk_end < self.cached_from else chain(on_disk, cached)
 
     def _read_disk(self, first: int, end: int) -> Iterator[bytes]:
         expected = first
@@ -184,7 +167,7 @@ class DurableLog:
         if index != self.last_index + 1:
             raise InvariantBroken(f"entry {index} appended to a log that ends at {self.last_index}")
         self._terms.append(term)
-        self._sizes.append(index, len(record_bytes))
+        self.sizes.append(index, len(record_bytes))
         if record.kind_of(record_bytes) is Kind.MEMBERSHIP:
             try:
                 found = membership.decode(record.payload_of(record_bytes))
@@ -204,27 +187,27 @@ class DurableLog:
         """Stages the deletion of `index` and everything after it."""
         if not self.first_index < index <= self.last_index:
             raise InvariantBroken(f"cannot truncate {self._span()} from {index}")
-        for each in range(max(index, self._cache_first), self.last_index + 1):
+        for each in range(max(index, self.cached_from), self.last_index + 1):
             self._cache_size_bytes -= len(self._cache.pop(each))
-        self._cache_first = min(self._cache_first, index)
+        self.cached_from = min(self.cached_from, index)
         self._terms.truncate_from(index)
-        self._sizes.truncate_from(index)
+        self.sizes.truncate_from(index)
         self.memberships.truncate_from(index)
-        if index <= self._synced_index:
+        if index <= self.synced_index:
             self._truncated_from = index
-            self._synced_index = index - 1
+            self.synced_index = index - 1
 
     def delete_before(self, index: int) -> None:
         """Stages the deletion of everything before `index`, which must be on disk."""
-        if not self.first_index < index <= self._synced_index:
+        if not self.first_index < index <= self.synced_index:
             raise InvariantBroken(f"cannot delete before {index} from {self._span()}")
         if self._deleted_from is None:
             self._deleted_from = self.first_index
-        for each in range(self._cache_first, index):
+        for each in range(self.cached_from, index):
             self._cache_size_bytes -= len(self._cache.pop(each))
-        self._cache_first = max(self._cache_first, index)
+        self.cached_from = max(self.cached_from, index)
         self._terms.drop_before(index)
-        self._sizes.drop_before(index)
+        self.sizes.drop_before(index)
         self.memberships.drop_before(index)
 
     def _span(self) -> str:
@@ -234,7 +217,7 @@ class DurableLog:
         """Stages the current term and whom this node voted for in it."""
         if (term, voted_for) != self._hard_state:
             self._hard_state = (term, voted_for)
-            self._hard_state_staged = True
+            self.hard_state_staged = True
 
     def write(self) -> bool:
         """Writes everything staged in one batch; False when there was nothing.
@@ -249,13 +232,13 @@ class DurableLog:
         puts: list[tuple[bytes, bytes]] = []
         if self._bounds_staged:
             term_at = self._terms.term_at
-            for index in range(self._synced_index + 1, self.last_index + 1):
+            for index in range(self.synced_index + 1, self.last_index + 1):
                 puts.append((entry_key(index, term_at(index) or 0), self._cache[index]))
             puts.append(log_rows.bounds_row(self.first_index, self.last_index, self.last_term))
             base = self.memberships.at(self.first_index) if self._deleted_from is not None else None
             if base is not None:
                 puts.append(log_rows.membership_row(base))
-        if self._hard_state_staged:
+        if self.hard_state_staged:
             puts.append(log_rows.hard_state_row(*self._hard_state))
         if self.identity.staged:
             puts.append((IDENTITY_KEY, log_rows.sealed(self.identity.body())))
@@ -264,7 +247,7 @@ class DurableLog:
         self._written_index = self.last_index
         self.written_size_bytes = sum(len(row) for _, row in puts)
         self._truncated_from = self._deleted_from = None
-        self._hard_state_staged = self.identity.staged = False
+        self.hard_state_staged = self.identity.staged = False
         return True
 
     def sync_written(self) -> bool:
@@ -281,7 +264,7 @@ class DurableLog:
 
     def synced(self) -> None:
         """The store was synced after `write`: mark the batch as durable."""
-        self._synced_index = self._written_index
+        self.synced_index = self._written_index
         self.written_size_bytes = 0
         self._syncing = False
         self._evict()
@@ -301,12 +284,12 @@ class DurableLog:
 
     def _evict(self) -> None:
         """Evicts the oldest cached records beyond the bounds; those not on disk stay."""
-        while self._cache_first <= self._synced_index and (
+        while self.cached_from <= self.synced_index and (
             len(self._cache) > limits.LOG_CACHE_ENTRIES_MAX
             or self._cache_size_bytes > limits.LOG_CACHE_SIZE_BYTES_MAX
         ):
-            self._cache_size_bytes -= len(self._cache.pop(self._cache_first))
-            self._cache_first += 1
+            self._cache_size_bytes -= len(self._cache.pop(self.cached_from))
+            self.cached_from += 1
 
     def _load(self) -> None:
         bounds = self._store.get(log_rows.BOUNDS_KEY)
@@ -343,7 +326,7 @@ class DurableLog:
         self, rows: Iterator[tuple[bytes, bytes]], first: int, last: int, last_term: int
     ) -> None:
         self._terms = TermRuns(first)
-        self._cache_first = first
+        self.cached_from = first
         for key, row in rows:
             index = self.last_index + 1
             if index > last:
@@ -352,7 +335,7 @@ class DurableLog:
                 self.append(index, log_rows.check_entry(key, row, index, None), row)
             except ValueError as error:
                 raise LogCorrupt(f"entry {index}: {error}", index) from error
-            self._synced_index = index
+            self.synced_index = index
             self._evict()
         if self.last_index < last:
             raise LogCorrupt(f"entry {self.last_index + 1} is missing", self.last_index + 1)

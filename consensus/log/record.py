@@ -24,6 +24,7 @@ class Kind(enum.IntEnum):
     MEMBERSHIP = 2
 
 
+_KINDS = tuple(Kind)
 _HEADER = struct.Struct(">IQQB")
 _CHECKED = struct.Struct(">QQB")
 _CHECKSUM_SIZE_BYTES = 4
@@ -59,7 +60,7 @@ def check(record: bytes) -> Header:
         raise RecordCorrupt(f"the checksum of the record labelled as entry {index} is wrong")
     if kind > Kind.MEMBERSHIP:
         raise RecordCorrupt(f"entry {index} is of unknown kind {kind}")
-    return Header(index, term, Kind(kind))
+    return Header(index, term, _KINDS[kind])
 
 
 def checksum_of(record: bytes) -> int:
@@ -69,7 +70,7 @@ def checksum_of(record: bytes) -> int:
 
 def kind_of(record: bytes) -> Kind:
     """The kind of a record that was checked."""
-    return Kind(record[HEADER_SIZE_BYTES - 1])
+    return _KINDS[record[HEADER_SIZE_BYTES - 1]]
 
 
 def payload_of(record: bytes) -> bytes:

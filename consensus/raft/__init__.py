@@ -1,11 +1,11 @@
 """Raft as a pure core: no file, socket or clock of its own.
 
-RaftCore in core.py is one member of a group. Messages, proposals and ticks go in. Out come entries to persist
+RaftCore in core.py is one member of a group. Messages, proposals and reads go in. Out come entries to persist
 and messages to send, in a loop like that of etcd-io/raft around its `Ready`:
 
     core.receive(sender_id, message)        # as often as there is something
     core.propose(payload, completion)
-    for outgoing in core.ready():           # once a turn of the event loop, and at each tick
+    for outgoing in core.ready():           # once a turn of the event loop, and at `core.wake_at`
         send(outgoing)
         if core.written_size_bytes:         # entries, term and vote on their way to the disk
             log_store.sync()
@@ -18,6 +18,10 @@ and messages to send, in a loop like that of etcd-io/raft around its `Ready`:
 2. Answers, once the term, vote, entries and chunks behind them are on disk (section 3.8). They do not wait
    for entries to be applied, so a follower that is busy applying still acknowledges.
 3. Elections, commits, applied entries, and the messages about them.
+
+One run of `ready` is a pass. Some passes are ticks, which also check timeouts, compaction and membership:
+every pass while the leader or the membership changes, and otherwise one in `tick_s`. An idle member ticks
+only with each heartbeat.
 
 The sync of step 1 may run on a thread. Proposals and reads may come in meanwhile, but messages must wait:
 their changes could not be told apart from the write in progress.

@@ -54,6 +54,7 @@ class Compaction:
         if self._requests and now < self._requests[-1][0]:
             begins_at, _ = self._requests.pop()
         self._requests.append((begins_at, index + 1))
+        self._state.request_tick()
 
     def advance(self) -> None:
         """Deletes the oldest entries in one atomic batch (F6).

@@ -87,7 +87,9 @@ class RaftCore:
         self._roles = Roles(state)
         self._election = Election(state, self._roles, rng, leases=read_lease is not None)
         log.sync()  # Incarnation and promise must be on disk before any message depends on them.
-        self._ran_at = clock()
+        self.wake_at = clock() + timing.tick_s
+        """When the driver must run the next pass, by `clock`, even if nothing arrives."""
+        self._tick_size_bytes = 0
         # Campaign soon after a start: pre-vote makes that harmless while there is a leader.
         self._election.hasten()
         catch_up = catch_up or CatchUp()
@@ -101,7 +103,8 @@ class RaftCore:
             promise_us=self._election.promise_us,
             retained_size_bytes=catch_up.log_retained_size_bytes,
         )
-        self._follower = Follower(state, self._election, SnapshotIntake(snapshot_sink))
+        self._intake = SnapshotIntake(snapshot_sink)
+        self._follower = Follower(state, self._election, self._intake)
         self.compaction = Compaction(
             state, state_machine, self.replication, catch_up, keeps_for_all=streams is None
         )
@@ -153,6 +156,7 @@ class RaftCore:
         """`peer_id` has connected, with this incarnation of its disk (membership.py)."""
         self.state.incarnations[peer_id] = incarnation
         self._election.start_wait.arrived(peer_id)
+        self.state.request_tick()
 
     def located(self, member_id: str, location: Location | None) -> None:
         """Records the advertised address at which a member, possibly this one, was reached.
@@ -163,10 +167,12 @@ class RaftCore:
             self.state.locations.pop(member_id, None)
         else:
             self.state.locations[member_id] = location
+        self.state.request_tick()
 
     def peer_connected(self, peer_id: str) -> None:
         """Messages to `peer_id` can be sent again; what was sent before may be lost."""
         self.state.connected.add(peer_id)
+        self.state.request_tick()
         self._send_contacts(peer_id)
         if not self.state.leads:
             self._election.ask_again()
@@ -206,17 +212,19 @@ class RaftCore:
         """
         state = self.state
         state.check_running()
-        if isinstance(message, Contacts):
-            state.learn_contacts(message)
-            return
-        if isinstance(message, Installing):
-            self.replication.on_installing(sender_id, message)
-            return
+        if not isinstance(message, (Append, AppendResponse)):
+            state.request_tick()
+            if isinstance(message, Contacts):
+                state.learn_contacts(message)
+                return
+            if isinstance(message, Installing):
+                self.replication.on_installing(sender_id, message)
+                return
+            if isinstance(message, RequestVote) and self._election.disregards(message):
+                return
         if isinstance(message, Answer) and not state.counts(sender_id):
             return
         terms = self._check(message)
-        if isinstance(message, RequestVote) and self._election.disregards(message):
-            return
         try:
             if not isinstance(message, PreVote):  # Its term is hypothetical.
                 self._observe_term(message.term)
@@ -276,22 +284,26 @@ class RaftCore:
         state, log = self.state, self._log
         state.check_running()
         try:
-            ahead: Outgoing = []
-            if state.leads and log.entries_staged and not log.hard_state_staged:
-                self.replication.send()
-                ahead = state.outbox.take()
-            if log.write():
+            has_written = log.staged
+            if has_written:
+                ahead: Outgoing = []
+                if state.leads and log.entries_staged and not log.hard_state_staged:
+                    self.replication.send()
+                    ahead = state.outbox.take()
+                log.write()
                 yield ahead
                 log.sync_written()
                 if state.stopped:
                     return
-            self._follower.answer_chunks()
+            if self._intake.is_busy:
+                self._follower.answer_chunks()
             yield state.outbox.take()
-            self._excuse_stall()
-            self._tick()
-            # A leader's entries that were proposed in step 1 wait for the next pass.
-            if log.hard_state_staged or not log.entries_staged:
-                log.sync()
+            if state.clock() >= state.tick_at or log.sizes.end >= self._tick_size_bytes:
+                self._tick()
+            else:
+                self._advance()
+                if has_written:
+                    self.wake_at = state.tick_at
             yield state.outbox.take()
         except BaseException:
             self.stop()
@@ -313,43 +325,75 @@ class RaftCore:
         may_apply = state.last_applied < state.commit_index and state.backlog is not Backlog.STALLING
         return may_apply or self._log.staged
 
-    def _excuse_stall(self) -> None:
+    def _excuse_stall(self, now: float) -> None:
         """Extends timeouts after this node did not run (a slow sync, a stopped process).
 
         Its peers were not silent: their messages wait to be read. The node gets one heartbeat interval to
         read them before it campaigns, or steps down as leader. Timeouts serve progress, never safety (thesis
         section 3.9).
         """
-        now, grace_s = self.state.clock(), self.state.timing.heartbeat_s
-        stalled_s, self._ran_at = now - self._ran_at, now
-        if stalled_s > grace_s:
-            self._election.postpone(grace_s)
-            self.replication.excuse_silence(grace_s)
+        timing = self.state.timing
+        if now - self.wake_at > timing.heartbeat_s - timing.tick_s:
+            self._election.postpone(timing.heartbeat_s)
+            self.replication.excuse_silence(timing.heartbeat_s)
+
+    def _advance(self) -> None:
+        """The work of every pass: commits, applies, replicates and confirms reads. Stages nothing."""
+        leads = self.state.leads
+        if leads:
+            self.replication.advance_commit()
+        self._apply_committed()
+        if leads:
+            self.replication.send()
+            self.reads.advance()
 
     def _tick(self) -> None:
-        state, term = self.state, self.state.term
+        """Advances, and also checks timeouts, compaction and membership. Safety never depends on a tick."""
+        state, log = self.state, self._log
+        now, term = state.clock(), state.term
+        self._excuse_stall(now)
         won = self._election.tick()
         if state.term != term:
             state.retain_index = 0
         if won:
             self._begin_leadership()
-        if state.leads:
-            self.replication.advance_commit()
-            if not self.replication.has_quorum():
-                self._step_down()
-        self._apply_committed()
+        if state.leads and not self.replication.has_quorum():
+            self._step_down()
         # Also on followers, so that a new leader knows how fast the missed entries were written.
-        self._budget.pace(self._log.sizes.end, self._log.sizes.after(state.retain_index))
-        if state.leads:
-            self.replication.send()
+        self._budget.pace(log.sizes.end, log.sizes.after(state.retain_index))
+        self._advance()
         self.compaction.advance()
         self._election.ask()
         if state.leads:
-            self.reads.advance()
             self.changes.advance()
         self.transfer.advance()
         if self.changes.departs():
             self._step_down()
+        # A leader's entries that were proposed in step 1 wait for the next pass.
+        if log.hard_state_staged or not log.entries_staged:
+            log.sync()
+        self._plan_tick(now)
+
+    def _plan_tick(self, now: float) -> None:
+        """Plans the next tick: in the next pass, after `tick_s`, or, while idle, with the next heartbeat."""
+        state = self.state
+        self.wake_at = state.tick_at = now + state.timing.tick_s
+        self._tick_size_bytes = self._log.sizes.end + limits.TICK_SIZE_BYTES
+        if not self._is_settled():
+            state.request_tick()
+        elif state.last_applied == self._log.last_index and not state.backlog and not self._intake.is_busy:
+            if state.leads:
+                # Counted from the start of this tick, so that a long apply is seen as a stall.
+                idle_until = min(self.replication.idle_until(), now + state.timing.heartbeat_s)
+            else:
+                idle_until = self._election.idle_until()
+            self.wake_at = max(self.wake_at, idle_until)
+
+    def _is_settled(self) -> bool:
+        """Whether no change of the leader or of the membership is in progress."""
+        state = self.state
+        has_leader = state.leader_id in state.membership.ids and state.committed_in_term
+        return has_leader and state.membership_committed and self.transfer.attempt is None
 
     # Terms and leadership.
 

@@ -81,6 +81,10 @@ class Election:
         self._ballot = None
         self.reset_timer()
 
+    def idle_until(self) -> float:
+        """Until when a follower needs no tick: its leader has then missed a heartbeat."""
+        return min(self._deadline, self._heard_at + 2 * self._timing.heartbeat_s)
+
     def leader_lost(self) -> None:
         self._roles.follow(None)
         self.hasten()

@@ -132,6 +132,7 @@ class MembershipChanges:
             if former.incarnation != member.incarnation or (former.voter and not member.voter):
                 self._replication.add(member.id)
         self._replication.follow_membership()
+        self._state.request_tick()
 
     def advance(self) -> None:
         """Makes the automatic changes: new incarnations, votes taken or given back, new addresses."""

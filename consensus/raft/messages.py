@@ -196,6 +196,8 @@ class Outbox:
         self._waiting.setdefault(peer_id, []).append(message)
 
     def take(self) -> Outgoing:
+        if not self._waiting:
+            return []
         taken, self._waiting = self._waiting, {}
         return sorted(taken.items())
 

@@ -54,7 +54,6 @@ class Progress:
     # The follower lags by so many bytes that its entries are sent at the catch-up rate (budget.py).
     behind: bool = False
     declines: bool = False
-    has_backlog: bool = False
     # When it was added, when it last answered, and since when its silence counts against the leader.
     added_at: float = -math.inf
     heard_at: float = -math.inf

@@ -18,11 +18,13 @@ leader that transfers its leadership has no lease for the rest of its term.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
+from collections.abc import Callable
+from operator import attrgetter
 
 from consensus import limits
 from consensus.config import ReadLease
 from consensus.errors import ReadFailed
+from consensus.raft.progress import Progress
 from consensus.raft.proposals import Completion, fail, succeed
 from consensus.raft.replication import Replication
 from consensus.raft.state import State
@@ -67,6 +69,8 @@ class Reads:
         (1) An entry of this term is committed; (2) the commit index becomes the read index; (3) a quorum
         answers a round begun after that; (4) the state machine has applied the read index.
         """
+        if not (self._next or self._round_open or self._leases or self._replication.any_in_doubt()):
+            return
         state, now = self._state, self._state.clock()
         if not state.committed_in_term:
             return
@@ -94,21 +98,23 @@ class Reads:
 
     def _confirmed(self) -> bool:
         """Whether a majority of the voters, this one included, has answered a message of the open round."""
-        progress, read_round = self._replication.progress, self._state.read_round
-        return self._has_quorum(each for each in progress if progress[each].confirmed_round >= read_round)
+        return self._has_quorum(attrgetter("confirmed_round"))
 
     def _promised(self) -> bool:
         """Whether a majority answered the open read round with a promise long enough for a lease."""
-        progress, read_round = self._replication.progress, self._state.read_round
-        return self._has_quorum(each for each in progress if progress[each].promised_round >= read_round)
+        return self._has_quorum(attrgetter("promised_round"))
 
-    def _has_quorum(self, peer_ids: Iterable[str]) -> bool:
-        """Whether this leader and `peer_ids` are a majority of the voters.
+    def _has_quorum(self, round_of: Callable[[Progress], int]) -> bool:
+        """Whether this leader and the followers that reached the open round are a majority of the voters.
 
         A follower that has lost entries does not count: it may also have forgotten a later leader.
         """
-        intact = (each for each in peer_ids if not self._replication.progress[each].forgotten)
-        return self._state.membership.has_quorum({self._state.node_id, *intact})
+        state = self._state
+        reached = {state.node_id}
+        for peer_id, each in self._replication.progress.items():
+            if round_of(each) >= state.read_round and not each.forgotten:
+                reached.add(peer_id)
+        return state.membership.has_quorum(reached)
 
     def _finish_round(self, last_applied: int) -> None:
         """Completes the reads of a confirmed round, once the read index is applied."""

@@ -51,12 +51,15 @@ class Replication:
             state.pinned_index = self._log.first_index  # It may have been pinned before the restart.
         self._heartbeat_at = -math.inf
         self.progress: dict[str, Progress] = {}
+        self._lagging: set[str] = set()
+        """The followers whose stores have a backlog."""
 
     # Followers.
 
     def reset(self) -> None:
         """Forgets all followers and releases the snapshot, at the end of a leadership."""
         self.progress.clear()
+        self._lagging.clear()
         if self._streams is not None:
             self._streams.release()
 
@@ -65,6 +68,7 @@ class Replication:
         former, now = self.progress.get(peer_id), self._clock()
         silent_since = now if former is None else former.silent_since
         self.progress[peer_id] = Progress(self._log.last_index + 1, added_at=now, silent_since=silent_since)
+        self._lagging.discard(peer_id)
 
     def follow_membership(self) -> None:
         """Replicates to the latest membership, and to removed members until that is committed.
@@ -77,8 +81,9 @@ class Replication:
             if peer_id not in self.progress:
                 self.add(peer_id)
         for peer_id in [each for each in self.progress if each not in ids]:
-            self._send_to(peer_id, heartbeat=True)  # Tells it that its removal is committed.
+            self._send_to(peer_id, self._clock(), heartbeat=True)  # Tells it that its removal is committed.
             del self.progress[peer_id]
+            self._lagging.discard(peer_id)
 
     # Commit.
 
@@ -92,6 +97,8 @@ class Replication:
         one of them counts the others only (section 4.2.2).
         """
         state = self._state
+        if state.commit_index == self._log.last_index:
+            return
         index = self._quorum_index()
         if index <= state.commit_index or self._log.term_at(index) != state.term:
             return
@@ -115,11 +122,10 @@ class Replication:
 
     def has_backlog(self) -> bool:
         """Whether every majority includes a follower whose store has a backlog."""
-        lagging = {peer_id for peer_id, each in self.progress.items() if each.has_backlog}
-        if not lagging:
+        if not self._lagging:
             return False
         replicating = {peer_id for peer_id, each in self.progress.items() if not each.probing}
-        free = (replicating & self._state.connected) - lagging
+        free = (replicating & self._state.connected) - self._lagging
         return not self._state.membership.has_quorum(free | {self._state.node_id})
 
     def excuse_silence(self, seconds: float) -> None:
@@ -146,29 +152,35 @@ class Replication:
         The window of each follower bounds what is in flight.
         """
         state, now = self._state, self._clock()
-        heartbeat = now > self._heartbeat_at
+        heartbeat = now >= self._heartbeat_at
         if heartbeat:
             self._heartbeat_at = now + state.timing.heartbeat_s
             self._advance_snapshots()
             self._pin()
-        held_by_all = min([self._log.synced_index, *(each.match_index for each in self.progress.values())])
+        held_by_all = self._log.synced_index
+        for each in self.progress.values():
+            held_by_all = min(held_by_all, each.match_index)
         state.retain_index = max(state.retain_index, held_by_all)
-        for peer_id in [each for each in self.progress if each in state.connected]:
-            self._send_to(peer_id, heartbeat=heartbeat)
+        for peer_id in tuple(self.progress):
+            if peer_id in state.connected:
+                self._send_to(peer_id, now, heartbeat=heartbeat)
 
-    def _may_send_entries(self, progress: Progress) -> bool:
-        """Whether the follower's window has room and, if it is far behind, the budget too.
-
-        The budget keeps catch-up traffic from delaying commits.
-        """
-        return progress.may_send_entries(self._log.last_index) and (
-            not self._is_paced(progress) or self._budget.open()
-        )
+    def idle_until(self) -> float:
+        """Until when a leader needs no tick: its next heartbeat, if the followers lack nothing."""
+        state, last_index = self._state, self._log.last_index
+        heard_since = self._clock() - 2 * state.timing.heartbeat_s
+        answering = {state.node_id}
+        for peer_id, each in self.progress.items():
+            if peer_id in state.connected and min(each.match_index, each.commit_sent) < last_index:
+                return -math.inf
+            if each.heard_at > heard_since:
+                answering.add(peer_id)
+        return self._heartbeat_at if state.membership.has_quorum(answering) else -math.inf
 
     def _is_paced(self, progress: Progress) -> bool:
         return progress.behind or progress.next_index < self._log.cached_from
 
-    def _send_to(self, peer_id: str, *, heartbeat: bool) -> None:
+    def _send_to(self, peer_id: str, now: float, *, heartbeat: bool) -> None:
         """Queues the messages that a follower is due; with `heartbeat`, at least one.
 
         A new commit index travels with the next entries. It gets a message of its own only if none followed
@@ -183,13 +195,15 @@ class Replication:
                 return
         # Evaluated again after each batch: the window closes, the budget is spent, or the log ends.
         spent = False
-        while self._may_send_entries(progress):
+        while progress.may_send_entries(self._log.last_index):
+            paced = self._is_paced(progress)
+            if paced and not self._budget.open():
+                break  # Catch-up traffic must not delay commits.
             records = self._log.records(
                 progress.next_index,
                 count_max=limits.BATCH_ENTRIES_MAX,
                 size_bytes_max=limits.BATCH_SIZE_BYTES_MAX,
             )
-            paced = self._is_paced(progress)
             self._append(peer_id, records)
             if paced:
                 self._budget.spend(sum(map(len, records)))
@@ -197,7 +211,7 @@ class Replication:
             heartbeat = False
         if spent:
             self._serve_last(peer_id)
-        if heartbeat or progress.may_send_commit(self._state.commit_index, self._clock()):
+        if heartbeat or progress.may_send_commit(self._state.commit_index, now):
             self._append(peer_id, [])
 
     def _append(self, peer_id: str, records: Sequence[bytes]) -> None:
@@ -237,7 +251,11 @@ class Replication:
         if progress is None or message.term != self._state.term or not message.log_index:
             return
         progress.heard_at = progress.silent_since = self._clock()
-        progress.declines, progress.has_backlog = message.declines, message.has_backlog
+        progress.declines = message.declines
+        if message.has_backlog:
+            self._lagging.add(sender_id)
+        else:
+            self._lagging.discard(sender_id)
         # Any answer of this term, even a refusal, proves that this node still led when the message was read.
         progress.confirmed_round = max(progress.confirmed_round, message.round)
         if message.promise_us >= self._promise_us:
@@ -245,6 +263,7 @@ class Replication:
         if message.accepted:
             self._accepted(progress, message.log_index)
             return
+        self._state.request_tick()
         if _denies(progress, message):
             known = progress.forgotten
             progress.denies(message.round)
@@ -268,6 +287,7 @@ class Replication:
                 limits.CATCH_UP_LAG_SIZE_BYTES_MAX if probed else limits.CATCH_UP_LAG_SIZE_BYTES_MIN
             )
         if probed or progress.recovering:
+            self._state.request_tick()
             # Half of the size leaves the follower time to reach the end before compaction reaches it.
             if progress.match_index < self._log.sizes.first_within(self._retained_size_bytes // 2):
                 progress.recovers(self._log.sizes.after(progress.match_index), self._clock())
@@ -296,7 +316,10 @@ class Replication:
 
     def any_in_doubt(self) -> bool:
         """Whether a new round would show if a follower lacks entries that it acknowledged."""
-        return any(each.in_doubt(self._state.read_round) for each in self.progress.values())
+        for each in self.progress.values():  # noqa: SIM110 (a generator is slower, and every pass asks)
+            if each.denied and each.in_doubt(self._state.read_round):
+                return True
+        return False
 
     # Snapshots (thesis chapter 5).
 

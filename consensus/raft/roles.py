@@ -46,7 +46,7 @@ class _NoTransport(Transport):
 
 
 class Roles:
-    """The only writer of `term`, `voted_for`, `role` and `leader_id` in `state`.
+    """The only writer of `term`, `voted_for`, `role`, `leads` and `leader_id` in `state`.
 
     Term and vote are staged in the log with each transition; the core syncs them before it sends anything.
     """
@@ -102,5 +102,7 @@ class Roles:
         state.term = engine._SyncObj__raftCurrentTerm
         state.voted_for = engine._SyncObj__votedForNodeId
         state.role = _ROLES[engine._SyncObj__raftState]
+        state.leads = state.role is Role.LEADER
         state.leader_id = None if engine._SyncObj__raftLeader is None else engine._SyncObj__raftLeader.id
         state.log.set_hard_state(state.term, state.voted_for)
+        state.request_tick()

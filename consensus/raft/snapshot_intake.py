@@ -53,6 +53,11 @@ class SnapshotIntake:
         self._last = b"", NOTHING
         self._failure: str | None = None
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether `advance` has a job to submit or to wait for."""
+        return bool(self._job or self._waiting or self._complete or self._unneeded)
+
     def take(self, sender_id: str, message: InstallSnapshot) -> Kept | None:
         """Queue a snapshot chunk, or a probe that asks how many bytes are stored.
 

@@ -6,6 +6,7 @@ Every rule reads it. A comment names the only module that writes a group of fiel
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Callable
 
 from consensus.config import Role, Timing
@@ -44,6 +45,7 @@ class State:
         self.term = 0
         self.voted_for: str | None = None
         self.role = Role.FOLLOWER
+        self.leads = False
         self.leader_id: str | None = None
         # replication.py on a leader, follower.py on a follower
         self.commit_index = 0
@@ -55,6 +57,7 @@ class State:
         self.read_round = 0
         # core.py
         self.last_applied = 0
+        self.tick_at = -math.inf  # The first pass from this time on is a tick.
         self.stopping = False  # This node is about to stop: it still votes, and does not campaign.
         self.declines = False  # Leaders should not transfer the leadership to this node.
         self.is_last_resort = False  # This node declines, and campaigns only if no other node wins.
@@ -67,9 +70,9 @@ class State:
         self._contacts = Contacts(0, Membership())
         self._reported: dict[str, bytes] = {}
 
-    @property
-    def leads(self) -> bool:
-        return self.role is Role.LEADER
+    def request_tick(self) -> None:
+        """Makes the next pass a tick, after an event that elections, membership or compaction depend on."""
+        self.tick_at = -math.inf
 
     @property
     def committed_in_term(self) -> bool:
@@ -181,6 +184,14 @@ class State:
         several such members could found a second cluster.
         """
         return last_index >= self._contacts.index
+
+    @property
+    def membership_basis(self) -> object:
+        """A cheap value that changes whenever `known_memberships`, `departed` or `has_joined` may."""
+        latest = self.log.memberships.latest
+        is_applied = latest is None or latest.index <= self.last_applied
+        progress = None if is_applied else (self.commit_index, self.last_applied)
+        return latest, progress, self._contacts, self.leads
 
     @property
     def known_memberships(self) -> tuple[Membership, ...]:

@@ -49,6 +49,7 @@ class Transfer:
             raise TransferFailed(f"{target_id} declines: it is about to stop, or its log says why")
         self._reads.give_up_lease()
         self.attempt = Attempt(target_id, completion, state.clock() + state.timing.election_s_min)
+        state.request_tick()
 
     def _most_complete(self) -> str:
         """The connected voter that is nearest to the end of the log, then heard last.

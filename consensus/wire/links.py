@@ -200,6 +200,8 @@ class Outbound(asyncio.Protocol):
         self.closed: asyncio.Future[None] = loop.create_future()
         self.address = address
         self.cluster_id = ""
+        self.version = 0
+        """The version of the protocol that the link agreed on; 0 before it was welcomed."""
         self.revision = 0
         self._known = known
         self._recovery_proof = recovery_proof
@@ -250,7 +252,7 @@ class Outbound(asyncio.Protocol):
                 f"it chose version {answer.version} of the protocol, which was not offered"
             )
         self._known.check_cluster(answer.sender, answer.cluster_id)
-        self.cluster_id, self.revision = answer.cluster_id, answer.revision
+        self.cluster_id, self.version, self.revision = answer.cluster_id, answer.version, answer.revision
         self.welcomed.set_result(answer.version)
 
     def _left_behind(self, answer: GivenUp) -> LeftBehind | IdentityRefused:
@@ -281,12 +283,6 @@ class Outbound(asyncio.Protocol):
             self.welcomed.exception()  # Marks it as retrieved: the task that dialled may have been cancelled.
         if not self.closed.done():
             self.closed.set_result(None)
-
-    @property
-    def version(self) -> int:
-        """The version of the protocol that the link agreed on; 0 before it was welcomed."""
-        agreed = self.welcomed.done() and not self.welcomed.cancelled() and self.welcomed.exception() is None
-        return self.welcomed.result() if agreed else 0
 
     def room_for(self, size_bytes: int, buffer_size_bytes_max: int | None = None) -> bool:
         """Whether the send buffer has room for `size_bytes` more."""

@@ -236,7 +236,7 @@ def applied_before_synced(patch: pytest.MonkeyPatch) -> None:
 
     def hasty(self: RaftCore) -> Iterator[Outgoing]:
         with pytest.MonkeyPatch.context() as unsynced:
-            unsynced.setattr(DurableLog, "synced_index", property(lambda self: self.last_index))
+            unsynced.setattr(self._log, "synced_index", self._log.last_index)
             if not self.state.leads:
                 self._apply_committed()
         yield from ready(self)

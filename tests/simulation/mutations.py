@@ -61,7 +61,7 @@ def compacted_when_everybody_has_it(path: Path) -> None:
 
 MUTATIONS = [
     Mutation(
-        "F1: a commit index from a message that proves nothing", replication.stock_commit_index, first=29
+        "F1: a commit index from a message that proves nothing", replication.stock_commit_index, first=50
     ),
     Mutation(
         "F1: a commit index beyond what the message proved",
@@ -105,7 +105,9 @@ MUTATIONS = [
         replication.jump_over_the_conflict,
         test=test_defects.test_f10_a_diverged_log_of_hundreds_of_entries_is_repaired_in_two_steps,
     ),
-    Mutation("F11: the proposer of another entry is told", replication.proposer_of_another_entry_is_told),
+    Mutation(
+        "F11: the proposer of another entry is told", replication.proposer_of_another_entry_is_told, first=12
+    ),
     Mutation(
         "F12: checksums are not checked",
         replication.checksums_ignored,
@@ -113,12 +115,12 @@ MUTATIONS = [
     ),
     Mutation("incident: a store behind its mark votes", elections.mark_ignored, 1, first=119),
     Mutation("incident: an old volume outvotes an intact node", elections.no_start_wait, 1, first=161),
-    Mutation("incident: an old volume reconnects", elections.no_wait_after_reconnection, 1, first=38),
-    Mutation("incident: each snapshot comes too late", snapshots.installation_forgotten, 1, first=77),
-    Mutation("incident: a removal never ends", membership.commit_of_membership_forgotten, 1, first=40),
+    Mutation("incident: an old volume reconnects", elections.no_wait_after_reconnection, 1, first=79),
+    Mutation("incident: each snapshot comes too late", snapshots.installation_forgotten, 1, first=200),
+    Mutation("incident: a removal never ends", membership.commit_of_membership_forgotten, 1, first=81),
     Mutation("a vote is not on disk", elections.lost_vote, 200),
     Mutation("a term is not on disk", elections.term_not_on_disk),
-    Mutation("a vote for a candidate whose log is behind", elections.vote_for_any_log, first=9),
+    Mutation("a vote for a candidate whose log is behind", elections.vote_for_any_log, first=50),
     Mutation("a vote that arrives twice counts twice", elections.vote_counted_twice),
     Mutation(
         "a vote of another term counts",
@@ -169,7 +171,7 @@ MUTATIONS = [
         elections.proposals_during_a_transfer,
         test=test_transfer.test_no_proposals_meanwhile_and_again_when_it_is_given_up,
     ),
-    Mutation("entries behind another past", replication.no_consistency_check, first=33),
+    Mutation("entries behind another past", replication.no_consistency_check, first=41),
     Mutation("followers count before they have answered", replication.followers_count_unasked),
     Mutation(
         "entries of old terms are committed by counting", replication.old_terms_by_counting, 200, first=10
@@ -185,7 +187,7 @@ MUTATIONS = [
         reads.read_without_quorum,
         test=test_reads.test_a_read_waits_for_a_round_begun_after_it,
     ),
-    Mutation("a read before the term's no-op is committed", reads.read_before_no_op, first=15),
+    Mutation("a read before the term's no-op is committed", reads.read_before_no_op, first=21),
     Mutation("a read before its index is applied", reads.read_before_applied, first=26),
     Mutation(
         "a read in a round that has left",
@@ -235,7 +237,7 @@ MUTATIONS = [
         membership.change_before_the_no_op,
         test=test_membership_changes.test_no_change_before_the_no_op_of_the_term_is_committed,
     ),
-    Mutation("F9: two votes in one change", membership.two_votes_in_one_change, first=9),
+    Mutation("F9: two votes in one change", membership.two_votes_in_one_change, first=12),
     Mutation(
         "a membership is used when it is committed",
         membership.membership_used_when_committed,
@@ -252,7 +254,7 @@ MUTATIONS = [
         test=test_membership_changes.test_the_leadership_goes_to_voters_only,
     ),
     Mutation("ids are used again", membership.ids_are_used_again, first=15),
-    Mutation("a standby is promoted", membership.standby_is_promoted, first=3),
+    Mutation("a standby is promoted", membership.standby_is_promoted, first=115),
     Mutation(
         "a lost disk keeps its vote",
         membership.lost_disk_keeps_its_vote,
@@ -326,16 +328,16 @@ MUTATIONS = [
         snapshots.membership_left_out,
         test=test_snapshot_defects.test_the_membership_comes_with_the_snapshot,
     ),
-    Mutation("rows and applied index in two batches", replication.split_batch, first=27),
+    Mutation("rows and applied index in two batches", replication.split_batch, first=29),
     Mutation("a node skips an entry", machine.skipped_entry),
     Mutation("apply is not deterministic", machine.nondeterminism),
     Mutation("idempotency records are lost", machine.lost_idempotency_record),
     Mutation("idempotency records are not seen within an entry", machine.unseen_idempotency_record, first=22),
     Mutation("entries are applied again after a restart", machine.applied_index_not_stored),
     Mutation("a restart forgets the required version", machine.required_version_forgotten),
-    Mutation("approvers sign under any name", machine.approvers_under_any_name, first=10),
+    Mutation("approvers sign under any name", machine.approvers_under_any_name, first=20),
     Mutation("one approval is enough", machine.one_approval_is_enough, first=22),
     Mutation(
-        "a hold ends when another table takes the name", machine.hold_on_a_replaced_table_ignored, first=240
+        "a hold ends when another table takes the name", machine.hold_on_a_replaced_table_ignored, first=261
     ),
 ]

@@ -53,11 +53,11 @@ def test_every_promise_is_kept_in_thousands_of_histories() -> None:
     [
         (119, "starts refused"),
         (161, "old volume"),
-        (38, "old volume"),
+        (79, "old volume"),
         (36, "returns by log"),
-        (77, "returns by snapshot"),
+        (200, "returns by snapshot"),
         (39, "hung syncs"),
-        (40, "removal interrupted"),
+        (81, "removal interrupted"),
     ],
 )
 def test_every_promise_is_kept_in_an_incident(seed: int, event: str) -> None:
