@@ -166,6 +166,7 @@ class Node:
     def _start_background(self) -> None:
         """Start the node's background tasks."""
         services, replica = self.services, self.services.replica
+        new_idle = partial(services.upkeep_news.reader, limits.UPKEEP_IDLE_S)
         tasks: dict[str, Callable[[], Coroutine[object, object, None]]] = {
             "clocks": services.clocks.run,
             "disk space": services.disk_space.run,
@@ -174,15 +175,15 @@ class Node:
             "cosigning": services.signing.cosign,
             "tokens": services.signing.watch_tokens,
             "key publishing": services.signing.publishing.run,
-            "erasing": services.erasing.run,
+            "erasing": partial(services.erasing.run, new_idle()),
             "pausing expiry": services.expiry_pause.run,
             "expiring": services.expiring.run,
             "expiring requests": services.expiring.run_requests,
-            "sweeping files": services.sweeping.run,
+            "sweeping files": partial(services.sweeping.run, new_idle()),
             "sweeping uploads": services.sweeping.run_abandoned,
             "forgetting": services.forgetting.run,
             "upgrading": services.upgrading.run,
-            "indexing": services.indexing.run,
+            "indexing": partial(services.indexing.run, new_idle()),
             "scrubbing": services.scrubbing.run,
             "witnessing": services.witnessing.run,
             "timestamping": services.timestamping.run,
@@ -191,7 +192,7 @@ class Node:
             "reaching the leader": services.leader_reach.run,
             "sign-in provider": services.provider.run,
             "access control": services.cluster_wide.run,
-            "QLDB jobs": services.qldb_jobs.run,
+            "QLDB jobs": partial(services.qldb_jobs.run, new_idle()),
         }
         for name, work in tasks.items():
             self._background.start(name, work())

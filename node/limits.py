@@ -100,8 +100,12 @@ UPLOAD_RESUMED_S_MAX = UPLOAD_LIFE_S - 3_600
 
 ERASURE_REASON_LENGTH_MAX = 1_000
 
+UPKEEP_INTERVAL_S = 0.25
+UPKEEP_IDLE_S = 5.0
+"""How often background tasks look for new work: while entries are applied, and otherwise."""
+
 INDEX_POLL_S = 0.25
-"""How often a leader checks for indexes to build."""
+"""How often the build of an index is retried, or checked for its end."""
 
 # --- scrub ------------------------------------------------------------------------------------
 

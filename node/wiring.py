@@ -11,6 +11,7 @@ from consensus.config import Peer as ReplicaPeer
 from consensus.raft.snapshot import Snapshot
 from consensus.replica import Replica
 from consensus.wire.tls import MutualTls
+from node import limits
 from node.access.approvers import Approvers
 from node.access.aws_credentials import AwsCredentials
 from node.access.cluster_wide import ClusterWide
@@ -48,7 +49,7 @@ from node.config import ZONE_DEFAULT, Config
 from node.console.own_api import OwnApi
 from node.console.pages import problem_page_for
 from node.console.routes import ROUTES as CONSOLE_ROUTES
-from node.ledger.applied import AnnouncingMachine
+from node.ledger.applied import AnnouncingMachine, News
 from node.ledger.committer import Committer
 from node.ledger.converting import Converting
 from node.ledger.indexing import Indexing
@@ -201,6 +202,7 @@ class Services:
         )
         self.upgrading = Upgrading(store, replica, committer.submit_ahead)
         replica.on_notice(self.upgrading.take)
+        replica.on_links(self.upgrading.links_changed.set)
         replica.on_leadership(self.upgrading.leadership)
         self.machine.on_applied(lambda: self.upgrading.written() if store.machine.changed else None)
         replica.on_leadership(lambda leads: committer.unlock())
@@ -233,6 +235,8 @@ class Services:
         self.timestamps = Timestamps(store)
 
     def _wire_upkeep(self, config: Config, store: Store, replica: Replica) -> None:
+        self.upkeep_news = News(self.machine, limits.UPKEEP_INTERVAL_S)
+        replica.on_leadership(lambda leads: self.upkeep_news.tell())
         self.disk_space = DiskSpace(
             config.node_id,
             config.data_dir,
@@ -246,6 +250,7 @@ class Services:
         self.membership = MembershipWatch(replica, self.metrics.membership_changes.inc)
         self.standby_lag = StandbyLag(replica)
         replica.on_notice(self.standby_lag.take)
+        replica.on_membership(lambda membership: self.standby_lag.membership_changed.set())
         self.scrubbing = Scrubbing(
             store, self.signing.checkpoints, rows_per_s=config.scrub_rows_per_s, data_dir=config.data_dir
         )

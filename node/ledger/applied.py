@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 from consensus.state_machine import StateMachine
+
+Idle = Callable[[], Awaitable[None]]
+"""Waits until a background task may have new work."""
 
 
 class AnnouncingMachine:
@@ -13,7 +16,7 @@ class AnnouncingMachine:
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
-        self._waiting: dict[asyncio.Future[None], None] = {}
+        self._waiting: dict[asyncio.Future[None], Callable[[], bool]] = {}
         self._callbacks: list[Callable[[], None]] = []
 
     @property
@@ -28,11 +31,13 @@ class AnnouncingMachine:
         outcome = self._machine.apply(index, payload)
         for callback in self._callbacks:
             callback()
-        if self._waiting:
-            woken, self._waiting = self._waiting, {}
-            for future in woken:
-                if not future.done():
+        # Checking here costs less than waking each waiter's task for every entry.
+        for future, condition in self._waiting.items():
+            try:
+                if not future.done() and condition():
                     future.set_result(None)
+            except Exception as error:
+                future.set_exception(error)
         return outcome
 
     async def wait_until(self, condition: Callable[[], bool], timeout_s: float) -> bool:
@@ -42,12 +47,11 @@ class AnnouncingMachine:
             async with asyncio.timeout(timeout_s):
                 while not condition():
                     future: asyncio.Future[None] = loop.create_future()
-                    self._waiting[future] = None
+                    self._waiting[future] = condition
                     try:
                         await future
                     finally:
-                        # Without new entries, waiters that gave up would pile up.
-                        self._waiting.pop(future, None)
+                        del self._waiting[future]
         except TimeoutError:
             return False
         return True
@@ -63,18 +67,21 @@ class News:
         self._interval_s = interval_s
         self._timer: asyncio.TimerHandle | None = None
         self._told_s = 0.0
+        self._is_due = False
         self._next: asyncio.Future[None] | None = None
         self.count = 0
         machine.on_applied(self._applied)
 
     def _applied(self) -> None:
-        if self._timer is None:
+        self._is_due = True
+        if self._timer is None and self._next is not None:
             loop = asyncio.get_running_loop()
             self._timer = loop.call_at(max(loop.time(), self._told_s + self._interval_s), self.tell)
 
     def tell(self) -> None:
         """Wake all readers now."""
         self.count += 1
+        self._is_due = False
         self._told_s = asyncio.get_running_loop().time()
         if self._timer is not None:
             self._timer.cancel()
@@ -87,4 +94,17 @@ class News:
         """Wait for a notification after the one with number `count`, or for the timeout."""
         if self.count == count and timeout_s > 0:
             self._next = self._next or asyncio.get_running_loop().create_future()
+            if self._is_due:
+                self._applied()
             await asyncio.wait([self._next], timeout=timeout_s)
+
+    def reader(self, timeout_s: float) -> Idle:
+        """A function that waits for a notification after its previous return, or for the timeout."""
+        count = self.count
+
+        async def wait() -> None:
+            nonlocal count
+            await self.since(count, timeout_s)
+            count = self.count
+
+        return wait

@@ -29,6 +29,8 @@ from functools import partial
 from itertools import accumulate, islice
 from typing import Any, Protocol, cast
 
+from msgspec import Struct
+
 from consensus.errors import ConsensusError, NotLeader, TooManyProposals
 from node import limits
 from node.ledger.pacing import YIELDING_DOCUMENTS_MAX, Pacing
@@ -150,33 +152,21 @@ class OwnClock:
         return True
 
 
-class _Pending:
+class _Pending(Struct, eq=False):
     """A command that waits to be proposed or committed."""
 
-    __slots__ = ("command", "deadline_s", "documents", "encoded", "future", "key", "link", "streamed", "tx")
-
-    def __init__(
-        self,
-        encoded: bytes,
-        tx: bytes | None,
-        future: asyncio.Future[Any],
-        deadline_s: float,
-        *,
-        streamed: bool,
-        key: str | None,
-    ) -> None:
-        self.command: Command | None = None
-        """The command, kept during a wait for a table lock so that it can be converted again."""
-        self.link: Link | None = None
-        """The command's position in a chain of ordered writes (series.py)."""
-        self.documents = 1
-        """The number of documents that the command writes, if it is part of a stream."""
-        self.key = key
-        self.encoded = encoded
-        self.tx = tx
-        self.future = future
-        self.deadline_s = deadline_s
-        self.streamed = streamed
+    encoded: bytes
+    tx: bytes | None
+    future: asyncio.Future[Any]
+    deadline_s: float
+    streamed: bool
+    key: str | None
+    command: Command | None = None
+    """The command, kept during a wait for a table lock so that it can be converted again."""
+    link: Link | None = None
+    """The command's position in a chain of ordered writes (series.py)."""
+    documents: int = 1
+    """The number of documents that the command writes, if it is part of a stream."""
 
 
 class Committer:
@@ -259,7 +249,7 @@ class Committer:
         fails with NotLeader or Overloaded (nothing written) or CommitUnknown. In a series, it may also
         fail with StreamInterrupted.
         """
-        queue = self._blocked if self._is_blocked(command) else self._single
+        queue = self._blocked if self._locked and self._is_blocked(command) else self._single
         link = CURRENT_LINK.get()
         if link is None or not isinstance(command, Transact):
             return self._submit(command, queue)
@@ -463,10 +453,11 @@ class Committer:
         """Whether to propose now, or wait for more commands to share the entry."""
         if not self._in_flight:
             return True
-        room = len(self._in_flight) < self._entries_in_flight_max
-        if self._holds_streams():
-            return room and len(self._ahead) + len(self._single) >= _GROUP_AHEAD_COMMANDS_MIN
-        return room and self._are_many(_GROUP_AHEAD_COMMANDS_MIN)
+        if len(self._in_flight) >= self._entries_in_flight_max:
+            return False
+        if self._streamed and self._holds_streams():
+            return len(self._ahead) + len(self._single) >= _GROUP_AHEAD_COMMANDS_MIN
+        return self._are_many(_GROUP_AHEAD_COMMANDS_MIN)
 
     def _streamed_commands_max(self) -> int:
         """How many commands of streams the next entry may have, if they fit."""
@@ -634,7 +625,7 @@ class Committer:
                 item.future.exception()  # Mark it as retrieved, or asyncio logs it when the client is gone.
 
     def _wake_next_stream(self) -> None:
-        if self._is_full_for_streams():
+        if not self._waiting_for_room or self._is_full_for_streams():
             return
         while self._waiting_for_room:
             room = self._waiting_for_room.popleft()

@@ -13,6 +13,7 @@ import structlog
 
 from consensus.errors import ConsensusError
 from node import limits
+from node.ledger.applied import Idle
 from node.ledger.committer import CommitError, Submitter
 from node.ledger.pacing import Pacing
 from storage.commands import BuildIndex
@@ -43,12 +44,12 @@ class Indexing:
         self._log = log
         self._submitter = submitter
 
-    async def run(self) -> None:
+    async def run(self, idle: Idle) -> None:
         refused = False
         while True:
             commands = self._next() if self._log.is_leader else []
             if not commands:
-                await asyncio.sleep(limits.INDEX_POLL_S)
+                await idle()
                 continue
             try:
                 await self._pacing.wait_for_stores()

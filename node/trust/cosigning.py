@@ -133,11 +133,20 @@ class Cosigning:
             self.notices_dropped += 1
         inbox.append(notice)
 
-    def applied(self) -> None:
-        """Record the changed ledgers and the disputes of an applied Raft entry, for the next round."""
-        self._touched.update(state.name for state in self._store.machine.changed)
-        for dispute in self._store.machine.disputes:
+    def applied(self) -> bool:
+        """Record the seals and disputes of an applied Raft entry; return whether they need a round."""
+        machine = self._store.machine
+        needs_round = bool(machine.disputes)
+        for state in machine.changed:
+            signed_size, _ = self._signed.get(state.row.id, (0, ()))
+            sealed_size = 0 if state.sealed is None else state.sealed.size
+            # New ledgers, imports and the cluster's own ledgers have no first size.
+            if sealed_size != signed_size or state.row.id not in self._first_sizes:
+                self._touched.add(state.name)
+                needs_round = True
+        for dispute in machine.disputes:
             self.disputes.noticed(dispute)
+        return needs_round
 
     def on_change(self, callback: Callable[[], None]) -> None:
         """Call `callback()` after each round that has stored a cosignature."""
@@ -147,6 +156,11 @@ class Cosigning:
     def idle(self) -> bool:
         """Whether no notice waits for a round."""
         return not any(self._inbox.values())
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether no round has to retry, ask again, or time out a dispute."""
+        return not (self._touched or self._waiting or self.disputes.alarms())
 
     def gathered(self, info: LedgerInfo) -> int:
         """The number of cosignatures that this node has of the ledger's newest checkpoint."""

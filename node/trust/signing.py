@@ -36,8 +36,9 @@ from storage.store import LedgerInfo, Store
 COSIGNING_PAUSE_S = 0.02
 """The shortest pause between two rounds of cosigning, each of which syncs the disk at most a few times."""
 
-COSIGNING_IDLE_S = 0.25
-"""The longest pause between two rounds of cosigning."""
+COSIGNING_RETRY_S = 0.25
+COSIGNING_IDLE_S = 1.0
+"""The longest pause between two rounds of cosigning: while work is left, and otherwise."""
 
 
 class Signing:
@@ -238,8 +239,8 @@ class Signing:
         return note
 
     def _applied(self) -> None:
-        self.cosigning.applied()
-        self._work.set()
+        if self.cosigning.applied():
+            self._work.set()
 
     def _notice(self, peer_id: str, body: bytes) -> None:
         if not (is_about_time(body) or is_about_disks(body) or self.voter_keys.take(peer_id, body)):
@@ -265,7 +266,9 @@ class Signing:
                 self._work.set()
             await asyncio.sleep(COSIGNING_PAUSE_S)
             try:
-                async with asyncio.timeout(COSIGNING_IDLE_S):
+                async with asyncio.timeout(
+                    COSIGNING_IDLE_S if self.cosigning.is_complete else COSIGNING_RETRY_S
+                ):
                     await self._work.wait()
             except TimeoutError:
                 continue

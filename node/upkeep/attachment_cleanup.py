@@ -17,6 +17,7 @@ import structlog
 from consensus.errors import NotLeader
 from consensus.replica import Replica
 from node import limits
+from node.ledger.applied import Idle
 from node.ledger.committer import CommitError, Committer, Overloaded
 from node.ledger.own_ledgers import WRITTEN_BY
 from node.stamps import Stamps
@@ -89,7 +90,7 @@ class AttachmentCleanup:
         self._swept: dict[bytes, _Swept] = {}
         """The cleanup's progress by ledger id. Followers track it too, so a new leader has little to read."""
 
-    async def run(self) -> None:
+    async def run(self, idle: Idle) -> None:
         while True:
             ledgers = self._store.ledgers_with_files()
             self._swept = {each.ledger_id: self._swept.get(each.ledger_id) or _Swept() for each in ledgers}
@@ -101,7 +102,10 @@ class AttachmentCleanup:
                 except (NotLeader, CommitError, LedgerUnknown) as error:
                     _log.info("files not erased yet; retrying", ledger=files.ledger, reason=str(error))
                     pause_s = SWEEP_RETRY_S
-            await asyncio.sleep(pause_s)
+            if all(self._swept[each.ledger_id].covers(each) for each in ledgers):
+                await idle()
+            else:
+                await asyncio.sleep(pause_s)
 
     def is_erasing(self, ledger: str) -> bool:
         """Whether this node still stores a ledger's erased contents, or attachments of erased revisions."""

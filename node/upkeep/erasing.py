@@ -19,6 +19,7 @@ import structlog
 
 from consensus.config import ReplicaStatus
 from consensus.errors import ConsensusError
+from node.ledger.applied import Idle
 from node.ledger.committer import CommitError, Committer
 from node.stamps import Stamps
 from node.upkeep.erasure_turns import ErasureTurns
@@ -108,12 +109,15 @@ class Erasing:
         left_s = due_s - asyncio.get_running_loop().time()
         return self._stamps.now_us() + round(left_s * 1_000_000) if left_s > 0 else None
 
-    async def run(self) -> None:
+    async def run(self, idle: Idle) -> None:
         clearing, loop = self._store.clearing, asyncio.get_running_loop()
         while True:
             now_s = loop.time()
             if now_s >= self._expired_due_s or (now_s >= self._awaited_due_s and clearing.is_awaited):
-                await self._advance(clearing.pending())
+                if not (pending := clearing.pending()):
+                    await idle()
+                    continue
+                await self._advance(pending)
             await asyncio.sleep(ERASURE_POLL_S)
 
     async def _advance(self, pending: Sequence[Pending]) -> None:
@@ -121,8 +125,6 @@ class Erasing:
 
         Does not wait for other nodes to catch up with the log.
         """
-        if not pending:
-            return
         index = max(each.raft_index for each in pending)
         self._log.compact_to(index)
         # The log can only be compacted up to an entry that another one follows, and only a leader can append

@@ -28,6 +28,9 @@ _log = structlog.get_logger("node.scrubbing")
 SCRUB_ROWS_AT_ONCE = 4
 """Rows checked between two pauses, or one block with more revisions."""
 
+SCRUB_IDLE_ROWS_AT_ONCE = 24
+"""Rows checked between two pauses while nothing is written. Waking up costs as much as several rows."""
+
 SCRUB_ROUND_S = 6 * 86_400
 """The target duration of a full scrub, if no rate is set. It leaves one day a week for restarts."""
 
@@ -93,9 +96,10 @@ class Scrubbing:
         rows_per_s = self._rows_per_s or max(SCRUB_ROWS_PER_S_MIN, needed_rows_per_s)
         clock = asyncio.get_running_loop().time
         rows, used_s, saved_s = 0.0, time.thread_time(), clock()
+        rows_at_once, machine = SCRUB_ROWS_AT_ONCE, self._store.machine
         for checked in self._steps():
             rows += checked
-            if rows < SCRUB_ROWS_AT_ONCE:
+            if rows < rows_at_once:
                 continue
             if clock() - saved_s >= SCRUB_SAVE_INTERVAL_S:
                 self._save()
@@ -103,7 +107,10 @@ class Scrubbing:
             pause_s = rows / rows_per_s
             if self._rows_per_s is None:
                 pause_s = max(pause_s, (time.thread_time() - used_s) / SCRUB_CORE_SHARE_MAX)
+            applied_index = machine.applied_index
             await asyncio.sleep(pause_s)
+            is_idle = machine.applied_index == applied_index
+            rows_at_once = SCRUB_IDLE_ROWS_AT_ONCE if is_idle else SCRUB_ROWS_AT_ONCE
             rows, used_s = 0.0, time.thread_time()
         self.rounds += 1
         self._progress.finished_s = time.time()

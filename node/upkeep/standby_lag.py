@@ -70,6 +70,7 @@ class StandbyLag:
         self._commit_index: int | None = None
         self._lags: dict[str, _Lag] = {}
         self._tell_at_s = 0.0
+        self.membership_changed = asyncio.Event()
 
     def lags_s(self) -> dict[str, float]:
         """Each standby's lag in seconds, by id. A follower knows no lags until a leader reports them."""
@@ -128,4 +129,8 @@ class StandbyLag:
         """Measure and report the standbys' lags regularly, as a background task."""
         while True:
             self.check()
-            await asyncio.sleep(SAMPLE_INTERVAL_S)
+            if self._replica.membership.standby_ids:
+                await asyncio.sleep(SAMPLE_INTERVAL_S)
+            else:
+                self.membership_changed.clear()
+                await self.membership_changed.wait()

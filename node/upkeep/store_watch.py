@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 
 import structlog
 
@@ -12,6 +13,7 @@ from node.config import Config
 from storage import directory
 from storage.errors import StoreMissing
 from storage.store import Store
+from storage.sync_mark import SyncMark
 
 STORE_WATCH_INTERVAL_S = 1.0
 
@@ -27,8 +29,12 @@ async def watch_store(store: Store) -> None:
     mark = store.raft_rows.mark
     while mark is not None:
         await asyncio.sleep(STORE_WATCH_INTERVAL_S)
-        await on_thread(mark.check_database)
-        await on_thread(mark.sync)
+        await on_thread(partial(_check_and_sync, mark))
+
+
+def _check_and_sync(mark: SyncMark) -> None:
+    mark.check_database()
+    mark.sync()
 
 
 def check_store_not_lost(config: Config) -> None:

@@ -18,8 +18,6 @@ from storage.outcomes import Outcome
 
 _log = structlog.get_logger("node.upgrading")
 
-CHECK_INTERVAL_S = 0.1
-
 UPGRADE_S_MAX = 3600.0
 """The time that a rolling upgrade may take after a node's start, before that node raises an alarm."""
 
@@ -87,6 +85,8 @@ class Upgrading:
         self._version = store.members_version
         self._told: dict[str, int] = {}
         """By connected member, the version that it was told."""
+        self.links_changed = asyncio.Event()
+        """Set it when a member connects, disconnects, joins or leaves."""
 
     def admit(self, command: Command) -> None:
         """Raise UpgradeIncomplete for a command that a member may not know.
@@ -157,8 +157,9 @@ class Upgrading:
     async def run(self) -> None:
         """Watch the versions of the members, as a background task."""
         while True:
+            self.links_changed.clear()
             self.check()
-            await asyncio.sleep(CHECK_INTERVAL_S)
+            await self.links_changed.wait()
 
     def check(self) -> None:
         """Note the version that all members speak, as far as they are connected now."""

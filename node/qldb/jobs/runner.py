@@ -13,6 +13,7 @@ from node.access.roles import Principal
 from node.api.edge.failures import problem_of
 from node.background import Background
 from node.config import KINESIS_STREAM, S3_FOLDER
+from node.ledger.applied import Idle
 from node.qldb.errors import QldbError
 from node.qldb.jobs.destinations import Bucket, NotDelivered, is_allowed
 from node.qldb.jobs.exporting import export, put_started
@@ -63,11 +64,11 @@ class Jobs:
             )
         self._reconcile()
 
-    async def run(self) -> None:
+    async def run(self, idle: Idle) -> None:
         """Keep a task for each running job while this node leads."""
         while True:
             self._reconcile()
-            await asyncio.sleep(POLL_S)
+            await idle()
 
     def _reconcile(self) -> None:
         jobs = self.services.table.all().values() if self.replica.is_leader else ()

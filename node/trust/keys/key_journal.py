@@ -54,8 +54,8 @@ class RecordedKeys:
     @property
     def size(self) -> int:
         """The number of blocks of the system ledger that this node has applied."""
-        info = self._store.ledger(SYSTEM_LEDGER)
-        return 0 if info is None else info.size
+        state = self._store.machine.ledgers.get(SYSTEM_LEDGER)
+        return 0 if state is None else state.size
 
     def history(self) -> KeyHistory:
         """The keys as of the statements that this node has applied."""

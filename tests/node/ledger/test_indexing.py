@@ -56,7 +56,9 @@ async def test_the_leader_builds_every_index(driver: Driver) -> None:
     for name, field in (("by_n", "n"), ("by_m", "m")):
         committed(driver.one(driver.create_index("cars", name, field)))
     cluster = Cluster(driver)
-    building = asyncio.create_task(Indexing(driver.store, cluster, cluster, Pacing()).run())
+    building = asyncio.create_task(
+        Indexing(driver.store, cluster, cluster, Pacing()).run(lambda: asyncio.sleep(1))
+    )
     await asyncio.sleep(0)
     assert cluster.submitted == 0
     cluster.is_leader = True

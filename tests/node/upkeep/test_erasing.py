@@ -25,7 +25,7 @@ async def test_expired_contents_wait_for_a_later_pass_and_a_request_does_not(tmp
     pending = driver.store.machine.ledgers[LEDGER].erasures
     log = Mock(is_leader=False, status=lambda: SimpleNamespace(first_index=10))
     task = erasing.Erasing(driver.store, log, Mock(), Mock(now_us=lambda: 1), Mock(turn=nullcontext))
-    running = asyncio.create_task(task.run())
+    running = asyncio.create_task(task.run(lambda: asyncio.sleep(0)))
 
     async def cleared() -> None:
         async with asyncio.timeout(30):
@@ -65,7 +65,7 @@ async def test_a_pass_runs_in_its_turn_and_its_waiting_earns_no_pause(monkeypatc
     clearing = Mock(pending=lambda: [PendingIndex(1, 1, 1)], rewriting=lambda _: rewrite, is_awaited=False)
     log = Mock(is_leader=False, status=lambda: SimpleNamespace(first_index=10))
     task = erasing.Erasing(Mock(clearing=clearing), log, Mock(), Mock(now_us=lambda: 1), Mock(turn=turn))
-    running = asyncio.create_task(task.run())
+    running = asyncio.create_task(task.run(lambda: asyncio.sleep(0)))
     await completed.wait()
     running.cancel()
     assert (events, task.paused_until_us()) == (["turn", "rewrite"], None)

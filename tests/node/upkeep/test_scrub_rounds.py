@@ -29,6 +29,12 @@ def driver(tmp_path):
     made.store.close()
 
 
+@pytest.fixture
+def small_steps(monkeypatch):
+    """Steps as small as beside writes, so that 100 blocks show the pace exactly."""
+    monkeypatch.setattr(scrubbing, "SCRUB_IDLE_ROWS_AT_ONCE", scrubbing.SCRUB_ROWS_AT_ONCE)
+
+
 def write(driver):
     driver.one(driver.transact(driver.put("cars", "k", {})))
 
@@ -51,7 +57,7 @@ async def test_a_round_ends_at_the_size_with_which_it_began(driver):
     assert (scrub.rounds, scrub.blocks) == (1, 100)
 
 
-async def test_a_round_and_its_age_survive_restarts(driver, tmp_path, monkeypatch):
+async def test_a_round_and_its_age_survive_restarts(driver, small_steps, tmp_path, monkeypatch):
     checked, ages_s = [], []
     monkeypatch.setattr(scrubbing, "check_block", lambda disk, state, seq: checked.append(seq) or 1)
     for now_s in (1_000, 2_000, 3_000):
@@ -82,12 +88,22 @@ async def test_a_torn_or_outdated_file_is_harmless(driver, tmp_path, text):
     ("rows", "cost_s", "rows_per_s", "expected_per_s"),
     [(100, 0, None, 80), (150 * WEEK_S, 0, None, 175), (150 * WEEK_S, 0.01, None, 20), (10**9, 0.01, 40, 40)],
 )
-async def test_the_pace(driver, monkeypatch, rows, cost_s, rows_per_s, expected_per_s):
+async def test_the_pace(driver, small_steps, monkeypatch, rows, cost_s, rows_per_s, expected_per_s):
     monkeypatch.setattr(Engine, "rows_estimated", rows)
     monkeypatch.setattr("time.thread_time", itertools.count(0, cost_s).__next__)
     async with running(driver, rows_per_s=rows_per_s) as scrub:
         await asyncio.sleep(80 / expected_per_s)
     assert 76 <= scrub.blocks <= 84
+
+
+async def test_steps_are_large_only_while_nothing_is_written(driver):
+    small, large = scrubbing.SCRUB_ROWS_AT_ONCE, scrubbing.SCRUB_IDLE_ROWS_AT_ONCE
+    async with running(driver, rows_per_s=1) as scrub:
+        await asyncio.sleep(small + large - 0.5)
+        assert scrub.blocks == small + large
+        write(driver)
+        await asyncio.sleep(1)
+        assert scrub.blocks == small + large + small
 
 
 def test_the_walk_through_growing_trees_ends(driver):
