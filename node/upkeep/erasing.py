@@ -112,19 +112,22 @@ class Erasing:
     async def run(self, idle: Idle) -> None:
         clearing, loop = self._store.clearing, asyncio.get_running_loop()
         while True:
-            now_s = loop.time()
+            now_s, is_done = loop.time(), False
             if now_s >= self._expired_due_s or (now_s >= self._awaited_due_s and clearing.is_awaited):
-                if not (pending := clearing.pending()):
-                    await idle()
-                    continue
+                pending = clearing.pending()
+                is_done = not pending
                 await self._advance(pending)
             await asyncio.sleep(ERASURE_POLL_S)
+            if is_done:
+                await idle()
 
     async def _advance(self, pending: Sequence[Pending]) -> None:
         """Compact the Raft log past pending erasures, then remove their data from the files.
 
         Does not wait for other nodes to catch up with the log.
         """
+        if not pending:
+            return
         index = max(each.raft_index for each in pending)
         self._log.compact_to(index)
         # The log can only be compacted up to an entry that another one follows, and only a leader can append
