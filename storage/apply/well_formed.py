@@ -8,6 +8,7 @@ such commands, so these checks do not wait for a protocol version, which one nod
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import lru_cache
 
 import msgspec
 
@@ -52,6 +53,7 @@ from storage.rows import SALT_SIZE_BYTES
 
 _ID_SIZE_BYTES = 16
 _OF_OWN_LEDGERS = CreateLedger, CreateTable, Transact, Seal, CloseTime, CorrectTime, ForgetRequests
+_checked_table_name = lru_cache(limits.TABLES_PER_LEDGER_MAX)(check_table_name)
 
 
 class _Malformed(Exception):
@@ -158,7 +160,7 @@ def _check_operations(operations: Sequence[Operation], *, may_update: bool = Fal
     table = None
     for each in operations:
         if each.table != table:
-            table = check_table_name(each.table)
+            table = _checked_table_name(each.table)
         if len(each.salt) != SALT_SIZE_BYTES or (each.op == "delete") == bool(each.payload):
             raise _Malformed(f"an operation has {SALT_SIZE_BYTES} bytes of salt, and only a put has content")
         if each.op == "update":
