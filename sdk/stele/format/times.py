@@ -35,7 +35,7 @@ def format_time(us: int) -> str:
     """
     seconds, fraction = divmod(us, 1_000_000)
     try:
-        return f"{_second(seconds)}.{str(fraction).zfill(6)}Z"  # Quicker than a format.
+        return f"{_second(seconds)}.{fraction:06d}Z"
     except OverflowError:
         raise InvalidTime(f"{us} microseconds since 1970 lies outside the years 1 to 9999") from None
 
