@@ -91,3 +91,12 @@ def test_a_pause_during_the_sleep_is_not_blamed_on_others(role: str, request: py
     bench.clock.now += 10 * TIMING.election_s_max
     bench.ready()
     assert bench.state.leader_id is not None
+
+
+def test_a_leader_does_not_sleep_while_a_connected_follower_lacks_entries(leader: Bench) -> None:
+    propose(leader)
+    leader.ready()
+    leader.acknowledge("n1")
+    wake(leader)
+    assert leader.state.last_applied == leader.state.log.last_index
+    assert leader.core.wake_at <= leader.clock.now + TIMING.tick_s

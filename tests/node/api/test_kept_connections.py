@@ -93,3 +93,9 @@ def test_a_connection_ends_if_a_handler_leaves_its_task_cancelling(node, status_
     assert status_of(node.admin, "GET") == 200
     with pytest.raises(ConnectionError):
         status_of(node.admin)
+
+
+def test_a_cached_permission_on_a_table_does_not_open_the_whole_ledger(node):
+    token = node.token("partial", "auditor", ledger="cars", table="a")
+    for path, status in (("proofs/state?table=a&key=k", 200), ("blocks", 403)):
+        assert node.send(token, "GET", f"/v1/ledgers/cars/{path}").status == status

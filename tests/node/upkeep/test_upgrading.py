@@ -13,6 +13,7 @@ from node.upkeep import upgrading
 from node.upkeep.upgrading import UPGRADE_S_MAX, UpgradeIncomplete, Upgrading
 from storage.commands import Command, CreateTable, RequireVersion, Transact, UndropTable
 from tests.node.served import ServedNode
+from tests.waiting import eventually
 
 OLD, NEW, DOWN = PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX, 0
 WRITE = Transact("books", b"", 0, "ann", ())
@@ -208,3 +209,12 @@ def test_a_leader_that_writes_without_requiring_the_version_is_an_alarm(
     finally:
         if node is not None:
             node.stop()
+
+
+def test_a_node_checks_the_versions_when_a_link_changes(tmp_path: Path) -> None:
+    with ServedNode(tmp_path) as node:
+        services = node.node.services
+        for changed in (services.replica.link_up, services.replica.link_down):
+            services.upgrading.check = Mock()
+            node.loop.call_soon_threadsafe(changed, "n1")
+            eventually(lambda: services.upgrading.check.called, "the versions are checked")

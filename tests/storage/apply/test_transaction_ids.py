@@ -63,3 +63,14 @@ def test_fsck_finds_a_refusal_without_its_outcome(tmp_path: Path) -> None:
     driver.store.close()
     (finding,) = fsck.check(tmp_path).findings
     assert "is not kept" in str(finding)
+
+
+def test_an_id_stays_used_after_a_restart(tmp_path: Path) -> None:
+    driver = Driver(tmp_path)
+    driver.create("cars")
+    driver.one(RequireVersion(UNIQUE_ID_VERSION))
+    command = driver.transact(driver.put("cars", "a", {}))
+    committed(driver.one(command))
+    driver.reopen()
+    assert refused(driver.one(command)).reason == "transaction-id-used"
+    driver.store.close()
