@@ -47,13 +47,12 @@ _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 class Connection(RequestLoop):
     """An aiohttp connection with deadlines, and problem+json for invalid HTTP.
 
-    A connection without a complete request head within KEEPALIVE_TIMEOUT_S is closed; aiohttp checks only
-    connections that have had a request. If the client reads nothing of its answers for `unread_timeout_s`,
-    the connection is reset. Half-closed connections still get their answers.
+    A connection without a complete request head within KEEPALIVE_TIMEOUT_S is closed. If the client reads
+    nothing of its answers for `unread_timeout_s`, the connection is reset. Half-closed connections still get
+    their answers.
     """
 
     __slots__ = (
-        "_first_request_timer",
         "_is_aborted",
         "_lost",
         "_made_s",
@@ -72,7 +71,7 @@ class Connection(RequestLoop):
     )
 
     def __init__(self, manager: web.Server, *, unread: UnreadAnswers, **options: Any) -> None:
-        super().__init__(manager, **options)
+        super().__init__(manager, keepalive_timeout=limits.KEEPALIVE_TIMEOUT_S, **options)
         self._unread = unread
         self._unread_timer: asyncio.TimerHandle | None = None
         self._unread_size_bytes = 0
@@ -105,12 +104,10 @@ class Connection(RequestLoop):
             )
         super().connection_made(transport)
         self._made_s = self._loop.time()
-        self._first_request_timer = self._loop.call_later(limits.KEEPALIVE_TIMEOUT_S, self._end_if_unused)
 
     def connection_lost(self, exc: BaseException | None) -> None:
         self._lost = True
         self._client_left()
-        self._first_request_timer.cancel()
         self._stop_watching()
         super().connection_lost(exc)
 
@@ -279,10 +276,6 @@ class Connection(RequestLoop):
         """
         if self._was_paused:
             super().resume_reading(resume_parser)
-
-    def _end_if_unused(self) -> None:
-        if self._request_count == 0:
-            self.force_close()
 
     def eof_received(self) -> bool:  # type: ignore[override]
         """Handle a half-closed connection (RFC 9112, section 9.6).

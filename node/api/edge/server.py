@@ -337,7 +337,6 @@ class HttpServer(web.Server):
         super().__init__(
             cast(Any, None),  # Connections call `answer` (request.py).
             access_log=None,
-            keepalive_timeout=limits.KEEPALIVE_TIMEOUT_S,
             max_line_size=limits.REQUEST_LINE_SIZE_BYTES_MAX,
             max_field_size=limits.HEADER_SIZE_BYTES_MAX,
             lingering_time=LINGERING_TIMEOUT_S,

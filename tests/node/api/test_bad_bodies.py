@@ -231,6 +231,14 @@ def test_a_connection_without_a_request_is_closed(
         assert hangs_up(connection)
 
 
+def test_a_connection_is_closed_when_no_further_request_comes(node, monkeypatch):
+    monkeypatch.setattr("node.limits.KEEPALIVE_TIMEOUT_S", 1.0)
+    with socket.create_connection(("127.0.0.1", node.port), timeout=60) as connection:
+        connection.sendall(b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        received = b"".join(iter(lambda: connection.recv(4_096), b""))
+    assert received.startswith(b"HTTP/1.1 200")
+
+
 @pytest.mark.parametrize("encoding", ["gzip", "deflate", "br", "x-nonsense"])
 def test_a_compressed_body_is_refused(node: ServedNode, unwritten: str, encoding: str) -> None:
     headers = {"Content-Encoding": encoding}
