@@ -30,8 +30,8 @@ MESSAGES_WAITING_MAX = 4_096
 MESSAGES_WAITING_SIZE_BYTES_MAX = 64 << 20
 """Messages queued during a sync; more are dropped, which Raft tolerates."""
 
-APPLY_ENTRIES_PER_TICK_MAX = 1_024
-APPLY_SIZE_BYTES_PER_TICK_MAX = 8 << 20
+APPLY_ENTRIES_PER_PASS_MAX = 1_024
+APPLY_SIZE_BYTES_PER_PASS_MAX = 8 << 20
 """Entries applied in one pass, so that a replay does not stall the node."""
 
 TICK_SIZE_BYTES = 64 << 10

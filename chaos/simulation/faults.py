@@ -165,7 +165,7 @@ def small_limits(rng: random.Random) -> dict[str, float]:
     return {
         "BATCH_ENTRIES_MAX": rng.choice((1, 4, 64)),
         "IN_FLIGHT_BATCHES_MAX": rng.choice((1, 3, 12)),
-        "APPLY_ENTRIES_PER_TICK_MAX": rng.choice((1, 5, 1024)),
+        "APPLY_ENTRIES_PER_PASS_MAX": rng.choice((1, 5, 1024)),
         "LOG_CACHE_ENTRIES_MAX": rng.choice((4, 64, 4096)),
         "LOG_SCAN_ENTRIES_MAX": rng.choice((3, 4096)),
         "LOG_RETAINED_ENTRIES": rng.choice((2, 8, 4096)),

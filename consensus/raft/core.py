@@ -464,8 +464,8 @@ class RaftCore:
         records = log.records(
             first,
             last=state.commit_index,
-            count_max=limits.APPLY_ENTRIES_PER_TICK_MAX,
-            size_bytes_max=limits.APPLY_SIZE_BYTES_PER_TICK_MAX,
+            count_max=limits.APPLY_ENTRIES_PER_PASS_MAX,
+            size_bytes_max=limits.APPLY_SIZE_BYTES_PER_PASS_MAX,
         )
         for index, each in enumerate(records, first):
             state.backlog = self._backlog()

@@ -162,7 +162,7 @@ def test_proposals_are_bounded_in_size_number_and_bytes(
 
 
 def test_a_long_replay_is_cut_into_ticks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "APPLY_ENTRIES_PER_TICK_MAX", 10)
+    monkeypatch.setattr(limits, "APPLY_ENTRIES_PER_PASS_MAX", 10)
     bench = Bench(tmp_path)
     bench.answer_to("n1", append(1, (1, 0), entries(2, *[1] * 25), commit_index=26))
     assert bench.state.last_applied == 11
