@@ -135,7 +135,7 @@ kept. The first read of an old view examines them all, which takes 0.2 s."""
 INDEX_CONDITION_CHANGES_MAX = 16_384
 """Changes of documents that the index conditions of one Raft entry examine, all together: 50 ms."""
 
-BLOCK_SIZE_BYTES = 4 << 10
+BLOCK_SIZE_BYTES = 8 << 10
 """RocksDB reads and decompresses a whole block for one row (docs/internals/storage.md)."""
 READ_TOGETHER_ROWS_MAX = 512
 """Rows in one multi-get, which keeps a block of each in memory."""
