@@ -94,6 +94,9 @@ class RequestLoop(BoundedHeads):
         # aiohttp's parser loses input behind a declined upgrade, and would resume within another request.
         if message.upgrade or message.should_close:
             return False
+        # A client that awaits 100 Continue may omit the body, so its next request would be taken for that.
+        if not self._newest_body.is_eof() and "Expect" in message.headers and not self._messages:
+            return False
         # Pipelined requests were sent before the client could know that the connection closes.
         return not self._server.is_draining or bool(self._messages)
 

@@ -44,6 +44,15 @@ def test_a_body_without_a_length_is_refused_at_the_limit(node: ServedNode, unwri
     assert (answer.status, answer.slug, answer.headers["Connection"]) == (413, "body-too-large", "close")
 
 
+def test_a_refusal_before_100_continue_ends_the_connection(node: ServedNode) -> None:
+    with socket.create_connection(("127.0.0.1", node.port), timeout=60) as connection:
+        connection.sendall(
+            b"PUT /none HTTP/1.1\r\nHost: x\r\nContent-Length: 7\r\nExpect: 100-continue\r\n\r\n"
+        )
+        answer = answer_of(connection.recv(65536))
+    assert (answer.status, answer.headers["Connection"]) == (404, "close")
+
+
 def test_expect_100_continue_is_answered(node: ServedNode, ledger: str) -> None:
     with socket.create_connection(("127.0.0.1", node.port), timeout=60) as connection:
         connection.sendall(
