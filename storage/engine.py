@@ -312,7 +312,11 @@ class Engine:
         `stop_rewriting`.
         """
         if any(_status_of(path).links > 1 for path in self._files(".log", ".sst")):
-            raise RewriteDeferred("a copy of the database shares its files")
+            raise RewriteDeferred(
+                "a copy of the database shares its files by hard links. If no backup or snapshot is running, "
+                f"stop the node and replace the linked files in {self._path} by plain copies. "
+                "The other copy keeps the erased contents"
+            )
         ranges = self._merged(ranges)
         self._mark(ranges)
         old_files = self._files(".log", ".sst")

@@ -105,6 +105,8 @@ class Erasing:
 
     def paused_until_us(self) -> int | None:
         """When the pause after the previous pass ends, since the epoch; None if there is no pause."""
+        if self._retries:
+            return None  # The pass has failed, and waiting may not help.
         due_s = self._awaited_due_s if self._store.clearing.is_awaited else self._expired_due_s
         left_s = due_s - asyncio.get_running_loop().time()
         return self._stamps.now_us() + round(left_s * 1_000_000) if left_s > 0 else None

@@ -172,6 +172,8 @@ def _waits(replica: ErasureReplica) -> str:
             return f"keeps it in its log for {awaited} to catch up (see the setting erasure_wait_s)"
         case "files" if awaited:
             return f"clears its files after {awaited}"
+        case "files":
+            return "still has it in its files (if that lasts, the node logs the reason)"
         case "block":
             return "has not received it yet"
         case "answer":

@@ -13,6 +13,7 @@ import pytest
 from node.upkeep import erasing
 from storage import rows
 from storage.clearing import PendingIndex
+from storage.errors import RewriteDeferred
 from tests.storage.driver import LEDGER, Driver
 
 
@@ -48,7 +49,8 @@ async def test_expired_contents_wait_for_a_later_pass_and_a_request_does_not(tmp
     driver.store.close()
 
 
-async def test_a_pass_runs_in_its_turn_and_its_waiting_earns_no_pause(monkeypatch):
+@pytest.mark.parametrize("fails", [False, True])
+async def test_a_pass_runs_in_its_turn_and_neither_waiting_nor_failing_is_a_pause(monkeypatch, fails):
     events, completed = [], asyncio.Event()
 
     @asynccontextmanager
@@ -60,6 +62,8 @@ async def test_a_pass_runs_in_its_turn_and_its_waiting_earns_no_pause(monkeypatc
     def rewrite():
         events.append("rewrite")
         time.sleep(0.05)
+        if fails:
+            raise RewriteDeferred("a copy shares the files")
 
     monkeypatch.setattr(erasing, "_other_threads_time_s", lambda: 7.0)
     clearing = Mock(pending=lambda: [PendingIndex(1, 1, 1)], rewriting=lambda _: rewrite, is_awaited=False)
