@@ -137,7 +137,7 @@ class Index:
 
 def surveyed(survey: Survey, layout: Layout, document: Document) -> list[Any]:
     """Return a document's typed values of the indexed fields, and record them in `survey`."""
-    values = layout.values_in(document)
+    values = layout.typed([document.value_at(path) for path in layout.paths])
     survey.note(document, layout.paths, values)
     return values
 

@@ -65,9 +65,7 @@ def encode(values: Sequence[Any], size_bytes_max: int = sys.maxsize) -> bytes:
     Numbers must be such as documents hold: integers within 2^53 - 1, or finite floats. Raises KeyTooLarge,
     in a time that depends on the limit, and not on the size of arrays and objects.
     """
-    found = b""
-    for value in values:
-        found += _text(value) if type(value) is str else _encoded(value, size_bytes_max)
+    found = b"".join([_encoded(value, size_bytes_max) for value in values])
     if len(found) > size_bytes_max:
         raise KeyTooLarge
     return found

@@ -95,8 +95,6 @@ def _term(condition: Condition, fields: Sequence[Field]) -> _Term:
     if op in ("and", "or"):
         return _Term("BOOL", _connective(op == "or", [_typed(each, fields, "BOOL") for each in operands]))
     sides = _comparable(condition, fields)
-    if op != "in" and operands[1].op in _LITERALS:
-        return _Term("BOOL", _with_constant(_COMPARISONS[op], sides[0], _literal(operands[1])[1]))
     if op != "in":
         return _Term("BOOL", _binary(_COMPARISONS[op], *sides))
     if any(each.op not in _LITERALS for each in operands[1:]):
@@ -145,10 +143,6 @@ def _comparable(condition: Condition, fields: Sequence[Field]) -> list[Evaluate]
 
 def _unary(operate: Callable[[Any], Any], operand: Evaluate) -> Evaluate:
     return lambda document: None if (value := operand(document)) is None else operate(value)
-
-
-def _with_constant(operate: Callable[[Any, Any], Any], left: Evaluate, right: Any) -> Evaluate:
-    return lambda document: None if (value := left(document)) is None else operate(value, right)
 
 
 def _binary(operate: Callable[[Any, Any], Any], left: Evaluate, right: Evaluate) -> Evaluate:

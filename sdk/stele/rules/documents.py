@@ -168,30 +168,19 @@ def _test(field: Field, is_closed: bool) -> _Test:
     return _array_test(field.items, is_closed) if field.type == "ARRAY" else is_stored(field)
 
 
-def _sufficient_type(field: Field) -> type | None:
-    """A type of which every value fits the field, so that it needs no further test."""
-    return None if field.subtype else {"STRING": str, "BOOL": bool, "FLOAT": float}.get(field.type)
-
-
 def _object_test(fields: Sequence[Field], is_closed: bool, also_known: Sequence[str] = ()) -> _Test:
-    tests = [(each.name, _sufficient_type(each), _test(each, is_closed), each) for each in fields]
+    tests = [(each.name, _test(each, is_closed), each) for each in fields]
     known = frozenset([*(each.name for each in fields), *also_known])
     namesakes = {folded(each.name): each.name for each in fields}
-    # Names that `folded` makes equal are also equal in lower case, which is quicker to test.
-    lowered = frozenset(map(str.lower, namesakes))
 
     def test(members: Any) -> bool:
         if type(members) is not dict:
             return False
-        if not known.issuperset(members) and (
-            is_closed or not lowered.isdisjoint(map(str.lower, members.keys() - known))
-        ):
+        if not known.issuperset(members):
             _check_undeclared([name for name in members if name not in known], namesakes, is_closed)
         try:
-            for name, sufficient, fits, field in tests:
+            for name, fits, field in tests:
                 value = members.get(name)
-                if type(value) is sufficient:
-                    continue
                 if field.not_null if value is None else not fits(value):
                     raise _fault(field, value)
         except _Violation as violation:

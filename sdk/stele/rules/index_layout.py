@@ -79,11 +79,6 @@ class Layout:
                 column[at] = None
         return columns, sorted(left)
 
-    def values_in(self, document: Document) -> list[Any]:
-        """The typed values of a document's indexed fields."""
-        values = [*map(document.value_at, self.paths)]
-        return self.typed(values) if self.declared else values
-
     def typed(self, values: list[Any]) -> list[Any]:
         """Convert stored decimals, dates and times among indexed values, to sort by value."""
         if self.declared:
@@ -175,7 +170,8 @@ def key_of(fields: tuple[str, ...], payload: bytes, declaration: Declaration | N
 
 def key_in(layout: Layout, payload: bytes) -> bytes:
     """Encode the index key of a document, given as canonical JSON."""
-    return encode(layout.values_in(Document(payload)))
+    document = Document(payload)
+    return encode(layout.typed([document.value_at(path) for path in layout.paths]))
 
 
 def keys_in(layout: Layout, payloads: Sequence[bytes]) -> list[bytes]:

@@ -52,8 +52,8 @@ def python_value(kind: str, value: Any) -> Any:
     """
     if kind in _TIMES:
         return typed_value(_TIMES[kind], value)
-    if kind == "decimal" and type(value) in (str, int, float) and _is_number(text := str(value)):
-        return Decimal(text)
+    if kind == "decimal" and type(value) in (str, int, float) and _is_number(str(value)):
+        return Decimal(str(value))
     return value
 
 
@@ -66,11 +66,8 @@ def with_types(value: Any, types: Types, convert: Callable[[str, Any], Any] = py
     if type(types) is not dict:
         return value
     if type(value) is dict:
-        found = value.copy()
-        for name, inner in types.items():
-            if name in value:
-                found[name] = with_types(value[name], inner, convert)
-        return found
+        named = [name for name in types if name in value]
+        return value | {name: with_types(value[name], types[name], convert) for name in named}
     if type(value) is list:
         every = types.get(EVERY)
         return [with_types(each, types.get(str(place), every), convert) for place, each in enumerate(value)]

@@ -44,7 +44,7 @@ def check_revision(
     `is_first`: the key has no earlier revision. `payload` is empty if the content is erased or withheld.
     Returns the document of a declared table, for `References.referring`.
     """
-    if not (is_first and op == "put") and _is_write_once(entry):
+    if _is_write_once(entry) and not (is_first and op == "put"):
         what = "cannot be deleted" if op != "put" else "was written before"
         fact = f"table {entry.name!r} is write-once, and document {key!r} {what}"
         raise RuleBroken("write-once", fact, "write a correction under a new key")
@@ -52,8 +52,7 @@ def check_revision(
         return None
     try:
         document = rules_of(entry.declaration).check_payload(payload)
-        if entry.declaration.primary_key:
-            check_key(entry.declaration, key, document)
+        check_key(entry.declaration, key, document)
     except ConstraintViolated as error:
         raise error.within(entry.name, key) from None
     return document
