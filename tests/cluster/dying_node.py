@@ -29,8 +29,8 @@ def _dying_complete(
     _complete(self, store, own, _step, progress)
 
 
-def _dying_open(path: Path, *, progress: Progress) -> Store:
-    return _open(path, _step, progress)
+def _dying_open(path: Path, *, progress: Progress, **options) -> Store:
+    return _open(path, _step, progress, **options)
 
 
 if __name__ == "__main__":

@@ -200,7 +200,7 @@ def test_a_node_that_starts_slowly_can_be_told_to_stop(tmp_path: Path) -> None:
         "import sys, threading\n"
         "from node.cli.main import main\n"
         "from storage.store import Store\n"
-        "def opened(path, progress):\n"
+        "def opened(path, **options):\n"
         "    print('opening', flush=True)\n"
         "    threading.Event().wait()\n"
         "Store.open = opened\n"
