@@ -41,7 +41,7 @@ CLOCK_DRIFT_MAX_PPM = 10_000
 """Default bound on clock drift for leases: 1 %. Healthy clocks drift far less."""
 
 LOG_CACHE_ENTRIES_MAX = 4_096
-LOG_CACHE_SIZE_BYTES_MAX = 32 << 20
+LOG_CACHE_SIZE_BYTES_MAX = 16 << 20
 """Newest entries, which are cached in memory; older ones are read from disk."""
 
 FINGERPRINT_ENTRIES_MAX = 16

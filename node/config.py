@@ -30,7 +30,7 @@ CATCH_UP_RATE_MIB_S = 32
 """The rate at which a leader sends old entries and snapshots to nodes that are far behind. It must exceed the
 rate of writes, or they never catch up."""
 
-CACHE_MIB = 192
+CACHE_MIB = 160
 LOG_RETAINED_MIB = 256
 CLOCK_DRIFT_MAX_PPM = 10_000
 """The largest clock drift that read leases allow for."""
@@ -253,7 +253,7 @@ class Config:
     catch_up_rate_mib_s
         MiB a second that this node, as leader, sends at most to all nodes that are far behind.
     cache_mib
-        MiB of memory for the caches of the store, which take it as they fill. A busy node needs about 300 MiB
+        MiB of memory for the caches of the store, which take it as they fill. A busy node needs about 350 MiB
         more than this. Nodes may have different values.
     log_retained_mib
         MiB of log kept for nodes that are behind or down. A node that needs older entries gets a snapshot.

@@ -18,7 +18,7 @@ class CacheSizes(NamedTuple):
     def within(cls, budget_mib: int) -> CacheSizes:
         """Buckets get most, because every write needs one, and a miss costs a read and a hash."""
         percent_bytes = (budget_mib << 20) // 100
-        return cls(55 * percent_bytes, 28 * percent_bytes, 13 * percent_bytes, 4 * percent_bytes)
+        return cls(48 * percent_bytes, 28 * percent_bytes, 20 * percent_bytes, 4 * percent_bytes)
 
 
 OF_TOOLS = CacheSizes.within(96)
