@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 
 from node.trust.keys.signing_keys import create_log_key
+from stele.common.drafts import is_draft
 from stele.common.files import write_private
 from stele.local import new_cluster_name
 from stele.local.folder import IDENTITY, KEYS, Identity, read_identity
@@ -84,7 +85,7 @@ def finish(identity: Identity, policy: str) -> None:
 def _begin(new_ledger: str) -> Identity:
     if directory.holds_database(HERE) or not new_ledger:
         raise FolderUnusable(f"{IDENTITY} is missing; add your copy of {KEYS}/ to the folder")
-    if found := sorted(each for each in os.listdir() if not each.startswith(_HARMLESS)):
+    if found := sorted(each for each in os.listdir() if not (each.startswith(_HARMLESS) or is_draft(each))):
         raise FolderUnusable(f"it has other files, such as {found[0]}; name a new or empty folder")
     HERE.chmod(0o700)
     identity = Identity(new_cluster_name(), new_ledger)

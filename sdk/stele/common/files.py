@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import gzip
 import os
 import stat
@@ -11,6 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO
 
+from stele.common.drafts import draft_file
 from stele.common.errors import InputError
 from stele.common.system import IS_UNIX, retry_in_use
 from stele.encryption import Recipients
@@ -33,34 +35,49 @@ def open_private(path: Path) -> BinaryIO:
 
 
 def write_whole(path: Path, content: bytes, *, mode: int = 0o666, owner_of: Path | None = None) -> None:
-    """Write or replace a file atomically, and sync it to disk. Raises OSError.
+    """Write or replace a file, as `replacing` does."""
+    with replacing(path, mode=mode, owner_of=owner_of) as file:
+        file.write(content)
 
-    Allows one writer at a time, because it first writes to `path` with the suffix .tmp. As root, it copies
-    owner, group and the group's read permission from `owner_of`, which may be the former file, so that other
-    users' programs can read the file. Do not use this for root's secrets. Devices such as /dev/null, and
-    pipes, are not replaced but written to.
+
+@contextlib.contextmanager
+def replacing(
+    path: Path, *, mode: int = 0o666, owner_of: Path | None = None, dir_fd: int | None = None
+) -> Iterator[BinaryIO]:
+    """A new file that is synced and renamed to `path`, unless the block raises. Raises OSError.
+
+    Writers may overlap: the last to finish wins. Devices such as /dev/null, and pipes, are not replaced but
+    written to, unless `path` is relative to `dir_fd`.
+
+    As root, it copies owner, group and the group's read permission from `owner_of`, which may be the former
+    file, so that other users' programs can read the file. Do not use this for root's secrets.
     """
-    if is_special(path):
+    if dir_fd is None and is_special(path):
         with path.open("ab") as special:
-            special.write(content)
+            yield special
         return
-    temporary = path.with_name(path.name + ".tmp")
-    temporary.unlink(missing_ok=True)
-    # O_EXCL: never write to a file that another process has created and may hold open.
-    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
+    with draft_file(path.parent, mode, dir_fd) as (draft, file):
+        if owner_of is not None:
+            _leave_to_readers_of(owner_of, file.fileno())
+        yield file
+        file.flush()
+        os.fsync(file.fileno())
+        file.close()
+        rename_durably(draft, path, dir_fd)
+
+
+def rename_durably(source: Path, path: Path, dir_fd: int | None = None) -> None:
+    """Give a synced file its final name, and sync the folder. Raises OSError."""
+    if dir_fd is None:
+        retry_in_use(os.replace, source, path)
+    else:
+        os.replace(source, path, src_dir_fd=dir_fd, dst_dir_fd=dir_fd)
     try:
-        with os.fdopen(descriptor, "wb") as file:
-            if owner_of is not None:
-                _leave_to_readers_of(owner_of, file.fileno())
-            file.write(content)
-            file.flush()
-            os.fsync(file.fileno())
-        retry_in_use(os.replace, temporary, path)
-    except BaseException:
-        with contextlib.suppress(OSError):
-            temporary.unlink(missing_ok=True)
-        raise
-    sync_directory(path.parent)
+        sync_directory(path.parent, dir_fd)
+    except OSError as error:
+        # A drop folder cannot be opened, and some network file systems cannot sync a folder.
+        if error.errno not in (errno.EACCES, errno.EPERM, errno.EINVAL, errno.ENOTSUP):
+            raise
 
 
 def token_in(path: Path) -> str | None:
@@ -188,10 +205,10 @@ def _own_groups() -> set[int]:
     return {os.getegid(), *os.getgroups()}
 
 
-def sync_directory(path: Path) -> None:
+def sync_directory(path: Path, dir_fd: int | None = None) -> None:
     """Sync a directory, so that a new file name survives a power failure."""
     if IS_UNIX:  # Windows cannot open a directory.
-        descriptor = os.open(path, os.O_RDONLY)
+        descriptor = os.open(path, os.O_RDONLY, dir_fd=dir_fd)
         try:
             os.fsync(descriptor)
         finally:
@@ -213,26 +230,14 @@ def destination(
             yield out
         sys.stdout.buffer.flush()
         return
-    target = os.path.realpath(path)
-    partial = target + ".part"
     try:
-        if is_special(Path(path)):
-            with open(path, "ab") as file, encrypting(file, recipients) as out:
+        is_file = not is_special(Path(path))
+        target = Path(os.path.realpath(path) if is_file else path)
+        with replacing(target, mode=mode) as file, encrypting(file, recipients) as out:
+            if is_file and path.endswith((".gz", ".gz.age") if recipients else ".gz"):
+                with gzip.GzipFile("", fileobj=out, mode="wb") as packed:
+                    yield packed
+            else:
                 yield out
-            return
-        Path(partial).unlink(missing_ok=True)  # A leftover would keep its mode.
-        with open(partial, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
-            with encrypting(file, recipients) as out:
-                if path.endswith((".gz", ".gz.age") if recipients else ".gz"):
-                    with gzip.GzipFile(fileobj=out, mode="wb") as packed:
-                        yield packed
-                else:
-                    yield out
-            file.flush()
-            os.fsync(file.fileno())
-        retry_in_use(os.replace, partial, target)
     except OSError as error:
         raise InputError(f"cannot write {path}: {error.strerror or error}") from error
-    finally:
-        if os.path.exists(partial):
-            os.unlink(partial)
