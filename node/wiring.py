@@ -290,7 +290,7 @@ class Services:
         self.workers = QueryWorkers(
             QueryLimits(self.config.query_timeout_max_s, self.config.strict_query_limits)
         )
-        self.uploads = Uploads(self.writer)
+        self.uploads = Uploads(self.writer, self.quotas, self.disk_space)
         self.declaring = Declaring(self.writer)
         self.statements = Statements(self.views, self.writer, self.workers, self.declaring)
         self.cosigned_answers = CosignedAnswers(

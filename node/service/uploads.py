@@ -16,6 +16,8 @@ from node.problems import Problem
 from node.service.attachments import Owner, live_part
 from node.service.writer import Stamp, Writer, committed, refusal
 from node.upkeep.attachment_cleanup import paced
+from node.upkeep.disk_space import DiskReserveReached, DiskSpace
+from node.upkeep.quotas import Quotas
 from stele.format.attachment import (
     CHUNK_SIZE_BYTES,
     FileKeys,
@@ -90,8 +92,8 @@ class Commit(NamedTuple):
 class Uploads:
     """The leader's part of uploads. Its methods raise Problem, and what `Writer.submit` raises."""
 
-    def __init__(self, writer: Writer) -> None:
-        self._writer = writer
+    def __init__(self, writer: Writer, quotas: Quotas, disk_space: DiskSpace) -> None:
+        self._writer, self._quotas, self._disk_space = writer, quotas, disk_space
         self._digests: dict[tuple[bytes, FileKeys], _Digest] = {}
 
     async def begin(
@@ -113,7 +115,9 @@ class Uploads:
             if decode_record(record.payload) == wanted:
                 was_attached = was_attached or each.committed_seq is not None
                 if each.committed_seq is None and self._is_resumable(owner, each, record.at):
-                    return _described(each.keys, wanted, files.chunks(each.keys), record.at), False
+                    resumed = _described(each.keys, wanted, files.chunks(each.keys), record.at)
+                    self._check_room(owner, sum(map(wanted.chunk_size_bytes, resumed.missing)))
+                    return resumed, False
         if count >= limits.FILES_PER_DOCUMENT_MAX:
             detail = (
                 f"document {owner.key!r} has {count} files and unfinished uploads: attach this to another "
@@ -124,6 +128,7 @@ class Uploads:
             self._check_write_once(owner)
             if needs_document:
                 _current_content(owner)
+        self._check_room(owner, wanted.size_bytes)
         view = owner.view
         await self._writer.make_system_table(view.ledger, ATTACHMENTS_TABLE, view.ledger_id)
         keys = owner.keys_of(self._writer.stamps.salt()[:16].hex())
@@ -156,7 +161,11 @@ class Uploads:
             draft = self._draft(owner, record.principal, [(key, payload)], (upload.still_open,))
             command = await self._writer.prepare(draft, stamp, context=b"")
             is_small = len(payload) <= GROUP_SIZE_BYTES_MAX
-            outcome = await self._writer.committer.commit_step(command, is_small=is_small)
+            try:
+                outcome = await self._writer.committer.commit_step(command, is_small=is_small)
+            except DiskReserveReached as error:
+                kept = "Earlier chunks keep their space until the upload is aborted or expires"
+                raise DiskReserveReached(f"chunk {number} is refused: {error}. {kept}") from error
             if not isinstance(outcome, Refused):
                 await self._hash(upload, HASHED_PER_CHUNK_MAX, {number: content})
                 return
@@ -327,6 +336,12 @@ class Uploads:
                 "the file to a document of another table, and have its SHA-256 approved here"
             )
             raise Problem("approval-required", detail)
+
+    def _check_room(self, owner: Owner, missing_size_bytes: int) -> None:
+        """Refuse a file that cannot fit, before its chunks take the room of other writes."""
+        if base64_size_bytes := missing_size_bytes * 4 // 3:
+            self._quotas.admit_upload(owner.view.ledger, base64_size_bytes)
+            self._disk_space.admit_upload(base64_size_bytes)
 
     def _check_write_once(self, owner: Owner) -> None:
         table = owner.view.table(table_name(owner.table_id))

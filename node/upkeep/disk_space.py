@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 import structlog
@@ -111,9 +112,22 @@ class DiskSpace:
         """Raise DiskReserveReached for a command that may not use the space that is left."""
         if self._refusal is None:
             return
-        refusal = self._why_refused(command)
+        refusal = self._why_refused(self._short(command))
         if refusal is not None:
             raise DiskReserveReached(refusal)
+
+    def admit_upload(self, size_bytes: int) -> None:
+        """Raise DiskReserveReached if chunks of this size would stop other writes."""
+        disks = self._low()
+        with suppress(OSError):  # `check` logs it.
+            disks[self._node_id] = DiskLow(self.free_size_bytes, self.reserve_size_bytes)
+        short = {
+            member_id: disk
+            for member_id, disk in disks.items()
+            if disk.free_size_bytes - size_bytes < disk.reserve_size_bytes
+        }
+        if (refusal := self._why_refused(short)) is not None:
+            raise DiskReserveReached(f"the file needs {size_bytes} bytes, but {refusal}")
 
     def alarm(self) -> str | None:
         """An alarm if this node's disk is low."""
@@ -168,7 +182,7 @@ class DiskSpace:
                 self._told[self._node_id] = self._monotonic_s(), low
                 self._replica.notify(None, encode_notice(low))
         self._on_check(self._node_id in self._told)
-        before, self._refusal = self._refusal, self._why_refused()
+        before, self._refusal = self._refusal, self._why_refused(self._short())
         if self._refusal is not None and before is None:
             _log.error("disk space is short; refusing writes as leader", reason=self._refusal)
         elif self._refusal is None and before is not None:
@@ -182,8 +196,7 @@ class DiskSpace:
             if low.free_size_bytes < _left_size_bytes(command, low.reserve_size_bytes)
         }
 
-    def _why_refused(self, command: Command | None = None) -> str | None:
-        short = self._short(command)
+    def _why_refused(self, short: dict[str, DiskLow]) -> str | None:
         voters = [member for member in self._replica.status().members if member.voter]
         present = {member.id for member in voters if member.connected or member.id == self._node_id}
         present -= {member.id for member in voters if member.snapshotting}

@@ -69,6 +69,16 @@ class Quotas:
                 raise Overloaded("an earlier write with this idempotency key may still commit; repeat this")
         raise QuotaExceeded(refusal)
 
+    def admit_upload(self, ledger: str, size_bytes: int) -> None:
+        """Raise QuotaExceeded unless the ledger has room for chunks of this size."""
+        state = self._store.machine.ledgers.get(ledger)
+        if state is not None and 0 < state.row.quota_size_bytes < state.size_bytes + size_bytes:
+            raise QuotaExceeded(
+                f"ledger {ledger!r} holds {state.size_bytes} bytes of contents and blocks, and the file's "
+                f"{size_bytes} more in base64 would exceed its quota of {state.row.quota_size_bytes}: raise "
+                "the quota, or attach a smaller file"
+            )
+
     def _is_repeated(self, command: Transact, key: str) -> bool:
         if command.stream is None:
             return self._store.repeated(command.ledger, key, command.request_digest) is not None
