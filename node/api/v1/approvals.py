@@ -43,7 +43,7 @@ from storage.commands import (
     SignApproval,
     Transact,
 )
-from storage.outcomes import Committed, Refused
+from storage.outcomes import Committed, Outcome, Refused
 
 APPROVAL_EXPIRES_IN_S = 7 * 86_400
 APPROVAL_EXPIRES_IN_S_MAX = 90 * 86_400
@@ -266,7 +266,7 @@ async def post_signature(
     if isinstance(outcome, Refused) and outcome.reason == "version-mismatch":
         # 412 is for conditions in headers. Here, the document was written meanwhile.
         outcome = msgspec.structs.replace(outcome, reason="condition-failed")
-    writer.accepted(command, outcome)
+    _check_accepted(writer, command, outcome)
     waiting = _described(writer, ledger, _waiting(writer, ledger, tx))
     return answer_struct(ApprovalState(id=text, state="waiting", missing=waiting.missing))
 
@@ -286,9 +286,8 @@ async def post_refusal(
     ledger, text = call.names
     body, _ = await bodies.parse(call, RefusalBody)
     by, signature = call.principal.name, body.signature.signature_of()
-    await writer.submit(
-        EndApproval(ledger, bytes.fromhex(text), by, body.reason, signature, query.wanted_ledger)
-    )
+    command = EndApproval(ledger, bytes.fromhex(text), by, body.reason, signature, query.wanted_ledger)
+    _check_accepted(writer, command, await writer.committer.submit(command))
     return answer_struct(ApprovalState(id=text, state="refused"))
 
 
@@ -303,9 +302,10 @@ async def delete_approval(call: Call, query: LedgerQuery, writer: Writer) -> web
     """Withdraw a request, as its sender or as an administrator of the ledger."""
     ledger, text = call.names
     by, any_author = call.principal.name, call.principal.may("define", ledger)
-    await writer.submit(
-        EndApproval(ledger, bytes.fromhex(text), by, "", ledger_id=query.wanted_ledger, any_author=any_author)
+    command = EndApproval(
+        ledger, bytes.fromhex(text), by, "", ledger_id=query.wanted_ledger, any_author=any_author
     )
+    _check_accepted(writer, command, await writer.committer.submit(command))
     return web.Response(status=204)
 
 
@@ -328,11 +328,25 @@ def _noted(call: Call, shown: Approval) -> Approval:
     return shown
 
 
+def _check_accepted(writer: Writer, command: SignApproval | EndApproval, outcome: Outcome) -> None:
+    """Raise Problem for a refused command, with the outcome of its request if that has ended."""
+    if isinstance(outcome, Refused) and outcome.reason == "approval-unknown":
+        _waiting(writer, command.ledger, command.request)
+    writer.accepted(command, outcome)
+
+
 def _waiting(writer: Writer, ledger: str, tx: bytes) -> ApprovalRequest:
     found = writer.store.approval_request(ledger, tx)
-    if found is None:
-        raise Problem("approval-unknown", f"no request {tx.hex()} waits for approvals", tx=tx.hex())
-    return found
+    if found is not None:
+        return found
+    detail, ended = f"no request {tx.hex()} waits for approvals", writer.store.transaction(ledger, tx)
+    if isinstance(ended, Committed):
+        detail += f": it was committed as block {ended.seq}"
+    elif ended is not None and ended.reason == "approval-refused":
+        detail += f": {ended.detail}"
+    elif ended is not None:  # The detail can name a document that this principal may not read.
+        detail += ": it has ended without a write, and `stele approval show` says why"
+    raise Problem("approval-unknown", detail, tx=tx.hex())
 
 
 def _described(writer: Writer, ledger: str, request: ApprovalRequest) -> Approval:

@@ -38,7 +38,7 @@ def show_key(*, author: Author = AUTHOR, output: Output | None = None) -> None:
 
     Creates the key file if it does not exist.
     """
-    (output or Output()).printer().item({"key": author.needed_key().verifier_key()})
+    (output or Output()).printer().item({"key": author.needed_key("create").verifier_key()})
 
 
 @approval_app.command(name="rules")
@@ -271,7 +271,7 @@ def sign_request(
         if shown is None and not yes and not is_confirmed(session, reached, request, key.name):
             complain("nothing was signed")
             return Exit.ERROR
-        session.printer().item(reached.approve(request, key))
+        session.printer().item(reached.approve(request, key, warn=lambda text: complain(f"warning: {text}")))
         # Until the rule is in force, one administrator can set an expiry, also while the approver reads.
         if (later := _proved_expiry(session, reached, request)) != days:
             _warn_of_expiry(request.rules, later)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -17,6 +18,7 @@ from stele.cli.exits import UsageError, complain
 from stele.cli.key_hints import hinting_at_key
 from stele.cli.progress import progress_bar
 from stele.cli.uncertain_files import list_uncertain
+from stele.client import BlockingLedger, Forbidden, NotFound
 from stele.client import File as AttachedFile
 from stele.client.files.attachments import OnProgress
 from stele.common.files import destination
@@ -42,6 +44,7 @@ def put_attachment(
     if_version: int | None = None,
     if_absent: Flag = False,
     idempotency_key: str | None = None,
+    unsigned: Flag = False,
     context: Context = (),
     session: Session = SESSION,
 ) -> None:
@@ -65,6 +68,8 @@ def put_attachment(
         Write only if the document does not exist.
     idempotency_key
         A repeated command with the same key does not write again.
+    unsigned
+        Write an unsigned revision although STELE_SIGN_AS is set. Signatures do not cover files.
     """
     if not paths:
         raise UsageError("give the files to attach")
@@ -81,6 +86,8 @@ def put_attachment(
         hinting_at_key(client, ledger, table, key),
         _progress("uploading") as progress,
     ):
+        if os.environ.get("STELE_SIGN_AS") and not unsigned:
+            _check_not_signed(client.ledger(ledger), table, key)
         attached = client.ledger(ledger).attach_many(
             table,
             key,
@@ -93,6 +100,21 @@ def put_attachment(
             progress=progress,
         )
     session.printer().items(attached.attachments, COLUMNS)
+
+
+def _check_not_signed(ledger: BlockingLedger, table: str, key: str) -> None:
+    """Warn an author that the revision will be unsigned. Raises UsageError if the present one is signed."""
+    reason = "STELE_SIGN_AS is set, but a signature does not cover files"
+    try:
+        is_signed = bool(ledger.get(table, key, verify=False).signers)
+    except (NotFound, Forbidden):
+        is_signed = False
+    if is_signed:
+        raise UsageError(
+            f"{reason}, and document {key!r} would lose its signature: attach to another document, or give "
+            "--unsigned"
+        )
+    complain(f"warning: {reason}: the new revision is unsigned")
 
 
 @attachment_app.command(name="get")

@@ -88,6 +88,8 @@ def _review(session: Session, ledger: BlockingLedger, request: Approval) -> Iter
             is_kept = request.op == "erase" and not any(
                 first <= found.version <= last for first, last in request.versions
             )
+            if is_kept:
+                yield f"the present version, {found.version}, is not erased and stays readable"
             before = {} if is_kept else found.data
     if request.op == "erase":
         yield "these versions will be erased permanently; read earlier ones with stele document history"

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import os
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Literal
 
 from cyclopts import Parameter
 
-from stele.cli.exits import InputError, UsageError
+from stele.cli.exits import InputError, UsageError, complain
 from stele.client import SigningKey
 from stele.format.errors import InvalidNote
+
+IfMissing = Literal["create", "warn", "refuse"]
+"""What to do without a key file. "warn" also creates it."""
 
 
 @Parameter(name="*")
@@ -22,30 +26,40 @@ class Author:
     """Your name, such as ada@example.com, to sign what you write."""
 
     key_file: Annotated[Path | None, Parameter(env_var="STELE_KEY_FILE")] = None
-    """PEM file of your Ed25519 key, created if it does not exist, or the pkcs11: URI of a key in hardware."""
+    """PEM file of your Ed25519 key (stele approval key), or the pkcs11: URI of a key in hardware."""
 
     def key(self) -> SigningKey | None:
         """The key, or None if the options are absent. Raises UsageError and InputError."""
         if self.sign_as is None and self.key_file is None:
             return None
-        return self.needed_key()
+        return self.needed_key("warn")
 
-    def needed_key(self) -> SigningKey:
+    def needed_key(self, if_missing: IfMissing = "refuse") -> SigningKey:
         """The key. Raises UsageError if the options are absent, and InputError."""
         if self.sign_as is None or self.key_file is None:
             raise UsageError("to sign, give both --sign-as and --key-file")
-        return signing_key(self.sign_as, self.key_file)
+        return signing_key(self.sign_as, self.key_file, if_missing)
 
 
 AUTHOR = Author()
 
 
-def signing_key(name: str, path: Path) -> SigningKey:
-    """The key in a file, which is created if it does not exist. Raises InputError."""
+def signing_key(name: str, path: Path, if_missing: IfMissing = "warn") -> SigningKey:
+    """The key in a file or in hardware. Raises InputError."""
     # Imported here, because most commands do not sign.
+    from stele.hardware import is_key_uri
     from stele.key_files.private_keys import PrivateKeyInvalid, load_or_create_key
 
+    is_missing = not is_key_uri(path) and not os.path.exists(path)
+    if is_missing and if_missing == "refuse":
+        raise InputError(f"{path.absolute()} does not exist: give the key file of an approver")
     try:
-        return SigningKey(name, load_or_create_key(path))
+        key = SigningKey(name, load_or_create_key(path))
     except (PrivateKeyInvalid, InvalidNote) as error:
         raise InputError(str(error)) from error
+    if is_missing and if_missing == "warn":
+        complain(
+            f"warning: {path.absolute()} did not exist, so a new key was created there, which no reader "
+            f"knows yet. If {name} already has a key, correct the path"
+        )
+    return key

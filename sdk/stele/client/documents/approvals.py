@@ -12,12 +12,14 @@ from msgspec import UNSET, UnsetType
 
 from stele.client.documents.signed_writes import SignedWrites, canonical
 from stele.client.encoding import encode_json
-from stele.client.errors import Conflict, Invalid, VerificationFailed
-from stele.client.models import Approval, ApprovalList, ApprovalRules, Delete, Json, Key, Put
+from stele.client.errors import Conflict, Invalid, SteleError, VerificationFailed
+from stele.client.models import Approval, ApprovalList, ApprovalRules, Delete, Json, Key, Put, RevisionPage
 from stele.client.session import LedgerSession
 from stele.client.times import time_text
 from stele.client.transport.http import Request, path_segment
+from stele.common.observer import Warn, log_warning
 from stele.format.block import commitment
+from stele.format.erasure import version_ranges
 from stele.format.limits import SALT_SIZE_BYTES
 from stele.format.names import table_name
 from stele.format.note import SigningKey
@@ -161,13 +163,17 @@ class Approvals:
             raise VerificationFailed(f"the server shows request {found.id!r} instead of {id}")
         return found
 
-    async def approve(self, approval: Approval, key: SigningKey) -> ApprovalState:
+    async def approve(
+        self, approval: Approval, key: SigningKey, *, warn: Warn = log_warning
+    ) -> ApprovalState:
         """Sign a request. The last required signature carries it out.
 
         The signed statement is computed here from what the request shows, so a server cannot obtain a
         signature for anything else. With a policy, the document's present version is proved, or for new
         rules the present ones. Raises VerificationFailed, Conflict, NotFound, and Invalid for a request to
         put without its document: long lists omit that, so get the request with `approval`.
+
+        An erasure covers only the versions in its request. `warn` is told of later ones that stay readable.
         """
         statement = statement_of(approval)
         shown = table_name(approval.table_id), approval.ledger_id, approval.statement
@@ -183,7 +189,28 @@ class Approvals:
         state = await self._session.fetch(request, ApprovalState)
         if state.seq is not None:
             self._session.note_written(state.seq)
+        if approval.op == "erase":
+            await self._warn_of_later_versions(approval, warn)
         return state
+
+    async def _warn_of_later_versions(self, erasure: Approval, warn: Warn) -> None:
+        last = max((last for _, last in erasure.versions), default=-1)
+        path = self._session.document_path(erasure.table, erasure.key or "") + "/history"
+        try:
+            page = await self._session.fetch(Request("GET", path), RevisionPage)
+        except SteleError as error:  # The signature has been accepted, so the call must not fail.
+            warn(f"any versions of {erasure.key!r} after {last} are not erased; cannot list them: {error}")
+            return
+        later = [each for each in page.revisions if each.version > last]
+        kept = version_ranges(sorted(each.version for each in later if each.data is not None))
+        named = [str(first) if first == end else f"{first}-{end}" for first, end in kept]
+        if page.next is not None and len(later) == len(page.revisions):
+            named.append(f"possibly others after {last}")
+        if named:
+            warn(
+                f"the request does not cover these later versions of {erasure.key!r}, which stay readable: "
+                f"{', '.join(named)}. To erase them, make another request"
+            )
 
     async def _check_version(self, approval: Approval) -> None:
         """Raise VerificationFailed for a request about versions that cannot be written or erased yet.
