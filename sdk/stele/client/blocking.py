@@ -12,7 +12,14 @@ from functools import wraps
 from types import TracebackType
 from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
-from stele.client.bridge import Bridged, LoopThread, blocking, blocking_iterator, blocking_iterator_of_lists
+from stele.client.bridge import (
+    Bridged,
+    LoopThread,
+    blocking,
+    blocking_iterator,
+    blocking_iterator_of_lists,
+    blocking_with_cleanup,
+)
 from stele.client.bulk.lines import Chunk, ChunkBuilder, Line
 from stele.client.bulk.load import BulkReport, Load, LoadEnded, OnAcknowledged, flush, with_left_out
 from stele.client.bulk.target import Following
@@ -190,8 +197,8 @@ class BlockingLedger(Bridged):
     wait_until_cleared = blocking(Ledger.wait_until_cleared, stepwise=True)
     erasure_list = blocking(Ledger.erasure_list, stepwise=True)
 
-    attach = blocking(Ledger.attach, stepwise=True)
-    attach_many = blocking(Ledger.attach_many, stepwise=True)
+    attach = blocking_with_cleanup(Ledger.attach)
+    attach_many = blocking_with_cleanup(Ledger.attach_many)
     attachments = blocking(Ledger.attachments, stepwise=True)
     attachment_receipt = blocking(Ledger.attachment_receipt, stepwise=True)
     download = blocking(Ledger.download, stepwise=True)

@@ -285,6 +285,30 @@ def blocking(
     return call
 
 
+def blocking_with_cleanup(
+    method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]],
+) -> Callable[Concatenate[Any, P], T]:
+    """As `blocking` with `stepwise`, but an interrupt waits until the method has restored its arguments."""
+
+    @wraps(method)
+    def call(self: Bridged, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        ended = threading.Event()
+
+        async def work() -> T:
+            try:
+                return await method(self._inner, *args, **kwargs)
+            finally:
+                ended.set()
+
+        future = self._loop.start(work())
+        try:
+            return self._loop.wait(future)
+        finally:
+            ended.wait(CLOSE_TIMEOUT_S)
+
+    return call
+
+
 def blocking_iterator(
     method: Callable[Concatenate[Any, P], AsyncGenerator[T, None]], *, live: bool = False
 ) -> Callable[Concatenate[Any, P], Iterator[T]]:

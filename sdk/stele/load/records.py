@@ -18,6 +18,7 @@ from stele.client.bulk.target import BulkTarget
 from stele.client.limits import BULK_REFUSALS_KEPT_MAX
 from stele.common.errors import InputError, UsageError
 from stele.common.observer import Warn, log_warning
+from stele.common.user_files import check_unchanged
 from stele.format.canonical import parse_object
 from stele.format.errors import CanonicalError
 from stele.load.cells import exact_json
@@ -110,6 +111,7 @@ class Records:
                     f"--skip-last-lines is for CSV files and workbooks, and {source.name} is neither"
                 )
             yield source if source.container is None else stack.enter_context(seekable(source))
+            check_unchanged(source.raw)
 
     def lines(self, source: Source) -> Iterator[Line]:
         """One line for each record of the open file."""

@@ -17,6 +17,7 @@ from typing import BinaryIO, Literal, cast
 from stele.common.errors import InputError, UsageError
 from stele.common.text import NotText, Utf8Stream, check_encoding
 from stele.common.text import read_exact as read_exact
+from stele.common.user_files import open_unchanged
 from stele.encryption import Identities, IdentityNeeded
 from stele.encryption.streams import AGE_STARTS, decrypting
 from stele.load.standard_input import standard_input
@@ -89,8 +90,8 @@ def opened(
     """Open a file, or standard input for "-"; decompress gzip. Only callers with `identities` can decrypt.
 
     `encoding` is that of a file without a byte order mark, by default UTF-8. `cure` is the advice that the
-    error gives for text in another encoding. Raises InputError, also for errors while reading, and UsageError
-    for an unknown encoding.
+    error gives for text in another encoding. Raises InputError, also for errors while reading and for a file
+    that changes meanwhile, and UsageError for an unknown encoding.
     """
     try:
         codec = "utf-8" if encoding is None else check_encoding(encoding)
@@ -101,7 +102,7 @@ def opened(
             if path == STANDARD_INPUT:
                 raw, size_bytes = stack.enter_context(standard_input()), None
             else:
-                raw = stack.enter_context(open(path, "rb"))
+                raw = stack.enter_context(open_unchanged(path, path))
                 status = os.fstat(raw.fileno())
                 size_bytes = status.st_size if stat.S_ISREG(status.st_mode) else None
             plain = stack.enter_context(_plain(path, raw, identities))

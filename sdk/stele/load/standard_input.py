@@ -12,6 +12,7 @@ import io
 import os
 import select
 import signal
+import stat
 import sys
 import threading
 from collections.abc import Iterator
@@ -19,6 +20,7 @@ from contextlib import contextmanager
 from typing import Any, BinaryIO
 
 from stele.common.system import IS_UNIX
+from stele.common.user_files import open_unchanged
 
 _WOKEN_SIZE_BYTES = 4_096
 
@@ -44,11 +46,15 @@ class _Interruptible(io.RawIOBase):
 
 @contextmanager
 def standard_input() -> Iterator[BinaryIO]:
-    """Standard input; unchanged on Windows, if it is not a file, or outside the main thread."""
+    """Standard input. A pipe is left as it is on Windows, and outside the main thread."""
     try:
         descriptor = sys.stdin.fileno()
     except OSError:  # Replaced by an object in memory.
         descriptor = None
+    if descriptor is not None and stat.S_ISREG(os.fstat(descriptor).st_mode):
+        with open_unchanged(descriptor, "standard input") as file:
+            yield file
+        return
     is_main = threading.current_thread() is threading.main_thread()
     if sys.platform == "win32" or not IS_UNIX or descriptor is None or not is_main:
         yield sys.stdin.buffer

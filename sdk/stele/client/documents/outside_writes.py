@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any, Protocol
@@ -183,6 +184,9 @@ class OutsideWrites:
         self._guard: _Guard | None = None if previous is None else previous._guard
         self._outer: list[OutsideWrites] = []
         self._is_running = False
+        self._rewinds: list[Callable[[], None]] = []
+        while previous is not None and previous._rewinds:
+            previous._rewinds.pop()()
         if self._guard is not None:
             transaction.state.required_writes = self._guard.required_writes, self._guard.error
 
@@ -253,6 +257,12 @@ def note_request(session: Session, request: Request) -> OutsideWrite | None:
 def note_load(session: Session, table: str, idempotency_key: str) -> None:
     """Record a bulk load that a `transact` callback starts. Raises OwnWriteConflict."""
     _record(OutsideWrite(session, {(table.lower(), None)}, idempotency_key, None), _running())
+
+
+def before_rerun(rewind: Callable[[], None]) -> None:
+    """Call `rewind` before an enclosing `transact` callback runs again, and reads the same open file."""
+    for run in _running():
+        run._rewinds.append(rewind)
 
 
 def _places_of(request: Request) -> set[Place]:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import re
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager
 from datetime import datetime
 from typing import Any
 
@@ -24,7 +24,7 @@ from stele.client.errors import (
     SteleError,
     VerificationFailed,
 )
-from stele.client.files.local_files import Content, File, Place, Source, Staged, staged
+from stele.client.files.local_files import Content, File, Place, Source, Staged, sources_of, staged
 from stele.client.limits import ATTEMPT_TIMEOUT_S, STALL_TIMEOUT_S
 from stele.client.models import Json, Key, Members, key_text
 from stele.client.proofs.reads import Floor, checked
@@ -33,6 +33,7 @@ from stele.client.session import LedgerSession, idempotency_key_of, name_and_id
 from stele.client.transport import retry
 from stele.client.transport.http import Request
 from stele.common.observer import Warn, log_warning
+from stele.common.user_files import FileChanged
 from stele.format.attachment import (
     CHUNK_SIZE_BYTES,
     FILE_SIZE_BYTES_MAX,
@@ -52,6 +53,7 @@ ATTEMPTS_MAX = 8
 """Attempts of an attachment whose upload another request has ended, or whose digest takes long to check."""
 
 _RESTARTED = ("upload-committed", "check-incomplete")
+_NO_ROOM = ("quota-exceeded", "disk-space-short")
 
 _logger = logging.getLogger("stele.client")
 
@@ -286,7 +288,8 @@ class Attachments:
 
         The file is committed with a new revision, which has `data`, or else the document's present content.
         It is kept as long as that revision's content. After an interruption, the same call sends only the
-        missing chunks. Raises as `put`, and OSError.
+        missing chunks: a failed call leaves an open file at its first position. Raises as `put`, OSError, and
+        Invalid if the file changes before the commit.
 
             await ledger.attach("patients", "p-4", "scan.pdf")
         """
@@ -328,13 +331,14 @@ class Attachments:
         begin_headers = {"Stele-Document": "exists"} if data is None else {}
         writer = self._session if context is None else self._session.with_context(context)
         uploader = Attachments(self._session.with_context(None), self._receipts)
-        with ExitStack() as stack:
-            sources = [await asyncio.to_thread(Source, each, stack) for each in files]
-            if len({each.name for each in sources}) < len(sources):
-                raise Invalid("the files of one commit must differ in name")
-            digests = [await asyncio.to_thread(each.sha256) for each in sources]
+        async with sources_of(files) as sources, uploader._releasing_space(path) as ids:
             for attempt in range(1, ATTEMPTS_MAX + 1):
-                ids = await uploader._upload(path, begin_headers, sources, digests, progress)
+                ids.clear()
+                uploads = []
+                for source in sources:
+                    uploads.append(await uploader._begin(path, begin_headers, source))
+                    ids.append(uploads[-1].id)
+                await uploader._upload(path, sources, uploads, progress)
                 writer.note_ledger(uploader._session.pinned_id)
                 body = b'{"uploads":%b%b}' % (msgspec.json.encode(ids), data_member)
                 request = Request(
@@ -346,39 +350,45 @@ class Attachments:
                 except SteleError as error:
                     if error.slug not in _RESTARTED or attempt == ATTEMPTS_MAX:
                         raise
-        self._session.note_written(attached.seq)
-        wanted = [(each.name, each.size_bytes, digest) for each, digest in zip(sources, digests, strict=True)]
-        if [(each.name, each.size_bytes, each.sha256) for each in attached.attachments] != wanted:
-            raise VerificationFailed(f"the server answers with other files, in block {attached.seq}")
-        for upload_id, committed in zip(ids, attached.attachments, strict=True):
-            if upload_id != committed.id:  # The idempotency key has committed an earlier upload.
-                await uploader._abort(path, upload_id)
+            self._session.note_written(attached.seq)
+            wanted = [(each.name, each.file.size_bytes, each.file.sha256) for each in sources]
+            if [(each.name, each.size_bytes, each.sha256) for each in attached.attachments] != wanted:
+                raise VerificationFailed(f"the server answers with other files, in block {attached.seq}")
+            for upload_id, committed in zip(ids, attached.attachments, strict=True):
+                if upload_id != committed.id:  # The idempotency key has committed an earlier upload.
+                    await uploader._abort(path, upload_id)
         return attached
 
+    @asynccontextmanager
+    async def _releasing_space(self, path: str) -> AsyncIterator[list[str]]:
+        """A list for the ids of uploads, which are aborted if a file has changed or does not fit."""
+        ids: list[str] = []
+        try:
+            yield ids
+        except (FileChanged, SteleError) as error:
+            if isinstance(error, FileChanged) or error.slug in _NO_ROOM:
+                for upload_id in ids:
+                    await self._abort(path, upload_id)
+            raise
+
     async def _upload(
-        self,
-        path: str,
-        begin_headers: dict[str, str],
-        sources: Sequence[Source],
-        digests: Sequence[str],
-        progress: OnProgress | None,
-    ) -> list[str]:
-        """Begin or resume uploads, and send what they lack. Returns their ids."""
-        uploads = [
-            await self._begin(path, begin_headers, *each) for each in zip(sources, digests, strict=True)
-        ]
+        self, path: str, sources: Sequence[Source], uploads: Sequence[Upload], progress: OnProgress | None
+    ) -> None:
+        """Send the chunks that the uploads lack. Raises FileChanged."""
         missing = [
             (source, upload.id, number)
             for source, upload in zip(sources, uploads, strict=True)
             for number in upload.missing
         ]
-        total_bytes = sum(each.size_bytes for each in sources)
+        total_bytes = sum(each.file.size_bytes for each in sources)
         done_bytes = total_bytes - sum(source.chunk_size_bytes(number) for source, _, number in missing)
 
         async def send(chunks: Iterator[tuple[Source, str, int]]) -> None:
             nonlocal done_bytes
             for source, upload_id, number in chunks:
-                content = await asyncio.to_thread(source.chunk, number)
+                content = await asyncio.to_thread(
+                    source.file.read, number * CHUNK_SIZE_BYTES, CHUNK_SIZE_BYTES
+                )
                 place, headers = f"{path}/uploads/{upload_id}/{number}", {"Content-Type": MEDIA_TYPE_DEFAULT}
                 await self._session.call(Request("PUT", place, body=content, headers=headers))
                 done_bytes += len(content)
@@ -395,15 +405,16 @@ class Attachments:
             for each in senders:
                 each.cancel()
             await asyncio.wait(senders)
-        return [each.id for each in uploads]
+        for source in sources:
+            await asyncio.to_thread(source.file.check_unchanged)
 
-    async def _begin(self, path: str, headers: dict[str, str], source: Source, sha256: str) -> Upload:
+    async def _begin(self, path: str, headers: dict[str, str], source: Source) -> Upload:
         body = encode_json(
             {
                 "name": source.name,
                 "media_type": source.media_type,
-                "size_bytes": source.size_bytes,
-                "sha256": sha256,
+                "size_bytes": source.file.size_bytes,
+                "sha256": source.file.sha256,
             }
         )
         request = Request("POST", path + "/uploads", body=body, headers=headers)
@@ -417,4 +428,4 @@ class Attachments:
         try:
             await self._session.call(Request("DELETE", f"{path}/uploads/{upload_id}"))
         except SteleError as error:  # The upload expires by itself.
-            _logger.info("cannot abort the spare upload %s: %r", upload_id, error)
+            _logger.info("cannot abort the upload %s: %r", upload_id, error)

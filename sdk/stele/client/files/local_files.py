@@ -2,23 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import io
 import mimetypes
 import os
-import secrets
 import shutil
 import tempfile
-import threading
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import ExitStack, asynccontextmanager, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import IO, TypeAlias
 
+from stele.client.documents.outside_writes import before_rerun
 from stele.client.errors import Invalid
-from stele.common.files import is_special
-from stele.common.system import retry_in_use
+from stele.common.errors import InputError
+from stele.common.files import is_special, replacing
+from stele.common.user_files import UserFile
 from stele.format.attachment import (
     CHUNK_SIZE_BYTES,
     FILE_SIZE_BYTES_MAX,
@@ -46,39 +48,41 @@ class File:
     media_type: str | None = None
 
 
+@dataclass(frozen=True)
 class Source:
-    """An opened `File`, whose chunks can be read in any order. Its methods block, and raise OSError."""
+    """An opened `File`."""
 
-    def __init__(self, file: File, stack: ExitStack) -> None:
-        """`stack` closes what is opened here. Raises Invalid, also for a file that is too large."""
-        self.name, self.media_type = _names_of(file)
-        self._file = _seekable(file.source, stack)
-        self._start = self._file.tell()
-        self.size_bytes = max(0, self._file.seek(0, os.SEEK_END) - self._start)
-        self._lock = threading.Lock()
-        if self.size_bytes > FILE_SIZE_BYTES_MAX:
-            raise Invalid(f"{self.name} has more than the {FILE_SIZE_BYTES_MAX} bytes of a file: split it")
-        self.chunks = -(-self.size_bytes // CHUNK_SIZE_BYTES)
+    name: str
+    media_type: str
+    file: UserFile
+
+    @property
+    def chunks(self) -> int:
+        return -(-self.file.size_bytes // CHUNK_SIZE_BYTES)
 
     def chunk_size_bytes(self, number: int) -> int:
-        return min(CHUNK_SIZE_BYTES, self.size_bytes - number * CHUNK_SIZE_BYTES)
+        return min(CHUNK_SIZE_BYTES, self.file.size_bytes - number * CHUNK_SIZE_BYTES)
 
-    def chunk(self, number: int) -> bytes:
-        """Read chunk `number`. Raises Invalid if the file has become shorter."""
-        content, size_bytes = b"", self.chunk_size_bytes(number)
-        with self._lock:
-            self._file.seek(self._start + number * CHUNK_SIZE_BYTES)
-            while len(content) < size_bytes:
-                if not (more := self._file.read(size_bytes - len(content))):
-                    raise Invalid(f"{self.name} has changed while it was read: attach it again")
-                content += more
-        return content
 
-    def sha256(self) -> str:
-        digest = hashlib.sha256()
-        for number in range(self.chunks):
-            digest.update(self.chunk(number))
-        return digest.hexdigest()
+@asynccontextmanager
+async def sources_of(files: Sequence[File]) -> AsyncIterator[list[Source]]:
+    """Open and measure files. An exception rewinds them all. Raises Invalid and OSError."""
+    names = [await asyncio.to_thread(_names_of, each) for each in files]
+    if len({name for name, _ in names}) < len(names):
+        raise Invalid("the files of one commit must differ in name")
+    opened: dict[int, UserFile] = {}  # One open file may be given under several names.
+    try:
+        with ExitStack() as stack:
+            for each, (name, _) in zip(files, names, strict=True):
+                if id(each.source) not in opened:
+                    stream = await asyncio.to_thread(_stream_of, each.source, stack)
+                    file = opened[id(each.source)] = stack.enter_context(UserFile(stream, name))
+                    await asyncio.to_thread(file.measure, FILE_SIZE_BYTES_MAX)
+                    if stream is each.source:
+                        before_rerun(file.rewind)
+            yield [Source(*named, opened[id(each.source)]) for each, named in zip(files, names, strict=True)]
+    except InputError as error:
+        raise Invalid(str(error)) from error
 
 
 def _names_of(file: File) -> tuple[str, str]:
@@ -101,30 +105,22 @@ def _names_of(file: File) -> tuple[str, str]:
         raise Invalid(str(error)) from error
 
 
-def _seekable(source: Content, stack: ExitStack) -> IO[bytes]:
-    """The content as a file that can be read twice. A pipe is copied to a temporary file."""
+def _stream_of(source: Content, stack: ExitStack) -> IO[bytes]:
     if isinstance(source, bytes | bytearray | memoryview):
         return io.BytesIO(source)
     if isinstance(source, str | os.PathLike):
         source = stack.enter_context(open(source, "rb"))  # noqa: SIM115
     if not hasattr(source, "read") or not isinstance(source.read(0), bytes):
         raise Invalid(f"a source is a path, bytes or a binary file, not {type(source).__name__}")
-    if hasattr(source, "seekable") and source.seekable():
-        return source
-    copy = stack.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
-    while copy.tell() <= FILE_SIZE_BYTES_MAX and (piece := source.read(CHUNK_SIZE_BYTES)):
-        copy.write(piece)
-    copy.seek(0)
-    return copy
+    return source
 
 
 class Staged:
     """A download that reaches its destination only with `publish`. Its methods block, and raise OSError."""
 
-    def __init__(self, file: IO[bytes], destination: Path | IO[bytes], temporary: Path | None) -> None:
+    def __init__(self, file: IO[bytes], publish: Callable[[], None]) -> None:
         self._file = file
-        self._destination = destination
-        self._temporary = temporary
+        self.publish = publish
         self._digest = hashlib.sha256()
         self.size_bytes = 0
 
@@ -137,37 +133,30 @@ class Staged:
         self._digest.update(piece)
         self.size_bytes += len(piece)
 
-    def publish(self) -> None:
-        self._file.flush()
-        if self._temporary is not None and isinstance(self._destination, Path):
-            os.fsync(self._file.fileno())
-            self._file.close()
-            retry_in_use(os.replace, self._temporary, self._destination)
-            return
-        self._file.seek(0)
-        with ExitStack() as stack:
-            out = self._destination
-            out = stack.enter_context(out.open("ab")) if isinstance(out, Path) else out
-            shutil.copyfileobj(self._file, out, CHUNK_SIZE_BYTES)
+
+def _copy(spool: IO[bytes], destination: Path | IO[bytes]) -> None:
+    spool.seek(0)
+    with ExitStack() as stack:
+        out = stack.enter_context(replacing(destination)) if isinstance(destination, Path) else destination
+        shutil.copyfileobj(spool, out, CHUNK_SIZE_BYTES)
 
 
 @contextmanager
 def staged(destination: Place) -> Iterator[Staged]:
-    """A temporary file for a download: beside a path, unless that is a device or pipe. Raises Invalid."""
+    """A temporary file for a download: beside a path, unless that is a device or pipe.
+
+    The block must publish it or raise. Raises Invalid.
+    """
     target = Path(destination) if isinstance(destination, str | os.PathLike) else destination
     if not isinstance(target, Path) and (not hasattr(target, "write") or hasattr(target, "encoding")):
         raise Invalid(f"a destination is a path or a binary file, not {type(target).__name__}")
     if not isinstance(target, Path) or is_special(target):
         with tempfile.TemporaryFile() as spool:
-            yield Staged(spool, target, None)
+            yield Staged(spool, partial(_copy, spool, target))
         return
     target = Path(os.path.realpath(target))
     if target.is_dir() or not target.parent.is_dir():
         raise Invalid(f"cannot write {target}: give the path of a file in a directory that exists")
     mode = target.stat().st_mode & 0o777 if target.exists() else 0o666
-    temporary = target.with_name(f".stele-{secrets.token_hex(8)}.part")
-    try:
-        with open(temporary, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
-            yield Staged(file, target, temporary)
-    finally:
-        temporary.unlink(missing_ok=True)
+    with ExitStack() as stack:
+        yield Staged(stack.enter_context(replacing(target, mode=mode)), stack.close)

@@ -1,0 +1,180 @@
+"""Reading a user's file, which another program may still be writing, and which a repeated call reads again.
+
+`open_unchanged` is for callers that act on each piece at once. `UserFile` is for callers that commit the file
+as a whole, and can therefore compare its content first.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import os
+import stat
+import tempfile
+import threading
+import weakref
+from typing import IO, Any
+
+from stele.common.errors import InputError
+from stele.common.observer import log_warning
+
+_PIECE_SIZE_BYTES = 512 << 10
+
+
+class FileChanged(InputError):
+    """A file has grown, shrunk or been rewritten since it was opened."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(f"{name} has changed while it was read: wait until no program writes to it")
+
+
+def open_unchanged(file: str | int, name: str) -> io.BufferedReader:
+    """Open a path or a descriptor. Reads raise FileChanged once a regular file has been modified."""
+    return io.BufferedReader(_Unchanged(file, name))
+
+
+def check_unchanged(file: IO[bytes]) -> None:
+    """Raise FileChanged if a file from `open_unchanged` has been modified, also after its last read."""
+    if isinstance(raw := getattr(file, "raw", None), _Unchanged) and not raw.closed:
+        raw.check()
+
+
+class _Unchanged(io.FileIO):
+    def __init__(self, file: str | int, name: str) -> None:
+        super().__init__(file, closefd=not isinstance(file, int))
+        self._name, self._first_state = name, self._state()
+
+    def _state(self) -> tuple[int, int] | None:
+        status = os.fstat(self.fileno())
+        return (status.st_size, status.st_mtime_ns) if stat.S_ISREG(status.st_mode) else None
+
+    def check(self) -> None:
+        if self._state() != self._first_state:
+            raise FileChanged(self._name)
+
+    def readinto(self, buffer: Any, /) -> int:
+        size_bytes = super().readinto(buffer)
+        self.check()
+        return size_bytes
+
+    def readall(self) -> bytes:
+        content = super().readall()
+        self.check()
+        return content
+
+
+class _Spool:
+    """A temporary copy of a stream that cannot seek. It keeps the position in the stream's place."""
+
+    def __init__(self, stream: IO[bytes]) -> None:
+        self.file = tempfile.TemporaryFile()  # noqa: SIM115
+        self._is_begun = self._is_whole = False
+        self._lock = threading.Lock()
+        weakref.finalize(self, self.file.close)
+        try:
+            weakref.finalize(stream, _spools.pop, id(stream), None)
+        except TypeError:  # It has no weak references. Keep it, so that no other stream gets its id.
+            self._stream = stream
+
+    def fill(self, stream: IO[bytes], name: str, size_bytes_max: int) -> None:
+        """Copy the stream, or wait for the thread of a cancelled call to do so. Raises InputError."""
+        with self._lock:
+            if self._is_whole:
+                return
+            if self._is_begun:
+                raise InputError(f"a failed call has consumed a part of {name}: open the stream again")
+            self._is_begun = True
+            while self.file.tell() <= size_bytes_max and (piece := stream.read(_PIECE_SIZE_BYTES)) != b"":
+                if not piece:
+                    raise InputError(f"{name} is a non-blocking stream: give a blocking one")
+                self.file.write(piece)
+            self.file.seek(0)
+            self._is_whole = True
+
+
+_spools: dict[int, _Spool] = {}
+"""By the id of the stream, until a call has succeeded with the stream or the stream is collected."""
+
+
+class UserFile:
+    """Context manager: a binary file from its present position on, for reads in any order and thread.
+
+    Afterwards the file is at its end, or after an exception at its first position. The thread of a cancelled
+    call can no longer move it. The methods block, and raise OSError and InputError.
+    """
+
+    def __init__(self, stream: IO[bytes], name: str) -> None:
+        self._stream, self._name = stream, name
+        self._spool: _Spool | None = None
+        if not (hasattr(stream, "seekable") and stream.seekable()):
+            self._spool = _spools[id(stream)] = _spools.get(id(stream)) or _Spool(stream)
+        self._file: IO[bytes] = stream if self._spool is None else self._spool.file
+        self._start: int | None = None
+        self._lock = threading.Lock()
+        self._is_released = False
+        self.size_bytes, self.sha256 = 0, ""
+
+    def __enter__(self) -> UserFile:
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        self._is_released = True
+        with self._lock:
+            if error is None:
+                _spools.pop(id(self._stream), None)
+            else:
+                self.rewind()
+
+    def rewind(self) -> None:
+        """Go back to the first position, so that a repeated call reads the same content."""
+        if self._spool is not None:
+            _spools[id(self._stream)] = self._spool
+        if self._start is not None and not getattr(self._file, "closed", False):
+            self._file.seek(self._start)
+
+    def measure(self, size_bytes_max: int) -> None:
+        """Set `size_bytes` and `sha256`."""
+        if self._spool is not None:
+            self._spool.fill(self._stream, self._name, size_bytes_max)
+        self.size_bytes = self._present_size_bytes()
+        if self.size_bytes > size_bytes_max:
+            raise InputError(f"{self._name} has more than the {size_bytes_max} bytes of a file: split it")
+        if self._start and not self.size_bytes:
+            log_warning(f"{self._name} is read as empty, because the open file is at its end: seek(0) first")
+        self.sha256 = self._present_sha256()
+
+    def check_unchanged(self) -> None:
+        """Raise FileChanged unless the file still has the measured content. Leaves the file at its end."""
+        self._present_size_bytes()  # Seeking to the end discards what the file object has buffered.
+        if (self._present_sha256(), self._present_size_bytes()) != (self.sha256, self.size_bytes):
+            raise FileChanged(self._name)
+
+    def read(self, offset_bytes: int, size_bytes_max: int) -> bytes:
+        """A piece of the measured file. Raises FileChanged if the file has become shorter."""
+        content, size_bytes = b"", min(size_bytes_max, self.size_bytes - offset_bytes)
+        with self._lock:
+            self._file.seek(self._held_start() + offset_bytes)
+            while len(content) < size_bytes:
+                if not (more := self._file.read(size_bytes - len(content))):
+                    raise FileChanged(self._name)
+                content += more
+        return content
+
+    def _held_start(self) -> int:
+        """The first position. Raises InputError in a thread that has outlived its call."""
+        if self._is_released:
+            raise InputError(f"the call that read {self._name} has ended")
+        if self._start is None:
+            self._start = self._file.tell()
+        return self._start
+
+    def _present_size_bytes(self) -> int:
+        with self._lock:
+            start = self._held_start()
+            return max(0, self._file.seek(0, os.SEEK_END) - start)
+
+    def _present_sha256(self) -> str:
+        digest = hashlib.sha256()
+        for offset_bytes in range(0, self.size_bytes, _PIECE_SIZE_BYTES):
+            digest.update(self.read(offset_bytes, _PIECE_SIZE_BYTES))
+        return digest.hexdigest()
