@@ -31,8 +31,12 @@ Position = Annotated[
     Path, Parameter(env_var="STELE_SINK_POSITION_FILE", help="The file in which the sink keeps its position.")
 ]
 First = Annotated[
-    int,
-    Parameter(name="--from", validator=Number(gte=0), help="The first block, if the position file is new."),
+    int | None,
+    Parameter(
+        name="--from",
+        validator=Number(gte=0),
+        help="The first block, if the position file is new; by default 0.",
+    ),
 ]
 
 
@@ -110,7 +114,7 @@ def kafka(
     brokers: Annotated[str, Parameter(env_var="STELE_KAFKA_BROKERS")],
     position_file: Position,
     properties_file: Annotated[Path | None, Parameter(env_var="STELE_KAFKA_PROPERTIES_FILE")] = None,
-    from_seq: First = 0,
+    from_seq: First = None,
     interval_s: Interval = 0.05,
     how: SinkOptions = SINK_DEFAULTS,
 ) -> None:
@@ -140,7 +144,7 @@ def webhook(
     *,
     position_file: Position,
     secret_file: Annotated[Path | None, Parameter(env_var="STELE_WEBHOOK_SECRET_FILE")] = None,
-    from_seq: First = 0,
+    from_seq: First = None,
     interval_s: Interval = 0.05,
     how: SinkOptions = SINK_DEFAULTS,
 ) -> None:
@@ -171,6 +175,7 @@ def compare_copy(ledger: str, location: str, /, *, session: Session = SESSION) -
         The directory or s3://bucket/folder of `stele sink delta`, or one period's folder in it.
     """
     with needing_extra("delta"):
+        from stele.sink.delta.checks import VERSIONING_WARNING
         from stele.sink.delta.compare import Comparison, compare
 
     async def compared() -> Comparison:
@@ -180,9 +185,27 @@ def compare_copy(ledger: str, location: str, /, *, session: Session = SESSION) -
     found = asyncio.run(compared())
     for kind, table, key, version in found.examples:
         complain(f"{kind}: {table}" + ("" if key is None else f", version {version} of {key!r}"))
+    complain(f"compared {_extent(0, found.seq, found.tables)}")
+    if found.later_blocks:
+        complain(f"the copy is behind: {found.later_blocks} later block(s) of the ledger were not compared")
+    if found.keeps_versions:
+        complain(f"warning: {VERSIONING_WARNING}")
     result = {"result": "differs" if found.examples else "equal", "seq": found.seq, "rows": found.rows}
     session.printer().item({**result, **found.counts, "unchecked": found.unchecked})
     return Exit.VERIFICATION_FAILED if found.examples else Exit.OK
+
+
+def _extent(first_seq: int, last_seq: int, tables: tuple[str, ...]) -> str:
+    return f"blocks {first_seq} to {last_seq}" + (f" (only {', '.join(tables)})" if tables else "")
+
+
+def _verdict(first_seq: int, last_seq: int, tables: tuple[str, ...]) -> str:
+    """What a destination is known to have after a run with --once."""
+    unknown = f"the position file does not show that this destination has blocks before {first_seq}"
+    if first_seq > last_seq:
+        return f"nothing was sent: the ledger ends with block {last_seq}, and {unknown}"
+    known = f"caught up with block {last_seq}: delivered {_extent(first_seq, last_seq, tables)}"
+    return f"{known}; {unknown}" if first_seq else known
 
 
 def _trust(connection: Connection) -> TrustPolicy:
@@ -206,7 +229,7 @@ async def _follow(
         sink = Sink(client.ledger(ledger), destination, how.table, interval_s=interval_s)
         work = sink.run(once=True, timeout_s=how.connection.timeout_s) if how.once else sink.run()
         if await run_until_stopped(work, sink.metrics, how.metrics_listen, once=how.once):
-            complain(f"caught up with block {sink.metrics.position_seq}")
+            complain(_verdict(sink.first_seq, sink.metrics.position_seq, how.table))
 
 
 async def _follow_series(
@@ -226,6 +249,9 @@ async def _follow_series(
         work = sink.run(once=True, timeout_s=how.connection.timeout_s) if how.once else sink.run()
         if await run_until_stopped(work, sink.metrics, how.metrics_listen, once=how.once):
             complain(f"caught up with series {series}")
+            for period, seq in sink.last_seqs().items():
+                unchecked = "not checked, because its ledger is gone (see lost_periods) or has just begun"
+                complain(f"{period}: {unchecked if seq is None else _extent(0, seq, how.table)}")
 
 
 def _private_text(path: Path) -> str:

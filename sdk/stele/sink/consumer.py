@@ -11,9 +11,7 @@ from stele.client import (
     Invalid,
     Ledger,
     LedgerReadOnly,
-    LedgerReplaced,
     NotFound,
-    PositionLost,
     SteleError,
     VerificationFailed,
 )
@@ -48,6 +46,8 @@ class Sink:
         self.metrics = metrics or Metrics(ledger.name)
         self.writing = asyncio.Lock()
         """Held while a batch is written. Hold it to cancel the sink between two batches."""
+        self.first_seq = 0
+        """The destination is known to have the blocks from here to `metrics.position_seq`."""
         self._tables_must_exist = tables_must_exist
         self._ledger = ledger
         self._destination = destination
@@ -69,9 +69,6 @@ class Sink:
                 _logger,
                 timeout_s,
             )
-        except (PositionLost, LedgerReplaced) as error:
-            error.args = (f"{error}. The sink needs a new folder or position file for this",)
-            raise
         except VerificationFailed as error:
             error.args = (f"{error}. If you have moved the ledger, the sink needs its new cluster's policy",)
             raise
@@ -96,7 +93,7 @@ class Sink:
             destination.open(ledger, self._tables) as progress,
             aclosing(Batches(ledger, progress, destination.batch_size_bytes, last_seq)) as batches,
         ):
-            self.metrics.position_seq = seq_of(progress.position)
+            self.first_seq, self.metrics.position_seq = progress.first_seq, seq_of(progress.position)
             while last_seq is None or self.metrics.position_seq < last_seq:
                 changes = await batches.take(self._interval_s)
                 async with self.writing:

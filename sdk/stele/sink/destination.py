@@ -16,12 +16,14 @@ from stele.sink.errors import DestinationRefused
 class Progress(msgspec.Struct, frozen=True):
     """How far a destination has received the `tables` of a ledger. Empty `tables` means all.
 
-    It has every change up to `position`, and may have parts of those up to `begun`.
+    It has every change up to `position`, and may have parts of those up to `begun`. Blocks before
+    `first_seq` were skipped, or may have gone to another destination.
     """
 
     tables: tuple[str, ...]
     position: str | None = None
     begun: str | None = None
+    first_seq: int = 0
 
     async def check(self, ledger: Ledger, tables: tuple[str, ...]) -> None:
         """Raise DestinationRefused, PositionLost or LedgerReplaced unless a sink can continue from here."""
@@ -30,8 +32,11 @@ class Progress(msgspec.Struct, frozen=True):
                 f"this sink was started for {', '.join(self.tables) or 'all tables'}: name the same tables, "
                 "or begin another sink with its own folder or position file"
             )
-        if newest := self.begun or self.position:
-            await ledger.check_position(newest)
+        # A position without a hash, from --from, cannot show a recovery.
+        if self.position and ("-" in self.position or not self.begun):
+            await ledger.check_position(self.position)
+        if self.begun:
+            await ledger.check_position(self.begun)
 
 
 class Destination(Protocol):

@@ -84,7 +84,8 @@ class KafkaDestination:
 
     @asynccontextmanager
     async def open(self, ledger: Ledger, tables: tuple[str, ...]) -> AsyncIterator[Progress]:
-        async with self._position.open(ledger, tables) as progress:
+        brokers = sorted(each.strip() for each in self._properties["bootstrap.servers"].split(","))
+        async with self._position.open(ledger, tables, f"{','.join(brokers)}/{self._topic}") as progress:
             try:
                 self._producer = Producer(
                     {**self._properties, "logger": _logger, "error_cb": self._note_error}

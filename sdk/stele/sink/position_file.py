@@ -2,55 +2,125 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import AsyncIterator, Iterator
-from contextlib import ExitStack, asynccontextmanager, contextmanager
+from contextlib import ExitStack, aclosing, asynccontextmanager, contextmanager
+from hashlib import sha256
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
-from stele.client import Ledger
+from stele.client import Ledger, LedgerReplaced, PositionLost
 from stele.common.files import write_whole
 from stele.common.system import lock_file
+from stele.sink.changes import RawChange, seq_of
 from stele.sink.destination import Progress
 from stele.sink.errors import DestinationDown, DestinationRefused
+
+_logger = logging.getLogger("stele.sink")
+
+
+class _Saved(Progress, frozen=True):
+    """The file's content. `destination` is a digest, because an address may hold a secret."""
+
+    destination: str | None = None
 
 
 class PositionFile:
     """A file that one sink uses at a time. If it does not exist, the sink begins with block `from_seq`."""
 
-    def __init__(self, path: Path, from_seq: int = 0) -> None:
+    def __init__(self, path: Path, from_seq: int | None = None) -> None:
         self._path = path
         self._lock_path = Path(f"{path}.lock")
-        self._progress = Progress((), str(from_seq - 1) if from_seq else None)
+        self._from_seq = from_seq
+        self._progress = _Saved((), str(from_seq - 1) if from_seq else None)
+        self._destination: str | None = None
 
     @asynccontextmanager
-    async def open(self, ledger: Ledger, tables: tuple[str, ...]) -> AsyncIterator[Progress]:
-        """Lock and read the file. Raises OSError, and as `Progress.check`."""
+    async def open(
+        self, ledger: Ledger, tables: tuple[str, ...], address: str = ""
+    ) -> AsyncIterator[Progress]:
+        """Lock and read the file for the destination at `address`.
+
+        Raises OSError, and as `Progress.check`.
+        """
+        is_retry = self._destination is not None
+        self._destination = sha256(ascii(address).encode()).hexdigest()[:16]
         self._path.parent.mkdir(parents=True, exist_ok=True)
-        with ExitStack() as stack:
+        with ExitStack() as stack, self._advising():
             try:
                 stack.enter_context(lock_file(self._lock_path))
-                self._progress = msgspec.json.decode(self._path.read_bytes(), type=Progress)
+                self._progress = msgspec.json.decode(self._path.read_bytes(), type=_Saved)
             except FileNotFoundError:
-                self._progress = Progress(tables, self._progress.position)
+                await self._begin(ledger, tables)
             except BlockingIOError:
                 raise DestinationRefused(f"another sink uses {self._path}") from None
             except (msgspec.DecodeError, UnicodeError) as error:
                 raise DestinationRefused(f"{self._path} is not a position file: {error}") from error
-            await self._progress.check(ledger, tables)
-            yield self._progress
+            else:
+                if not is_retry:
+                    self._warn_of_unsent()
+                await self._progress.check(ledger, tables)
+            yield self._own_progress()
+
+    async def _begin(self, ledger: Ledger, tables: tuple[str, ...]) -> None:
+        """Save the starting point, so that the next run keeps it even if this run sends nothing."""
+        self._progress = replace(self._progress, tables=tables)
+        await self._progress.check(ledger, tables)
+        if (seq := seq_of(self._progress.position)) >= 0:
+            async with aclosing(ledger.changes_as(RawChange, from_seq=seq)) as changes:
+                self._save(replace(self._progress, position=(await anext(changes)).position))
+
+    def _own_progress(self) -> _Saved:
+        """The progress of the current destination, which lacks the blocks that another received."""
+        saved = self._progress
+        if saved.destination == self._destination:
+            return saved
+        return replace(saved, destination=self._destination, first_seq=seq_of(saved.position) + 1)
+
+    def _warn_of_unsent(self) -> None:
+        next_seq = seq_of(self._progress.position) + 1
+        if self._progress.destination not in (None, self._destination):
+            _logger.warning(
+                "%s was last used for another destination, so blocks before %d are not sent to this "
+                "destination. Unless only the address has changed, give this sink its own position file",
+                self._path,
+                next_seq,
+            )
+        if self._from_seq not in (None, next_seq):
+            _logger.warning("--from is ignored, because %s exists and continues at %d", self._path, next_seq)
+
+    @contextmanager
+    def _advising(self) -> Iterator[None]:
+        """Replace the node's advice for a lost position, which assumes that all read blocks were sent."""
+        try:
+            yield
+        except PositionLost as error:
+            kept_seq = error.kept_seq
+            error.kept_seq = min(kept_seq, seq_of(self._progress.position))
+            error.args = (
+                f"the cluster was recovered without the blocks after {kept_seq}. Undo the effects of their "
+                f"events, then begin with block {error.kept_seq + 1}: delete the position file, and give "
+                f"--from {error.kept_seq + 1}",
+            )
+            raise
+        except LedgerReplaced as error:
+            error.args = (f"{error}. The sink needs a new position file for this",)
+            raise
 
     @contextmanager
     def advancing(self, position: str) -> Iterator[None]:
         """Context manager: save `position` as begun before a batch is sent, and as delivered afterwards.
 
         The sink can then notice if a recovery of the cluster loses blocks of a partly sent batch.
+        The file names a new destination only after a delivery, so a mistyped address leaves no trace.
         """
-        self._save(msgspec.structs.replace(self._progress, begun=position))
+        self._save(replace(self._progress, begun=position))
         yield
-        self._save(Progress(self._progress.tables, position))
+        self._save(replace(self._own_progress(), position=position, begun=None))
 
-    def _save(self, progress: Progress) -> None:
+    def _save(self, progress: _Saved) -> None:
         try:
             write_whole(self._path, msgspec.json.encode(progress) + b"\n")
         except OSError as error:

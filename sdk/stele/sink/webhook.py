@@ -50,8 +50,10 @@ class WebhookDestination:
 
     @asynccontextmanager
     async def open(self, ledger: Ledger, tables: tuple[str, ...]) -> AsyncIterator[Progress]:
+        parts = urlsplit(self._url)
+        without_login = parts._replace(netloc=parts.netloc.rpartition("@")[2]).geturl()
         async with (
-            self._position.open(ledger, tables) as progress,
+            self._position.open(ledger, tables, without_login) as progress,
             service_session(timeout=aiohttp.ClientTimeout(REQUEST_TIMEOUT_S)) as self._session,
         ):
             yield progress

@@ -17,6 +17,7 @@ import pyarrow as pa
 from stele.client import Ledger, NotFound
 from stele.sink.changes import ABSENT, RawChange, RawRevision, contexts_id, selected, seq_of
 from stele.sink.delta import catalogue
+from stele.sink.delta.checks import advising_new_folder
 from stele.sink.delta.columns import PARTS, REVISIONS, fields_of, pieces_of, schema_of, with_typed_columns
 from stele.sink.delta.folders import Folder, folder_at, storage_errors
 from stele.sink.delta.table import Table
@@ -58,13 +59,20 @@ class Difference(NamedTuple):
 
 @dataclass
 class Comparison:
-    """The result as of block `seq`. `unchecked` rows have contents that the ledger no longer shows."""
+    """The result as of block `seq`. `unchecked` rows have contents that the ledger no longer shows.
+
+    The ledger has `later_blocks` after `seq`. The copy is of `tables`, or of all if that is empty.
+    `keeps_versions`: the bucket may keep replaced files, which are not compared.
+    """
 
     seq: int
     rows: int = 0
     unchecked: int = 0
     counts: dict[str, int] = field(default_factory=lambda: {"missing": 0, "extra": 0, "altered": 0})
     examples: list[Difference] = field(default_factory=list)
+    later_blocks: int = 0
+    tables: tuple[str, ...] = ()
+    keeps_versions: bool = False
 
     def add(self, difference: Difference) -> None:
         self.counts[difference.kind] += 1
@@ -83,8 +91,9 @@ async def compare(ledger: Ledger, location: str) -> Comparison:
         progress = catalogue.read_progress(table := Table(folder)) if folder.has_log() else None
         if progress is None or progress.position is None:
             raise NotFound(f"no sink has completed a batch in {location}")
-        entries = catalogue.read_entries(table)
-    await progress.check(ledger, progress.tables)
+        entries, keeps_versions = catalogue.read_entries(table), table.keeps_versions()
+    with advising_new_folder():
+        await progress.check(ledger, progress.tables)
     with closing(sqlite3.connect("")) as database:
         sides = _Sides(database, seq_of(progress.position), entries, progress.tables)
         sides.read_copy(root)
@@ -92,7 +101,10 @@ async def compare(ledger: Ledger, location: str) -> Comparison:
             await anext(lines)
             async for line in lines:
                 sides.read_block(msgspec.json.decode(line, type=shape.Block))
-        return sides.finish()
+        result = sides.finish()
+    result.later_blocks = max(0, (await ledger.info()).size - 1 - result.seq)
+    result.tables, result.keeps_versions = progress.tables, keeps_versions
+    return result
 
 
 class _Sides:

@@ -2,12 +2,14 @@
 
 Delta Lake has no transaction over several tables. The catalogue therefore records a batch as begun, then each
 table commits its part with the number of the last block, and then the catalogue records the batch as done.
-After a crash the batch is repeated, and each table skips the blocks that it has.
+After a crash the batch is repeated, and each table skips the blocks that it has. The catalogue also records
+each table's last block, which reveals a table that was replaced by an older copy.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from itertools import product
@@ -19,16 +21,18 @@ import pyarrow as pa
 from stele.client import Ledger, NotTrusted, VerificationFailed
 from stele.format.canonical import canonicalize
 from stele.sink.changes import RawChange, seq_of
-from stele.sink.delta import catalogue
+from stele.sink.delta import catalogue, checks
 from stele.sink.delta.columns import PARTS, REVISIONS, schema_of
 from stele.sink.delta.edits import Edit, Erasures, rows_by_table
 from stele.sink.delta.folders import folder_at, storage_errors
-from stele.sink.delta.table import Stamp, Table
+from stele.sink.delta.table import POSITION, Stamp, Table
 from stele.sink.destination import Progress
 from stele.sink.errors import DestinationRefused
 from stele.verify.merkle import leaf_hash
 
 OPEN_TABLES_MAX = 128
+
+_logger = logging.getLogger("stele.sink")
 
 
 class DeltaDestination:
@@ -48,14 +52,20 @@ class DeltaDestination:
         self._known_version: int | None = None
         self._entries: dict[str, catalogue.Entry] = {}
         self._tables: dict[str, Table] = {}
+        self._unrecorded_seqs: dict[str, int] = {}
+        """The last blocks of tables, for the catalogue's next commit."""
+        self.has_warned_of_versions = False
 
     @asynccontextmanager
     async def open(self, ledger: Ledger, tables: tuple[str, ...]) -> AsyncIterator[Progress]:
         if not ledger.verifies:
             raise NotTrusted("a Delta sink verifies checkpoints, so its client needs a trust policy")
         await asyncio.to_thread(self._load, tables)
-        await self._progress.check(ledger, tables)
-        yield self._progress
+        with checks.advising_new_folder():
+            await self._progress.check(ledger, tables)
+            for position in await asyncio.to_thread(self._check_tables):
+                await ledger.check_position(position)
+            yield self._progress
 
     async def write(self, ledger: Ledger, changes: Sequence[RawChange]) -> None:
         await asyncio.to_thread(self._write, changes, await _proved_stamp(ledger, changes[-1]))
@@ -70,6 +80,25 @@ class DeltaDestination:
         if is_changed and self._catalogue.metadata(catalogue.WRITER) != self._writer:
             raise DestinationRefused(f"another sink writes to {self._root.url}, or it was emptied")
         self._known_version = self._catalogue.version
+        self._warn_of_versions()
+
+    @storage_errors()
+    def _check_tables(self) -> set[str]:
+        """Check all tables, and return the positions of those that are ahead of the catalogue."""
+        self._unrecorded_seqs.clear()
+        ahead = set()
+        for name, table in checks.checked_tables(self._root, self._catalogue):
+            seq = self._unrecorded_seqs[name] = table.seq
+            if seq > seq_of(self._progress.position) and (position := table.metadata(POSITION)):
+                ahead.add(position)
+            if len(self._tables) < OPEN_TABLES_MAX:
+                self._tables[name] = table
+        return ahead
+
+    def _warn_of_versions(self) -> None:
+        if not self.has_warned_of_versions and self._catalogue.keeps_versions():
+            self.has_warned_of_versions = True
+            _logger.warning(checks.VERSIONING_WARNING)
 
     @storage_errors()
     def _write(self, changes: Sequence[RawChange], stamp: Stamp) -> None:
@@ -78,38 +107,48 @@ class DeltaDestination:
             catalogue.note_change(entries, change)
         rows = rows_by_table(changes)
         erasing = [each for each in changes if each.erasure is not None]
+        positions = {each.position for each in changes}
         if rows or erasing:
             self._record(stamp, msgspec.structs.replace(self._progress, begun=position), self._entries)
         for entry, (part, own) in product(entries.values(), PARTS.items()):
             erasures = Erasures(erasing, entry.id, is_current=own is not REVISIONS)
             if entry.id in rows or erasures or entry != self._entries.get(entry.id):
                 schema = schema_of(own, entry.declared())
-                table = self._table(entry, part, schema)
-                if table.seq > stamp.seq:
-                    raise DestinationRefused(f"another sink has written later blocks to {entry.folder}")
+                name = f"{entry.folder}/{part}"
+                table = self._table(entry, name, schema)
+                if table.seq >= changes[0].seq and table.metadata(POSITION) not in positions:
+                    raise DestinationRefused(
+                        f"{name} has blocks that the catalogue does not record. Unless another sink runs, "
+                        f"the catalogue was deleted or replaced: {checks.BEGIN_AGAIN}"
+                    )
                 new = rows.get(entry.id, REVISIONS.empty_table())
                 Edit(table, schema, new, erasures, is_current=own is not REVISIONS).commit(stamp)
+                self._unrecorded_seqs[name] = table.seq
         self._record(stamp, Progress(self._progress.tables, position), entries)
+        self._warn_of_versions()
 
-    def _table(self, entry: catalogue.Entry, part: str, schema: pa.Schema) -> Table:
-        name = f"{entry.folder}/{part}"
+    def _table(self, entry: catalogue.Entry, name: str, schema: pa.Schema) -> Table:
         if name not in self._tables:
-            folder = self._root.child(name)
-            if entry.id in self._entries and not folder.has_log():
-                raise DestinationRefused(f"{folder.url} was deleted: begin again in a new folder")
             if len(self._tables) >= OPEN_TABLES_MAX:
                 self._tables.popitem()
-            self._tables[name] = Table.ensure(folder, schema)
+            if entry.id in self._entries or self._root.child(name).has_log():
+                self._tables[name] = checks.checked_table(self._root, self._catalogue, name)
+            else:
+                self._tables[name] = Table.ensure(self._root.child(name), schema)
         return self._tables[name]
 
     def _record(self, stamp: Stamp, progress: Progress, entries: dict[str, catalogue.Entry]) -> None:
         table = self._catalogue
         own = {catalogue.PROGRESS: msgspec.json.encode(progress).decode(), catalogue.WRITER: self._writer}
         stamp = Stamp(seq_of(progress.position), {**stamp.metadata, **own})
+        seqs = self._unrecorded_seqs.items()
         if entries == self._entries:
-            table.commit(stamp)
+            table.commit(stamp, table_seqs=seqs)
         else:
-            table.commit(stamp, list(table.write([catalogue.rows_of(entries)])), table.files())
+            table.commit(
+                stamp, list(table.write([catalogue.rows_of(entries)])), table.files(), table_seqs=seqs
+            )
+        self._unrecorded_seqs.clear()
         self._progress, self._entries, self._known_version = progress, entries, table.version
 
 
@@ -122,7 +161,7 @@ async def _proved_stamp(ledger: Ledger, last: RawChange) -> Stamp:
     if header["prev"] != last.prev or not f"{last.seq}-{hashed.hex()}".startswith(last.position):
         raise VerificationFailed(f"the stream has another block {last.seq} than the checkpoint")
     metadata = {
-        "stele.position": last.position,
+        POSITION: last.position,
         "stele.checkpoint": proof["checkpoint"],
         "stele.block_hash": hashed.hex(),
         "stele.inclusion": proof.get("path", ""),

@@ -152,9 +152,11 @@ class Edit:
             pc.any(_among(content.read([name], use_threads=False)[name], self._sought[name])).as_py()
             for name in columns
         ):
-            return content.read(use_threads=False)
+            # After a compaction by another program, a file can have other Arrow types, such as string_view.
+            schema = self._table.schema
+            return content.read(use_threads=False).select(schema.names).cast(schema)
         return None
 
 
 def _among(column: pa.ChunkedArray, values: list[str]) -> pa.ChunkedArray:
-    return pc.is_in(column, pa.array(values, pa.string()))
+    return pc.is_in(column.cast(pa.string()), pa.array(values, pa.string()))

@@ -37,6 +37,7 @@ class Directory:
         return (self._path / name).read_bytes()
 
     def write(self, name: str, content: bytes) -> None:
+        # The name is unique, and unused until a commit. A temporary file would escape erasures after a kill.
         (self._path / name).write_bytes(content)
         self.sync(name)
 
@@ -54,6 +55,10 @@ class Directory:
 
     def has_log(self) -> bool:
         return any(self._path.glob("_delta_log/*.json"))
+
+    def keeps_versions(self, name: str) -> bool:
+        """Whether a file may stay readable after its deletion."""
+        return False
 
     def delete(self, names: list[str]) -> None:
         for name in names:
@@ -92,6 +97,9 @@ class S3Folder:
     def has_log(self) -> bool:
         return any(obstore.list(self._store, self._prefix + "_delta_log", chunk_size=1))
 
+    def keeps_versions(self, name: str) -> bool:
+        return obstore.head(self._store, self._prefix + name)["version"] is not None
+
     def delete(self, names: list[str]) -> None:
         obstore.delete(self._store, [self._prefix + name for name in names])
 
@@ -128,5 +136,5 @@ def storage_errors() -> Iterator[None]:
         yield
     except (OSError, BaseError, DeltaError) as error:
         raise DestinationDown(explain(error).text) from error
-    except pa.ArrowInvalid as error:
+    except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
         raise DestinationRefused(f"the copy is damaged; begin again in a new folder: {error}") from error

@@ -14,9 +14,10 @@ import pyarrow as pa
 from stele.period.records import Period
 from stele.sink.changes import seq_of
 from stele.sink.delta import catalogue
+from stele.sink.delta.checks import checked_tables
 from stele.sink.delta.folders import Folder, storage_errors
 from stele.sink.delta.table import Stamp, Table
-from stele.sink.errors import PeriodMissed
+from stele.sink.errors import DestinationRefused, PeriodMissed
 
 FOLDER = "lost_periods"
 SCHEMA = pa.schema({"period": pa.string(), "is_complete": pa.bool_()})
@@ -33,7 +34,9 @@ def record_lost(root: Folder, periods: Collection[Period], accepted_gaps: Collec
     recorded, missed = {row["period"] for row in rows}, []
     for period in [period for period in periods if period.name not in recorded]:
         size, last_record = _copied_size(root.child(period.name)), period.deletion or period.end
-        is_complete = last_record is not None and size >= last_record.size
+        is_complete = (
+            last_record is not None and size >= last_record.size and _is_intact(root.child(period.name))
+        )
         if is_first_run and size == 0 and period.deletion is not None:
             _logger.warning("period %s was deleted before this sink's first run", period.name)
         elif not is_complete and period.name not in accepted_gaps:
@@ -48,6 +51,14 @@ def record_lost(root: Folder, periods: Collection[Period], accepted_gaps: Collec
             "the token has no role on it. To go on with an incomplete copy, which may lack erasures, run "
             f"once with {' '.join(f'--accept-gap {name}' for name in missed)}"
         )
+
+
+def _is_intact(copy: Folder) -> bool:
+    """Whether a period's tables have all that their catalogue records."""
+    try:
+        return all(checked_tables(copy, Table(copy.child(catalogue.FOLDER))))
+    except DestinationRefused:
+        return False
 
 
 def _copied_size(copy: Folder) -> int:

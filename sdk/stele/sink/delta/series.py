@@ -57,6 +57,14 @@ class SeriesSink:
         """The copy id and size that each period's folder has. A recovery changes the copy id."""
         self._lost: set[str] | None = None
         self._unlisted: set[str] = set()
+        self._has_warned_of_versions = False
+
+    def last_seqs(self) -> dict[str, int | None]:
+        """Each period's last copied block. None if this run has not checked the period's copy."""
+        return {
+            name: self._copied_size(name) - 1 if name in self._copied else None
+            for name in self._series.periods
+        }
 
     async def run(self, *, once: bool = False, timeout_s: float = float("inf")) -> None:
         """Copy all periods until cancelled, or with `once` until caught up.
@@ -95,9 +103,11 @@ class SeriesSink:
         ledger = self._ledgers[name]
         other_blocks = sum(blocks for other, blocks in self._behind().items() if other != name)
         self.metrics.begin_ledger(self._copied_size(name) - 1, ledger.size - 1, other_blocks)
+        destination = DeltaDestination(f"{self._location}/{name}")
+        destination.has_warned_of_versions = self._has_warned_of_versions
         sink = Sink(
             self._client.ledger(name),
-            DeltaDestination(f"{self._location}/{name}"),
+            destination,
             self._tables,
             interval_s=self._interval_s,
             metrics=self.metrics,
@@ -110,6 +120,7 @@ class SeriesSink:
             if name in self._ledgers:
                 raise
         else:
+            self._has_warned_of_versions = destination.has_warned_of_versions
             self._copied[name] = ledger.copy_id, self.metrics.position_seq + 1
             await self._survey(timeout_s)
 

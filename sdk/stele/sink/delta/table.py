@@ -29,6 +29,9 @@ FILE_SIZE_BYTES = 16 << 20
 KEEP_REPLACED_S = 600.0
 """How long replaced files stay for running queries, unless something is erased."""
 
+POSITION = "stele.position"
+"""The entry of `commitInfo` with the position of the commit's last block."""
+
 _APPLICATION = "stele"
 _COMMITS_SEARCHED = 100
 _SMALL = "small"
@@ -91,18 +94,43 @@ class Table:
         seq = self._delta.transaction_version(_APPLICATION)
         return -1 if seq is None else seq
 
+    def seq_of_table(self, name: str) -> int:
+        """The last block that a commit's `table_seqs` recorded for another table; -1 if there is none."""
+        seq = self._delta.transaction_version(f"{_APPLICATION}/{name}")
+        return -1 if seq is None else seq
+
     @property
     def schema(self) -> pa.Schema:
         return pa.schema(self._delta.schema().to_arrow())
 
     def metadata(self, name: str) -> str | None:
         """The value of `name` in the `commitInfo` of the newest recent commit that has it."""
-        # DeltaTable.history finds nothing under some paths with special characters.
-        for version in range(self.version, 0, -1)[:_COMMITS_SEARCHED]:
-            for line in self._folder.read(_log_file(version)).splitlines():
-                if value := json.loads(line).get("commitInfo", {}).get(name):
+        for actions in self._recent_commits():
+            for action in actions:
+                if value := action.get("commitInfo", {}).get(name):
                     return str(value)
         return None
+
+    def foreign_file_actions(self) -> Iterator[dict[str, Any]]:
+        """The additions and removals of files by other programs since the sink's last commit."""
+        for actions in self._recent_commits():
+            if any(POSITION in each.get("commitInfo", {}) for each in actions):
+                return
+            yield from (each[kind] for each in actions for kind in ("add", "remove") if kind in each)
+
+    def _recent_commits(self) -> Iterator[list[dict[str, Any]]]:
+        """The actions of each commit, newest first."""
+        # DeltaTable.history finds nothing under some paths with special characters.
+        for version in range(self.version, 0, -1)[:_COMMITS_SEARCHED]:
+            try:
+                lines = self._folder.read(_log_file(version)).splitlines()
+            except FileNotFoundError:  # The older part of the log has expired.
+                return
+            yield [json.loads(line) for line in lines]
+
+    def keeps_versions(self) -> bool:
+        """Whether the bucket had versioning at the newest commit."""
+        return self._folder.keeps_versions(_log_file(self.version))
 
     def files(self) -> list[DataFile]:
         return _files(self._delta)
@@ -145,11 +173,15 @@ class Table:
         *,
         schema: pa.Schema | None = None,
         purge: bool = False,
+        table_seqs: Iterable[tuple[str, int]] = (),
     ) -> None:
         """Add and remove files atomically. With a `schema`, the added ones replace all others.
 
         `purge`: then delete every file that is not in the new version.
+        `table_seqs`: the names and last blocks of other tables. Later commits keep these records.
         """
+        self._folder.read(_log_file(self.version))  # Fails if an older copy has replaced the open table.
+        others = [Transaction(f"{_APPLICATION}/{name}", seq) for name, seq in table_seqs]
         now_s, version = time.time(), self.version + 1
         # List before committing: if another process has written one of these files, its commit then fails.
         candidates = set(self._folder.data_files()) if purge else self._expired(now_s)
@@ -164,7 +196,7 @@ class Table:
             commit_properties=CommitProperties(
                 dict(stamp.metadata),
                 max_commit_retries=0,
-                app_transactions=[Transaction(_APPLICATION, stamp.seq)],
+                app_transactions=[Transaction(_APPLICATION, stamp.seq), *others],
             ),
         )
         self._folder.sync(_log_file(version))
