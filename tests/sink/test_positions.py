@@ -143,11 +143,12 @@ async def test_a_running_sink_does_not_continue_an_older_table(node, books, lake
     async with Client(node.url, trust=TrustPolicy.on_first_use()) as client:
         running = Sink(client.ledger(books.name), DeltaDestination(str(lake)), interval_s=0)
         task = asyncio.create_task(running.run())
-        await eventually_async(lambda: running.metrics.position_seq == 1)
+        await eventually_async(lambda: running.metrics.position_seq >= 1)
         older = shutil.copytree(lake / CURRENT, tmp_path / "older")
-        books.put("postings", "a", {})
-        await eventually_async(lambda: running.metrics.position_seq == 2)
-        put_back(older, lake / CURRENT)
+        seq = books.put("postings", "a", {}).seq
+        await eventually_async(lambda: running.metrics.position_seq >= seq)
+        async with running.writing:
+            put_back(older, lake / CURRENT)
         books.put("postings", "b", {})
         await eventually_async(task.done)
     assert isinstance(task.exception(), DestinationRefused)
@@ -198,5 +199,6 @@ def test_a_comparison_names_what_it_has_not_seen(books, lake, monkeypatch, caplo
         books.put("postings", key, {})
     done = stele("sink", "compare", books.name, lake)
     assert done.code == 0
-    for part in ("blocks 0 to 1", "only postings", "3 later", "versioning"):
+    assert 3 <= int(re.search(r"(\d+) later", done.err)[1]) <= books.info().size - 2  # Seals count, too.
+    for part in ("blocks 0 to 1", "only postings", "versioning"):
         assert part in done.err

@@ -160,7 +160,9 @@ def test_only_a_period_that_was_deleted_behind_the_sink_is_an_error(log, lake, c
     assert lost(lake) == {before.name: False, whole.name: True, partial.name: False, unseen.name: False}
     assert files_with(lake / whole.name, "ann")
     shutil.rmtree(lake / whole.name)
-    sink(log, lake, "--series")
+    verdict = sink(log, lake, "--series").err
+    assert f"{newest.name}: blocks 0 to {copied_size(lake, newest) - 1}" in verdict
+    assert f"{partial.name}: not checked" in verdict
     assert files_with(lake / newest.name, "bert")
 
 

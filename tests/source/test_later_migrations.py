@@ -93,12 +93,16 @@ def test_a_delete_before_a_new_key_is_recorded_for_its_own_row(mirror):
     assert (streamed, mirror.compare()["rows"]) == ([("1", "delete")], 2)
 
 
-def test_an_update_after_a_new_key_leaves_the_documents_of_other_rows(mirror):
+def test_an_update_after_a_new_key_leaves_the_documents_of_other_rows(mirror, caplog):
     mirror.sql("UPDATE t SET v = mod(id, 3) + 1")
     mirror.follow("--table", "t")
     mirror.sql("ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (v); UPDATE t SET v = v WHERE id = 1")
     mirror.follow()
     assert not any("xid" in each.context for each in mirror.history("2"))
+    assert b'"provisional_keys":1' in b"".join(mirror.ledger.export())
+    assert "%provisional:" in caplog.text
+    verdict = mirror.follow().err
+    assert mirror.ledger.get("_postgres", "position").data["lsn"] in verdict
 
 
 def test_a_recorded_table_waits_when_it_gets_a_secret_key(mirror):

@@ -187,7 +187,7 @@ def compare_copy(ledger: str, location: str, /, *, session: Session = SESSION) -
         complain(f"{kind}: {table}" + ("" if key is None else f", version {version} of {key!r}"))
     complain(f"compared {_extent(0, found.seq, found.tables)}")
     if found.later_blocks:
-        complain(f"the copy is behind: {found.later_blocks} later block(s) of the ledger were not compared")
+        complain(f"{found.later_blocks} later block(s) of the ledger were not compared")
     if found.keeps_versions:
         complain(f"warning: {VERSIONING_WARNING}")
     result = {"result": "differs" if found.examples else "equal", "seq": found.seq, "rows": found.rows}

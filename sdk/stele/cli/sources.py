@@ -155,6 +155,7 @@ async def _run(
     ledger: str, dsn: str, how: SourceOptions, mode: Mode, metrics_listen: str | None
 ) -> Counter[str] | None:
     options = _options(dsn, how)
+    from stele.source.pgoutput import lsn_text
     from stele.source.postgres import Source
 
     session, ends = how.session, mode != "follow"
@@ -165,7 +166,9 @@ async def _run(
         work = source.run(mode, session.timeout_s) if ends else source.run()
         try:
             if await run_until_stopped(work, source.metrics, metrics_listen, once=ends) and mode == "once":
-                complain("caught up")
+                complain(
+                    f"caught up: ledger {ledger} is at WAL position {lsn_text(source.metrics.position_lsn)}"
+                )
         except NotReady as error:
             for line in error.advice:
                 print_error_line(line)

@@ -16,7 +16,7 @@ from cyclopts.validators import Number
 from stele.cli.connection import CONNECTION, Connection, Unverified
 from stele.cli.exits import complain
 from stele.cli.output import item_of
-from stele.client import Gone
+from stele.client import Gone, LedgerReplaced, PositionLost
 from stele.common.system import IS_UNIX
 
 _LINE_SIZE_BYTES = 8 << 20
@@ -73,7 +73,9 @@ def watch(
                     return
     except (Exception, KeyboardInterrupt) as error:
         # The reader of a pipe may not have got all changes that were written to it.
-        if position is not None and not isinstance(error, (BrokenPipeError, Gone)):
+        if position is not None and not isinstance(
+            error, (BrokenPipeError, Gone, LedgerReplaced, PositionLost)
+        ):
             last = position if _is_flushed(out) else "and the position in the last whole line"
             complain(f"to resume from here, add --after {last}")
         if interrupts and not isinstance(error, KeyboardInterrupt):

@@ -102,7 +102,8 @@ class PositionFile:
             error.args = (
                 f"the cluster was recovered without the blocks after {kept_seq}. Undo the effects of their "
                 f"events, then begin with block {error.kept_seq + 1}: delete the position file, and give "
-                f"--from {error.kept_seq + 1}",
+                f"--from {error.kept_seq + 1}. If the sink has missed several recoveries, undo all events "
+                "instead, and send the whole ledger again",
             )
             raise
         except LedgerReplaced as error:

@@ -13,6 +13,8 @@ from typing import Any, NamedTuple
 from stele.source.pgoutput import UNCHANGED, Texts
 from stele.source.rows import Converter
 
+PROVISIONAL = "%provisional:"
+
 Previous = Callable[[str], Awaitable[dict[str, Any] | None]]
 
 
@@ -44,7 +46,7 @@ class Rekeyed(NamedTuple):
         if all(_is_same(str(document.get(name)), str(row[name]), fields[name]) for name in known):
             return key
         digest = sha256(ascii((key, [row[name] for name in fields])).encode()).hexdigest()
-        return f"%provisional:{self.converter.concealed(digest)}"
+        return f"{PROVISIONAL}{self.converter.concealed(digest)}"
 
 
 def _is_same(recorded: str, streamed: str, field_type: str) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -20,6 +21,7 @@ from stele.source.errors import Gap
 from stele.source.metrics import Metrics
 from stele.source.pgoutput import Begin, Commit, Relation, lsn_text, parse_lsn
 from stele.source.recorder import Block, Recorder
+from stele.source.rekeyed import PROVISIONAL
 from stele.source.replication import STATUS_INTERVAL_S, Keepalive, Replication
 from stele.source.routes import Routes, Target
 from stele.source.rows import Converter, ValueMissing
@@ -40,6 +42,8 @@ _END_WAIT_S = 0.05
 _NAMED_TABLES_MAX = 8
 _ORIGIN_LENGTH_MAX = 64
 _NO_END = 1 << 64
+
+_logger = logging.getLogger("stele.source")
 
 
 class Stream:
@@ -69,6 +73,7 @@ class Stream:
         self._notes: dict[str, Any] = {}
         self._changes = self._recorded_changes = self._parts = 0
         self._is_recorded = False
+        self._provisional_tables: set[str] = set()
 
     @asynccontextmanager
     async def reading(self, replication: Replication) -> AsyncIterator[None]:
@@ -293,6 +298,19 @@ class Stream:
         if not self._block.add(name, key, data, old_key):
             await self._seal()
             self._block.add(name, key, data, old_key)
+        if target.rekeyed and data is not None and key.startswith(PROVISIONAL):
+            self._note_provisional(name)
+
+    def _note_provisional(self, table: str) -> None:
+        self._notes["provisional_keys"] = self._notes.get("provisional_keys", 0) + 1
+        if table not in self._provisional_tables:
+            self._provisional_tables.add(table)
+            _logger.warning(
+                "table %s has a new key, so some changes are recorded under keys that begin with %r. "
+                "Their history outlasts the reconcile: include these documents when you erase a row",
+                table,
+                PROVISIONAL,
+            )
 
     async def _key(
         self, target: Target, converter: Converter, texts: pgoutput.Texts, own_key: str | None = None
