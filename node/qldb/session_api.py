@@ -22,6 +22,7 @@ from node.qldb import commands
 from node.qldb.conversions import Conversions
 from node.qldb.errors import OCC_MESSAGE, QldbError, error_of
 from node.qldb.front import Front, Patience
+from node.qldb.lost_commits import LostCommits
 from node.qldb.properties import LedgerProperties, key_of
 from node.qldb.sessions import DriverSessions, Open, Redaction, Session, ledger_of
 from node.qldb.statements import DriverStatements, check_definition
@@ -104,6 +105,7 @@ class SessionCommands:
     statements: DriverStatements
     conversions: Conversions
     properties: LedgerProperties
+    lost_commits: LostCommits
 
     async def serve(self, call: Call, body: bytes) -> Response:
         """Execute a command.
@@ -141,6 +143,7 @@ class SessionCommands:
             if request.end_session is not None:
                 self.sessions.end(session)
                 return "EndSession", {}
+            self.lost_commits.note_abort(session)
             return "AbortTransaction", {}
 
     async def _start_session(self, call: Call, ledger: str) -> _Members:
@@ -153,6 +156,7 @@ class SessionCommands:
     # The open transaction.
 
     async def _start_transaction(self, session: Session) -> _Members:
+        session.last_write = None
         if session.open is not None:
             if not session.open.is_expired():
                 raise QldbError("BadRequestException", "Transaction already open")
@@ -237,7 +241,11 @@ class SessionCommands:
         session.begun_commit = asked.transaction_id
         try:
             async with self.transactions.using(found.id, session.ledger, session.principal) as transaction:
+                write = None if transaction.only_reads else found.fingerprint()
+                if write is not None:
+                    self.lost_commits.check(session, write)
                 await self._write(call, transaction, found)
+                self.lost_commits.note_commit(session, write)
         except (SessionUnknown, SessionExpired) as error:
             raise _ended(asked.transaction_id, error) from error
         finally:

@@ -46,6 +46,15 @@ class Redaction(NamedTuple):
 Definition = CreateTable | DropTable | UndropTable | CreateIndex | DropIndex | Redaction
 
 
+class Fingerprint(NamedTuple):
+    """Hashes of a transaction's statements with and without their values, and of what it writes."""
+
+    id: str
+    statements: int
+    texts: int
+    contents: int
+
+
 @dataclass(eq=False)
 class Open:
     """An open transaction. It keeps its `id` in the journal."""
@@ -88,6 +97,14 @@ class Open:
         """Add a statement to the digest, even if it fails later."""
         self.statements.append(statement)
         self.digest = dot(self.digest, statement.digest)
+
+    def fingerprint(self) -> Fingerprint:
+        return Fingerprint(
+            self.text,
+            hash(tuple([each.digest for each in self.statements])),
+            hash(tuple([each.text for each in self.statements])),
+            hash(frozenset(self.hashes.items())),
+        )
 
     @property
     def text(self) -> str:
@@ -137,6 +154,9 @@ class Session:
 
     begun_commit: str | None = None
     """Id of the last transaction whose commit was begun. It may have ended without an outcome."""
+
+    last_write: Fingerprint | None = None
+    """The transaction that has just committed writes, until the driver begins another or aborts."""
 
     turn: asyncio.Lock = field(default_factory=asyncio.Lock)
 

@@ -28,6 +28,8 @@ def claim(driver: QldbDriver, call: str, names: list[str]) -> tuple[str, str]:
     try:
         driver.execute_lambda(lambda txn: work(txn, names))
     except Exception as error:
+        if "has already committed" in str(error):
+            return "all", repr(error)
         is_refused = isinstance(error, ClientError) and error.response["Error"].get("Code") in NOT_COMMITTED
         return "nothing" if is_refused else "unknown", repr(error)
     return "all", "success"

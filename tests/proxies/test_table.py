@@ -270,18 +270,10 @@ def executes(request):
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize(("work", "target"), [("insert", executes), ("insert_if_absent", commits)])
+@pytest.mark.parametrize(
+    ("work", "target"), [("insert", executes), ("insert", commits), ("insert_if_absent", commits)]
+)
 async def test_qldb_driver(table, qldb_python, work, target):
     await table.ledger.create_table("t")
     async with qldb_calls(qldb_python, table, work) as call:
         await table.check(call, target)
-
-
-@pytest.mark.slow
-async def test_qldb_driver_repeats_a_transaction_only_after_losing_its_outcome(table, qldb_python):
-    """As with QLDB. The driver runs the function in a new transaction, which looks like the next call."""
-    await table.ledger.create_table("t")
-    async with qldb_calls(qldb_python, table, "insert") as call:
-        violations = await table.violations(call, commits)
-    retried = ["drop-response", *(f"{each}-forwarded" for each in ("truncated", "500", "503", "problem-503"))]
-    assert set(violations) == {f"{fault}-{times}" for fault in retried for times in ("once", "lasting")}
