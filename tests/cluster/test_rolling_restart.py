@@ -90,6 +90,8 @@ def test_the_checks_wait_until_a_voter_on_a_new_disk_cosigns(members: Members) -
         eventually(is_refused, f"{path} names the cure")
     assert members.stele("cluster", "status", "--wait", "--wait-s", "0.1").code == 5
     eventually(lambda: members.ask(intact, "GET", "/readyz?for=majority")[0] == 200, "the others are ready")
+    assert members.stele("cluster", "status", "--wait", "--allow-lost-keys", "--wait-s", "90").code == 0
+    assert "--allow-lost-keys" in members.stele("cluster", "status", "--wait", "--wait-s", "0.1").err
     steled("keys", "retire-replica", emptied, "--config", members.root / f"{emptied}.toml")
     members.until_whole()
     eventually(lambda: members.ask(emptied, "GET", "/readyz?for=restart")[0] == 200, "the next may restart")

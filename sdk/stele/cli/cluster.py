@@ -44,6 +44,7 @@ def cluster_status(
     members_only: Flag = False,
     lose: str | None = None,
     wait: Flag = False,
+    allow_lost_keys: Flag = False,
     wait_s: WaitS = WAIT_S_DEFAULT,
     session: Session = SESSION,
 ) -> int:
@@ -61,6 +62,8 @@ def cluster_status(
     wait
         Wait until the next node may be restarted: there is a leader, every voter is up, has caught up and
         cosigns, and no membership change is in progress. It does not wait for other alarms to end.
+    allow_lost_keys
+        With --wait, only warn of a voter whose cosigner key is lost or retired, as after a lost disk.
     wait_s
         Timeout for --wait, in seconds; then exit code 5.
     """
@@ -68,7 +71,10 @@ def cluster_status(
         # No single call may take longer than the timeout.
         session = replace(session, timeout_s=min(session.timeout_s, max(wait_s, 1.0)))
     with session.open() as client:
-        status, led = (wait_until_whole(client, session, wait_s), Exit.OK) if wait else _status_of(client)
+        if wait:
+            status, led = wait_until_whole(client, session, wait_s, allow_lost_keys=allow_lost_keys), Exit.OK
+        else:
+            status, led = _status_of(client)
     if lose is not None:
         return max(_print_loss(status, lose, session), led)
     _print_status(status, session, members_only=members_only)

@@ -30,6 +30,8 @@ REPORT_S = 10.0
 """Interval of progress lines if standard error is not a terminal."""
 STARTING_TIMEOUT_S = 2.0
 """The timeout of a request to a member that may be starting."""
+_KEY_IS_LOST = "does not cosign, because"
+"""The leader's words for a voter whose key needs an operator."""
 
 
 def wait_until(
@@ -80,7 +82,9 @@ def starting_members(connection: Connection, status: ClusterStatus) -> list[str]
     return found
 
 
-def wait_until_whole(client: BlockingClient, connection: Connection, wait_s: float) -> ClusterStatus:
+def wait_until_whole(
+    client: BlockingClient, connection: Connection, wait_s: float, *, allow_lost_keys: bool = False
+) -> ClusterStatus:
     """Wait until the leader reports full redundancy.
 
     Every voter is then up, has nearly all of the log, and cosigns. Raises Unavailable after `wait_s`.
@@ -94,6 +98,11 @@ def wait_until_whole(client: BlockingClient, connection: Connection, wait_s: flo
         bar.update(healthy, completed=healthy / max(1, sum(each.voter for each in status.members)))
         if status.missing is None:
             return f"{status.node} does not report what is missing; it may run an older version"
+        if status.missing and all(_KEY_IS_LOST in each for each in status.missing):
+            if not allow_lost_keys:
+                return "; ".join([*status.missing, "to do that after the wait, give --allow-lost-keys"])
+            complain(f"warning: {'; '.join(status.missing)}. Do that before you stop another node")
+            return status
         return "; ".join([*status.missing, *starting_members(connection, status)]) or status
 
     return wait_until("waiting for the cluster", "voters", look, wait_s, "the cluster is not fully redundant")
