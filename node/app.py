@@ -7,6 +7,7 @@ import contextlib
 import errno
 import gc
 import os
+import platform
 import signal
 import socket
 from collections.abc import Awaitable, Callable, Coroutine
@@ -150,6 +151,8 @@ class Node:
         replica.on_membership(zone_check.check)
         warn_if_peers_are_missing(config, replica.membership)
         replica.on_membership(partial(warn_if_peers_are_missing, config))
+        if platform.system() == "Darwin":
+            _log.warning("on macOS, a power failure can lose acknowledged writes: use Linux in production")
         self._start_background()
         self._http.count_in(self.services.metrics)
         self._http.answer = self.services.answer

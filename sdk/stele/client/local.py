@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from typing import Any, Self, TypedDict, Unpack
 
 from stele.client.blocking import BlockingLedger
@@ -14,6 +14,7 @@ from stele.client.ledger import Ledger
 from stele.client.limits import TIMEOUT_S_DEFAULT
 from stele.client.transport.http import Request, Transport
 from stele.client.transport.local import endpoint_of, user_of
+from stele.client.trust.local_size import RememberedSize
 from stele.client.trust.memory import CheckpointMemory, InProcessMemory
 from stele.client.trust.policy import TrustPolicy
 from stele.format.errors import InvalidName
@@ -60,6 +61,17 @@ class BlockingLocalLedger(BlockingLedger):
         self.close()
 
 
+class _LocalTransport(Transport):
+    """Every way to close a local ledger closes its transport, also the program's exit."""
+
+    on_close: Callable[[], None] | None = None
+
+    async def close(self) -> None:
+        if self.on_close is not None:
+            self.on_close()
+        await super().close()
+
+
 class Opening:
     """A ledger that `await` or `async with` opens."""
 
@@ -69,7 +81,7 @@ class Opening:
         endpoint, timeout_s = endpoint_of(folder), options.get("timeout_s", TIMEOUT_S_DEFAULT)
         self._options = options
         self._user = user_of(endpoint)
-        self.transport = Transport([endpoint], timeout_s=timeout_s, headers=None, folder=self._user)
+        self.transport = _LocalTransport([endpoint], timeout_s=timeout_s, headers=None, folder=self._user)
 
     def __await__(self) -> Generator[Any, None, LocalLedger]:
         return self.__aenter__().__await__()
@@ -91,19 +103,26 @@ class Opening:
         except InvalidName as error:
             raise Invalid(str(error)) from error
         identity = await self._user.prepare(first, convert=options.get("convert", False))
+        opened = name or identity.ledger
+        remembered = RememberedSize(self._user.path, opened)
+        written_seqs: dict[str, int] = {}
         ledger = LocalLedger(
             self.transport,
-            name or identity.ledger,
+            opened,
             TrustPolicy.of(options.get("trust") or TrustPolicy.parse(identity.policy)),
             options.get("memory") or InProcessMemory(),
-            {},
+            written_seqs,
             options.get("signer"),
             typed=options.get("typed", True),
         )
         try:
-            await ledger.info()
+            info = await ledger.info()
         except NotFound:
             await self.transport.call(Request("PUT", ledger.path, body=b"{}"))
+            info = await ledger.info()
+        remembered.note_opened(info.id, info.size)
+        # Asking for the size at the end could start a node.
+        self.transport.on_close = lambda: remembered.note_closed(written_seqs.get(opened, -1) + 1)
         return ledger
 
 

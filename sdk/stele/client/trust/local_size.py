@@ -1,0 +1,63 @@
+"""Remembers the size of a local ledger outside its folder, to notice an older copy of the folder."""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+import os
+from pathlib import Path
+
+import msgspec
+
+from stele.client.trust.memory import state_path
+from stele.common.files import write_private
+
+_logger = logging.getLogger("stele.client")
+
+
+class RememberedSize:
+    """One ledger's file in the state directory. An unusable file only turns the check off.
+
+    Create it before asking for the ledger's size: other processes may save larger sizes at any time.
+    """
+
+    def __init__(self, folder: Path, name: str) -> None:
+        self._folder, self._name = folder, name
+        digest = hashlib.sha256(os.fsencode(folder.resolve() / name)).hexdigest()
+        self._path = state_path().parent / "local" / digest
+        self._ledger_id, self._size = self._read()
+
+    def note_opened(self, ledger_id: str, size: int) -> None:
+        """Log a warning if the ledger has shrunk. That is no error, because tests restore their fixtures."""
+        if ledger_id == self._ledger_id and size < self._size:
+            _logger.warning(
+                "ledger %s in %s has %d blocks, but had %d before. Unless you have restored an older copy on "
+                "purpose, stop writing and put the newer folder back",
+                self._name,
+                self._folder,
+                size,
+                self._size,
+            )
+        if (ledger_id, size) != (self._ledger_id, self._size):
+            self._ledger_id = ledger_id
+            self._save(size)
+
+    def note_closed(self, size: int) -> None:
+        if size > self._size and size > self._read()[1]:
+            self._save(size)
+
+    def _read(self) -> tuple[str, int]:
+        try:
+            return msgspec.json.decode(self._path.read_bytes(), type=tuple[str, int])
+        except (OSError, msgspec.DecodeError, UnicodeDecodeError) as error:
+            _logger.debug("no size of ledger %s is remembered: %s", self._name, error)
+            return "", 0
+
+    def _save(self, size: int) -> None:
+        self._size = size
+        try:
+            self._path.parent.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            self._path.parent.mkdir(exist_ok=True)
+            write_private(self._path, msgspec.json.encode((self._ledger_id, size)))
+        except OSError as error:
+            _logger.debug("cannot remember the size of ledger %s: %s", self._name, error)
