@@ -262,4 +262,6 @@ def _value_problem(slug: str, text: str) -> Problem:
         field = f"{field}.{named.group(1)}" if at else named.group(1)
     bound = _BOUND.search(text) or _LENGTH.search(text)
     limit = int(bound.group(1)) if bound else UNSET
+    if at and what.startswith("Expected `str` of length <="):
+        text = f"`{field}` is too long: it may have at most {limit} characters"
     return Problem(slug, text.replace("`$.", "`"), field=field, limit=limit)

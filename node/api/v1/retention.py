@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import Annotated
 
+import structlog
 from msgspec import UNSET, Meta, UnsetType
 from msgspec.structs import replace
 
@@ -29,6 +30,8 @@ from storage.commands import ConcealHold, PlaceHold, PlaceHoldById, ReleaseHold,
 from storage.retention import TableRules
 
 ROUTES = Routes("retention", "/v1/ledgers/{ledger}/tables/{table}")
+
+_log = structlog.get_logger("node.api")
 
 _Days = Annotated[int, Meta(ge=0, le=RETENTION_DAYS_MAX)]
 _Reason = Annotated[str, Meta(min_length=1, max_length=HOLD_REASON_LENGTH_MAX)]
@@ -118,7 +121,8 @@ async def put_retention(
 async def post_hold(call: Call, query: HoldQuery, bodies: Bodies, writer: Writer) -> WholeAnswer[wire.Hold]:
     """Place a hold: keep contents until it is released, regardless of the retention.
 
-    A table takes 100 holds, and 50 more that cover the whole table, up to 5 of them by each principal.
+    A table takes 100 holds, and 50 more that cover the whole table, up to 5 of them by each principal. If
+    the hold could not be concealed, the response has no `salt`, and has the header `Warning`.
     """
     ledger, table = call.names
     wanted, _ = await bodies.parse(call, HoldBody)
@@ -142,7 +146,13 @@ async def post_hold(call: Call, query: HoldQuery, bodies: Bodies, writer: Writer
         outcome = await writer.commit(plain)
     rules = writer.store.table_rules(*call.names)
     (placed,) = [each for each in rules.holds if each.id == outcome.seq]
-    return answer_struct(_described(rules, placed), status=201)
+    described = _described(rules, placed)
+    response = answer_struct(described, status=201)
+    if described.salt is None:
+        warning = f"receipts show this hold's reason and keys: run stele hold conceal {ledger} {table}"
+        _log.warning(warning, hold=placed.id)
+        response.headers["Warning"] = f'299 - "{warning}"'
+    return response
 
 
 def _is_of_older_client(call: Call) -> bool:
