@@ -9,10 +9,12 @@ from contextlib import suppress
 from contextvars import Context
 from dataclasses import dataclass
 from datetime import date
+from functools import partial
 from types import SimpleNamespace
 from unittest.mock import create_autospec
 
 import msgspec
+import pydantic
 import pytest
 
 from stele.client import (
@@ -28,6 +30,7 @@ from stele.client import (
     TrustPolicy,
     Unavailable,
     Update,
+    VersionIs,
     Write,
 )
 from stele.client.bridge import LoopThread
@@ -50,7 +53,7 @@ async def signed(single, accounts):
 @pytest.mark.parametrize("key", [None, "order-1"])
 @pytest.mark.parametrize(
     "later",
-    [lambda tx: tx.get("t", "a"), lambda tx: tx.put("t", "b", {}), credit, lambda tx: tx.abort()],
+    [lambda tx: tx.get("t", "a"), lambda tx: tx.put("t", "b", {}), credit],
 )
 async def test_a_call_after_the_commit_names_it(books, later, key):
     async def pay(tx):
@@ -63,6 +66,17 @@ async def test_a_call_after_the_commit_names_it(books, later, key):
         await books.transact(pay, idempotency_key=key)
     assert raised.value.may_have_happened
     assert raised.value.committed.seq == (await books.get("t", "a")).seq
+    assert await balances(books) == [990, 0]
+
+
+async def test_an_abort_after_the_commit_is_logged(books, caplog):
+    async def pay(tx):
+        await debit(tx)
+        await tx.commit()
+        await tx.abort()
+
+    await books.transact(pay)
+    assert (await books.get("t", "a")).tx in caplog.text
     assert await balances(books) == [990, 0]
 
 
@@ -317,6 +331,43 @@ async def test_a_write_that_may_be_deliberate_is_not_repeated(books, signed, wri
     assert ((await books.get("t", "a")).version, await balances(books)) == (1, [990, 0])
 
 
+@pytest.mark.parametrize(
+    "convert",
+    [
+        lambda ledger, version: ledger.put("t", "a", {"n": 5}, if_version=version),
+        lambda ledger, version: ledger.write(
+            [Put("t", "a", {"n": 5})], conditions=[VersionIs("t", "a", version)]
+        ),
+    ],
+)
+@pytest.mark.parametrize("is_signed", [False, True])
+async def test_a_conditional_outside_write_is_made_once(books, signed, convert, is_signed):
+    ledger = signed if is_signed else books
+
+    async def pay(tx, always=False):
+        found = await tx.get("t", "a")
+        if always or found.data["n"] == 1000:
+            await convert(ledger, found.version)
+        await tx.put("t", "b", found.data)
+
+    await ledger.transact(pay)
+    with pytest.raises(OwnWriteConflict):
+        await ledger.transact(partial(pay, always=True))
+    assert ((await books.get("t", "a")).version, await balances(books)) == (2, [5, 5])
+
+
+@pytest.mark.parametrize(("kind", "warnings"), [(iter, 1), (list, 0)])
+@pytest.mark.parametrize("bind", [partial, lambda load, rows: lambda tx: load(rows, tx)])
+async def test_a_rerun_with_an_iterator_is_logged_once(books, caplog, kind, warnings, bind):
+    async def load(rows, tx):
+        if (await tx.get("t", "a")).version < 2:
+            await elsewhere(debit(books))
+        await tx.put("t", "b", {"n": sum(rows)})
+
+    await books.transact(bind(load, kind([1, 2, 3])))
+    assert caplog.text.count("An iterator") == warnings
+
+
 async def test_a_missing_document_may_be_created_outside(books):
     async def pay(tx):
         try:
@@ -533,3 +584,26 @@ async def test_closing_the_client_ends_a_stream(single, books, monkeypatch):
     await client.close()
     await debit(books)
     assert await following is None
+
+
+class _Event(pydantic.BaseModel):
+    level: int = pydantic.Field(alias="log.level")
+
+
+class _EventStruct(msgspec.Struct):
+    level: int = msgspec.field(name="log.level")
+
+
+@pytest.mark.parametrize("event", [_EventStruct, lambda level: _Event(**{"log.level": level})])
+async def test_the_names_of_a_model_are_not_paths(books, event):
+    updates = (
+        lambda model: books.update("t", "e", set=model),
+        lambda model: books.transact(lambda tx: tx.update("t", "e", set=model)),
+        lambda model: books.write([Update("t", "e", set=model)]),
+        lambda model: books.write_many([Write([Update("t", "e", set=model)])]),
+    )
+    await books.put("t", "e", event(0))
+    for level, update in enumerate(updates, 1):
+        await update(event(level))
+        assert (await books.get("t", "e")).data == {"log.level": level}
+    assert (await books.update("t", "e", set={"log.level": 9})).data == {"log.level": 4, "log": {"level": 9}}

@@ -12,6 +12,7 @@ import msgspec
 
 from stele.client.documents.operations import documents_in
 from stele.client.documents.read_conditions import warn_of_unchecked_reads
+from stele.client.documents.updates import with_paths
 from stele.client.encoding import encode_json
 from stele.client.errors import (
     Invalid,
@@ -81,7 +82,10 @@ async def _send(session: LedgerSession, texts: list[bytes], keys: list[str]) -> 
 
 
 def _members(write: Write, idempotency_key: str) -> dict[str, object]:
-    members: dict[str, object] = {"operations": [*write.operations], "idempotency_key": idempotency_key}
+    members: dict[str, object] = {
+        "operations": with_paths(write.operations),
+        "idempotency_key": idempotency_key,
+    }
     if write.conditions:
         members["conditions"] = [*write.conditions]
     if write.read_seq is not None:

@@ -725,8 +725,7 @@ class Transaction:
         """End the transaction without writing.
 
         In `transact`, the work is not run again, and its result is returned. An abandoned transaction expires
-        after a minute. It cannot undo a commit: it then raises TransactionCommitted in `transact`, and has no
-        effect after `begin`.
+        after a minute. It cannot undo a commit: it then has no effect, and logs a warning in `transact`.
         """
         with suppress(SteleError):  # The transaction must end in any case.
             await self._check_shown_seq()

@@ -6,6 +6,10 @@ import asyncio
 import logging
 import random
 import time
+from collections.abc import AsyncIterator, Iterator
+from contextlib import suppress
+from functools import partial
+from types import FunctionType
 from typing import Any
 
 from stele.client.documents.outside_writes import OutsideWrites, Run
@@ -62,9 +66,10 @@ class Reruns:
 class Runs:
     """Context manager that holds the retry state of one `transact` call, async or blocking."""
 
-    def __init__(self, session: LedgerSession, task: asyncio.Task[Any] | None) -> None:
-        """Start the retry deadline. `task` runs the `transact` callback; None for a blocking callback."""
-        self._session, self._task = session, task
+    def __init__(self, session: LedgerSession, task: asyncio.Task[Any] | None, work: object) -> None:
+        """Start the retry deadline. `task` runs the callback `work`; None for a blocking callback."""
+        self._session, self._task, self._work = session, task, work
+        self._has_rerun = False
         self._reruns = Reruns(session.transport.timeout_s)
         self._outside: OutsideWrites | None = None
         self._has_written_outside = False
@@ -92,8 +97,25 @@ class Runs:
             raise error
         outside.check_rerun(failure)
         wait_s = self._reruns.wait_s(failure, failure)
-        if isinstance(failure, RunAgain):
-            _logger.warning("%s. An iterator that its first run has advanced is not reset", failure)
+        if isinstance(failure, RunAgain) or (not self._has_rerun and _has_iterator(self._work)):
+            reason = failure if isinstance(failure, RunAgain) else "transact runs a function again"
+            _logger.warning("%s. An iterator that its first run has advanced is not reset", reason)
+        self._has_rerun = True
         if self._has_written_outside and not has_warned:
             _logger.warning("transact runs a function again that has written outside its transaction")
         return wait_s
+
+
+def _has_iterator(work: object) -> bool:
+    """Whether a function's closure, globals or partial arguments include an iterator."""
+    values: list[object] = []
+    while isinstance(work, partial):
+        values += [*work.args, *work.keywords.values()]
+        work = work.func
+    if isinstance(function := getattr(work, "__func__", work), FunctionType):
+        values += map(function.__globals__.get, function.__code__.co_names)
+        for cell in function.__closure__ or ():
+            with suppress(ValueError):  # The variable has no value yet.
+                values.append(cell.cell_contents)
+    # `isinstance` would evaluate lazy proxies.
+    return any(issubclass(type(each), Iterator | AsyncIterator) for each in values)

@@ -5,7 +5,7 @@
 | open      | is sent              | is sent               | ends it                                  |
 | spoiled   | is sent              | raises `failure`      | ends it                                  |
 | in doubt  | OutcomeUnknown       | is sent again         | as a write in `transact`, else no effect |
-| committed | TransactionCommitted | no effect             | as a write in `transact`, else no effect |
+| committed | TransactionCommitted | no effect             | no effect; `transact` logs a warning     |
 | aborted   | Invalid              | Invalid               | no effect                                |
 
 A transaction is in doubt from the time that its commit is sent until a node has stated the outcome.
@@ -14,6 +14,7 @@ A transaction is in doubt from the time that its commit is sent until a node has
 from __future__ import annotations
 
 import asyncio
+import logging
 from typing import Any, Literal
 
 from stele.client.errors import (
@@ -28,6 +29,8 @@ from stele.client.errors import (
 )
 from stele.client.transport.outcome import in_doubt, is_refusal
 from stele.wire.transactions import Committed
+
+_logger = logging.getLogger("stele.client")
 
 Phase = Literal["open", "spoiled", "in doubt", "committed", "aborted"]
 
@@ -178,9 +181,11 @@ class TransactionState:
         if self.phase in ("open", "spoiled"):
             self.phase = "aborted"
             return True
-        # After `begin`, programs abort in `finally` blocks.
         if self.is_run and self.may_have_written:
-            raise self._after_commit("abort() cannot undo a commit")
+            error = self._after_commit("abort() cannot undo a commit")
+            if self.phase == "in doubt":
+                raise error
+            _logger.warning("%s", error)  # Correct programs abort in `finally` blocks.
         return self.phase == "in doubt"
 
     @property

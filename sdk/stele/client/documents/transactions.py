@@ -24,7 +24,7 @@ from stele.client.documents.reruns import Runs
 from stele.client.documents.signed_writes import SignedWrites
 from stele.client.documents.single import Documents
 from stele.client.documents.unawaited import WatchedTransaction, finished, watch_dropped_coroutines
-from stele.client.documents.updates import signable, typed_commit
+from stele.client.documents.updates import signable, typed_commit, with_paths
 from stele.client.encoding import encode_json
 from stele.client.errors import Invalid, SteleError
 from stele.client.models import Condition, Delete, Key, Operation, Put, Read, Update, Write
@@ -68,7 +68,7 @@ class Transactions:
     ) -> T:
         """Run `work` until its transaction commits; see Ledger.transact."""
         code, lazy_functions = _code_of(work), self._session.transport.lazy_functions
-        with Runs(self._session, asyncio.current_task()) as runs:
+        with Runs(self._session, asyncio.current_task(), work) as runs:
             while True:
                 async with self._session.transport.transaction_turn():
                     transaction = await self.next_run(idempotency_key)
@@ -158,7 +158,7 @@ class Transactions:
             conditions = conditions_of(self._session.name, reads, read_seq)
         elif is_iterator and not conditions:  # It was probably used up.
             warn_of_unchecked_reads()
-        body: dict[str, Any] = {"operations": list(operations)}
+        body: dict[str, Any] = {"operations": with_paths(operations)}
         if conditions:
             body["conditions"] = list(conditions)
         if read_seq is not None:

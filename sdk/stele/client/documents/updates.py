@@ -2,25 +2,48 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any, TypeVar
 
+import msgspec
 from msgspec.structs import replace
 
-from stele.client.encoding import encode_json
+from stele.client.encoding import encode_json, is_model
 from stele.client.errors import Invalid
 from stele.client.models import Members, Operation, Update
+from stele.rules.declaration import quoted
 from stele.rules.value_types import with_types
 from stele.wire.transactions import Committed, RevisionMade, Updated
 
 Made = TypeVar("Made", RevisionMade, Updated)
 
+_needs_quotes = re.compile(r'(?!").*[.\[\]"]').match
+
 
 def change_body(add: Mapping[str, Any] | None, set_: Members | None, remove: Sequence[str] | str) -> bytes:
     """The body of PATCH. Raises Invalid."""
-    return encode_json(
-        {"add": add or {}, "set": set_ or {}, "remove": [remove] if isinstance(remove, str) else [*remove]}
-    )
+    removed = [remove] if isinstance(remove, str) else [*remove]
+    return encode_json({"add": add or {}, "set": _by_path(set_ or {}), "remove": removed})
+
+
+def with_paths(operations: Sequence[Operation | Update]) -> list[Operation | Update]:
+    """The operations, with paths for the names of the models that updates set. Raises Invalid."""
+    return [
+        replace(each, set=_by_path(each.set)) if isinstance(each, Update) else each for each in operations
+    ]
+
+
+def _by_path(members: Members) -> Members:
+    """Quote the names of a model or struct, such as `log.level`. The names of a mapping are paths already."""
+    if not is_model(members) and not isinstance(members, msgspec.Struct):
+        return members
+    try:
+        fields = msgspec.json.decode(encode_json(members, "set"), type=dict[str, msgspec.Raw])
+    except msgspec.ValidationError as error:
+        raise Invalid("set must have named fields") from error
+    # Other names stay as they are, so that a request with an idempotency key keeps its digest.
+    return {quoted(name) if _needs_quotes(name) else name: value for name, value in fields.items()}
 
 
 def signable(operations: Sequence[Operation | Update]) -> list[Operation]:
