@@ -114,7 +114,7 @@ def _lines(found: _Documents, columns: Iterable[str]) -> bytes:
 
 def _of_rows(answered: bytes) -> bytes:
     # A file has no place for warnings, and `rows_of` would issue them in this process.
-    answer = msgspec.structs.replace(decode_exactly(answered, QueryRows), warnings=())
+    answer = msgspec.structs.replace(decode_exactly(answered, QueryRows), warnings=(), notices=())
     rows = [row if isinstance(row, dict) else {"_1": row} for row in rows_of(answer, typed=True)]
     columns: dict[str, None] = {}
     _add_columns(columns, rows)

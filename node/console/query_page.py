@@ -32,7 +32,7 @@ CONSOLE_QUERY_COLUMNS_MAX = 30
 _NO_QUERY = {"title": "Only a query can be downloaded", "detail": "This statement writes; it was not run."}
 _NO_SECONDS = {"title": "The time limit is not valid", "detail": "Give a number of seconds, such as 300."}
 _SECONDS = re.compile(r"[0-9]{1,9}(\.[0-9]{1,9})?")
-_NOT_FACTS = ("rows", "types", "warnings", "erased")
+_NOT_FACTS = ("rows", "types", "warnings", "notices", "erased")
 _NUMBER = re.compile(r"-?[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?")
 
 ROUTES = Routes("console", ROOT)
@@ -45,6 +45,7 @@ class _Answer(msgspec.Struct):
     types: dict[int, Any] = {}
     """Maps a row index to the types of that row and the following rows, up to the next entry."""
     warnings: list[str] = []
+    notices: list[str] = []
     read_seq: int = -1
     erased: int = 0
 
@@ -196,7 +197,7 @@ def _table(answered: bytes) -> dict[str, Any]:
         "columns_max": CONSOLE_QUERY_COLUMNS_MAX,
         "characters_max": limits.CONSOLE_PREVIEW_CHARACTERS,
         "erased": answer.erased,
-        "warnings": answer.warnings,
+        "warnings": answer.warnings + answer.notices,
         "others": {name: preview(value) for name, value in others.items() if name not in _NOT_FACTS},
     }
 

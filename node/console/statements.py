@@ -21,11 +21,12 @@ class Answer(msgspec.Struct, Generic[_Row]):
     rows: list[_Row]
     erased: int = 0
     warnings: list[str] = []
+    notices: list[str] = []
 
     @property
     def notes(self) -> list[str]:
         """The warnings about the data, without those about the statement's text."""
-        return [each for each in self.warnings if not _POSITION.match(each)]
+        return [each for each in self.warnings + self.notices if not _POSITION.match(each)]
 
 
 async def ask(

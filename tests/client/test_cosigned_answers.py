@@ -34,6 +34,7 @@ from stele.client import (
     NotFound,
     NotTrusted,
     Put,
+    QueryNotice,
     QueryWarning,
     SteleError,
     TrustPolicy,
@@ -635,11 +636,11 @@ def test_a_receipt_warns_of_missed_records_without_signing_that(cluster):
     records = [{"user": {"id": "u"}}, {"user.id": "u"}, {"_raw": "u"}, {"_raw_base64": "/w=="}]
     table = new_table(cluster.books, {f"untimed-{n}": each for n, each in enumerate(records)})
     statement = f"SELECT * FROM {table} AS e WHERE e.user.id = 'u'"
-    with pytest.warns(QueryWarning) as caught:
+    with pytest.warns(QueryNotice) as caught:
         receipt = cluster.books.query_receipt(statement, cosigned=True)
     for part, warning in zip(('"user.id"', "_raw LIKE", "_raw_base64"), caught, strict=True):
         assert part in str(warning.message)
     rows = verify_query_receipt(receipt, cluster.trust).rows
     assert (rows, rows.warnings) == (records[:1], ())
-    with pytest.warns(QueryWarning, match='"user.id"'):
+    with pytest.warns(QueryNotice, match='"user.id"'):
         assert cluster.books.query(statement, verify=True) == records[:1]

@@ -7,12 +7,12 @@ from random import Random
 
 import pytest
 
-from stele.client import Invalid, NotFound, QueryWarning
+from stele.client import Invalid, NotFound, QueryNotice
 from stele.client.queries.postgres import Statement
 from tests.client.test_postgres_statements import client, cluster, failure, run, sql  # noqa: F401
 from tests.query.generated_tables import generated_table
 
-pytestmark = [pytest.mark.system, pytest.mark.filterwarnings("error::stele.client.QueryWarning")]
+pytestmark = [pytest.mark.system, pytest.mark.filterwarnings("error::UserWarning")]
 _numbers = count()
 
 
@@ -53,14 +53,14 @@ async def test_a_table_is_declared_with_its_own_definitions(books, sql, name, se
 )
 async def test_removed_rules_are_named(books, name, before, after, removed):
     await books.create_table(name, [before])
-    with pytest.warns(QueryWarning, match=removed):
+    with pytest.warns(QueryNotice, match=removed):
         await books.declare_table(name, [after])
 
 
 async def test_a_new_type_keeps_a_default_that_fits(books, sql, name):
     await run(sql, f"CREATE TABLE {name} (id serial, n numeric(10,2) DEFAULT 5, s text DEFAULT 'open')")
     await books.query(f"ALTER TABLE {name} ALTER n TYPE DECIMAL(12, 2)")
-    with pytest.warns(QueryWarning, match="int4.*'open'"):
+    with pytest.warns(QueryNotice, match="int4.*'open'"):
         await books.declare_table(name, ["id DECIMAL(19, 0) NOT NULL", "n DECIMAL(14, 3)", "s INT"])
     assert (await run(sql, f"INSERT INTO {name} DEFAULT VALUES RETURNING *"))[0] == [["1", "5.000", None]]
 
@@ -75,7 +75,7 @@ async def test_impossible_declarations_are_refused(books, sql, name):
 
 async def test_a_numeric_column_becomes_a_key_with_its_stated_scale(books, sql, name):
     await run(sql, f"CREATE TABLE {name} (n numeric)")
-    with pytest.warns(QueryWarning, match="numeric"):
+    with pytest.warns(QueryNotice, match="numeric"):
         await books.declare_table(name, ["n DECIMAL(38, 20) PRIMARY KEY"])
 
 
@@ -83,7 +83,7 @@ async def test_a_failed_index_warns(books, name):
     await books.create_table(name)
     for key in "ab":
         await books.put(name, key, {"n": 1})
-    with pytest.warns(QueryWarning, match="by_n"):
+    with pytest.warns(QueryNotice, match="by_n"):
         assert (await books.create_index(name, "by_n", ["n"], unique=True)).state == "failed"
 
 
@@ -92,7 +92,7 @@ async def test_an_existing_table_that_differs_warns(books, name):
     await books.query(f"{create} (n INT)")
     await books.query(create)
     for _ in range(4):  # A repeated statement runs in the node.
-        with pytest.warns(QueryWarning, match="write_once"):
+        with pytest.warns(QueryNotice, match="write_once"):
             await books.query(f"{create} (n INT) WITH (write_once = TRUE)")
     await books.declare_table(name, write_once=True)
     await books.query(f"{create} (n INT) WITH (write_once = TRUE)")
@@ -119,7 +119,7 @@ async def test_alterations_warn(books, sql, name):
         ("ALTER s TYPE STRING", "varchar"),
         ("ALTER s TYPE DATE", "'open'"),
     ):
-        with pytest.warns(QueryWarning, match=named):
+        with pytest.warns(QueryNotice, match=named):
             await books.query(f"ALTER TABLE {name} {action}")
 
 

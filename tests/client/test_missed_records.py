@@ -7,7 +7,7 @@ import pytest
 from stele.client import Put
 from stele.query.missed import DOTTED, UNPARSED, unparsed_warning
 
-pytestmark = [pytest.mark.system, pytest.mark.filterwarnings("ignore::stele.client.QueryWarning")]
+pytestmark = [pytest.mark.system, pytest.mark.filterwarnings("ignore::stele.client.QueryNotice")]
 
 FORMS = {
     "a.user.id": {"a": {"user": {"id": "u"}}},

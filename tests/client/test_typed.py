@@ -31,7 +31,7 @@ from stele.client import (
     Document,
     Invalid,
     Put,
-    QueryWarning,
+    QueryNotice,
     SigningKey,
     TrustPolicy,
     Update,
@@ -279,9 +279,9 @@ async def test_slips_get_a_warning(books, recwarn):
     await books.query("UPDATE fees SET e = ? WHERE true", ["x"])
     await books.bulk([{"key": "a", "data": {}}], table="fees")
     assert not [each for each in recwarn if issubclass(each.category, UserWarning)]
-    with pytest.warns(QueryWarning):
+    with pytest.warns(QueryNotice):
         await books.query("SELECT * FROM fees WHERE e = ?", ("x",))
-    with pytest.warns(QueryWarning):
+    with pytest.warns(QueryNotice):
         await books.transact(lambda transaction: transaction.query("DELETE FROM fees WHERE e = ?", ["x"]))
     for document in ({"amount": 1}, Fee()):
         with pytest.warns(UserWarning, match="BulkLine"):

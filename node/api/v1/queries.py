@@ -124,7 +124,7 @@ async def post_query(
     With `Accept: application/x-ndjson`, rows are streamed as they are found, without a limit on their number,
     as lines `{"row": …}`. The last line is `{"rows": number, "read_seq": block}`, or `{"problem": …}` if the
     answer is incomplete. A row's line has `types` if they differ from those of the row before, and the last
-    line may have `erased` and `warnings`.
+    line may have `erased`, `warnings` and `notices`.
 
     In the dialect "postgres", the answer also has `columns` and `tag`, and its rows are arrays of texts. A
     stream begins with the line `{"columns": …}`, and its last line has the `tag`.
@@ -148,14 +148,14 @@ async def post_query(
         signed, context = signatures_of(asked.signed), sent_context(call)
         wanted = Commit(call.names[0], query.wanted_ledger, signed, repeat_key, digest, context)
         ask = msgspec.structs.replace(ask, now=ask.now or asked.now_us, new_keys=asked.new_keys)
-        return answer_rows(await statements.commit(sender, ask, wanted), in_lines=in_lines)
+        return answer_rows(call, await statements.commit(sender, ask, wanted), in_lines=in_lines)
     view = await views.view(call.reading(query))
     if isinstance(query.as_of, str):
         ask = msgspec.structs.replace(ask, as_of_us=parse_time(query.as_of))
     if in_lines:
         run = partial(statements.stream, sender, view, ask)
         return await streamed(call, config.node_id, run, reports=reports)
-    return answer_rows(await statements.query(sender, view, ask, names_reads=query.reads))
+    return answer_rows(call, await statements.query(sender, view, ask, names_reads=query.reads))
 
 
 class DescribeBody(QueryBody, kw_only=True, frozen=True):

@@ -290,7 +290,7 @@ async def _first_read(
     try:
         if isinstance(body.get, UnsetType):
             result = answer_rows(
-                await statements.run_in(transactions.sender(call), transaction, ask_of(call, body))
+                call, await statements.run_in(transactions.sender(call), transaction, ask_of(call, body))
             ).body
         else:
             table, key = body.get.table, body.get.key
@@ -562,7 +562,7 @@ async def query_session(
         if in_lines and not writes(asked):
             run = partial(statements.stream, sender, transaction.view, ask, transaction=transaction)
             return await streamed(call, config.node_id, run)
-        return answer_rows(await statements.run_in(sender, transaction, ask), in_lines=in_lines)
+        return answer_rows(call, await statements.run_in(sender, transaction, ask), in_lines=in_lines)
 
 
 def _put_all(call: Call, transaction: Transaction, puts: Sequence[BufferedPut]) -> None:

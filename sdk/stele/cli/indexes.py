@@ -11,7 +11,7 @@ from stele.cli.connection import SESSION, Session, Unverified
 from stele.cli.exits import Exit, complain
 from stele.cli.member_addresses import with_reachable_addresses
 from stele.cli.waiting import WAIT_S_DEFAULT, wait_until
-from stele.client import ClusterStatus, IndexInfo, QueryWarning, SteleError
+from stele.client import ClusterStatus, IndexInfo, QueryNotice, SteleError
 from stele.common.observer import Meter
 from stele.query.plan.advice import advise
 from stele.query.syntax.schema import Index, index_name
@@ -64,7 +64,7 @@ def create_index(
     wait_s
         Timeout for --wait, in seconds.
     """
-    with session.open() as client, warnings.catch_warnings(action="ignore", category=QueryWarning):
+    with session.open() as client, warnings.catch_warnings(action="ignore", category=QueryNotice):
         opened = client.ledger(ledger)
         name = name or index_name(fields, provable=provable, sum=sum)
         made = opened.create_index(table, name, fields, unique=unique, provable=provable, sum=sum)

@@ -21,7 +21,7 @@ from stele.cli.query_progress import QueryProgress
 from stele.cli.series import OfSeries, hinting_at_series
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.cli.source_time import NOW, SourceMoment, tables_in
-from stele.client import BlockingLedger, QueryWarning, Rows
+from stele.client import BlockingLedger, QueryNotice, QueryWarning, Rows
 from stele.client.results.table import ResultTable
 from stele.format.wording import plural
 from stele.load.sources import read_whole
@@ -292,6 +292,7 @@ def showing_warnings(prefix: str = "") -> Iterator[None]:
     """Print the warnings of the queries in this context, after their rows."""
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", QueryWarning)
+        warnings.simplefilter("always", QueryNotice)
         yield
     for message in dict.fromkeys(str(each.message) for each in caught):
         option = " (--as-of-source-time)" if message.endswith("AS OF SOURCE TIME") else ""

@@ -73,7 +73,7 @@ from stele.client.models import (
     Write,
 )
 from stele.client.queries.receipts import QueryReceiptReport, verify_query_receipt
-from stele.client.results.rows import QueryWarning, Rows
+from stele.client.results.rows import QueryNotice, QueryWarning, Rows
 from stele.client.trust.memory import CheckpointFile, CheckpointMemory, InProcessMemory
 from stele.client.trust.policy import SignedCheckpoint, TrustPolicy
 from stele.format.lazy import export_lazily
@@ -122,6 +122,7 @@ __all__ = [
     "Rows",
     "QueryReceiptReport",
     "verify_query_receipt",
+    "QueryNotice",
     "QueryWarning",
     "UncheckedReadWarning",
     "Document",

@@ -57,7 +57,8 @@ class QueryRows(Response, frozen=True):
     `read_seq` is the block that was read, or that the statement created. `reads` has the keys of the
     documents that were read, by table. `types` has the index of each row whose types differ from those of the
     row before, and its types, or null. A query has `erased`: the number of erased documents in its tables as
-    of the block read, whatever its conditions. In `history()`, each erased version counts.
+    of the block read, whatever its conditions. In `history()`, each erased version counts. `notices` are
+    warnings that a correct statement can get.
     """
 
     rows: Annotated[list[Any], Meta(extra_json_schema={"items": VALUE})]
@@ -66,6 +67,7 @@ class QueryRows(Response, frozen=True):
     types: Omitted[Types] = {}
     warnings: Omitted[tuple[str, ...]] = ()
     erased: Omitted[Count | None] = None
+    notices: Omitted[tuple[str, ...]] = ()
 
 
 class AnswerSignatures(Response, frozen=True):

@@ -265,6 +265,28 @@ test("deliberate writes outside the transaction keep working", async () => {
   assert.deepEqual(await balances(), [-2, 3, 7]);
 });
 
+test("a conditional outside write is made once", async () => {
+  for (const convert of [
+    (key, version) => direct.put("t", key, { n: 5 }, { ifVersion: version }),
+    (key, version) => direct.write([{ op: "put", table: "t", key, data: { n: 5 } }], { conditions: [{ table: "t", key, version }] }),
+  ]) {
+    const { a, debit, balances } = await accounts();
+    await direct.transact(async (tx) => {
+      const { data, version } = await tx.get("t", a);
+      if (data.n === 0) await convert(a, version);
+      await debit(tx);
+    });
+    assert.deepEqual(await balances(), [4, 0]);
+  }
+});
+
+test("a notice does not stop a program that throws at warnings", async (context) => {
+  const logged = context.mock.method(console, "warn", () => {});
+  const ledger = connect({ onWarning: assert.fail }).ledger(direct.name);
+  const { warnings } = await ledger.query("CREATE TABLE IF NOT EXISTS t (kg INT)");
+  assert.deepEqual([warnings.length, logged.mock.callCount()], [1, 1]);
+});
+
 test("an outside write is not mistaken for the finished work", async () => {
   const { b, credit } = await accounts();
   const pay = (tx) => tx.get("t", `${b}2`).catch(() => direct.put("t", `${b}2`, {}).then(() => credit(tx)));

@@ -234,7 +234,7 @@ class Inventories:
                     found = await self._evaluated(
                         statement, (keys, *search.parameters), search.view, search.what
                     )
-                    search.warn(found.warnings)
+                    search.warn(found.warnings + found.notices)
                     yield found.rows
 
     async def are_all(self, table: str, keys: Collection[str], read_seq: int) -> bool:

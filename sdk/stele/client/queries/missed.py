@@ -43,7 +43,7 @@ async def missed_warnings(statement: str, ask: Callable[[str], Awaitable[QueryRo
             if error.slug != "query-invalid":  # Otherwise the name is not a table, or has no such fields.
                 warnings.append(f"records without fields were not looked for in {table}: {error}")
             continue
-        warnings += [each for each in found.warnings if each.startswith(DOTTED)]
+        warnings += [each for each in found.warnings + found.notices if each.startswith(DOTTED)]
         warnings += [
             f"a condition may miss {counted(count, 'document')} of {table}: {unparsed_warning(name)}"
             for name, count in zip(fields, found.rows[0], strict=False)

@@ -70,6 +70,7 @@ class _Line(msgspec.Struct):
     row: Any = UNSET
     types: Any = UNSET
     warnings: tuple[str, ...] = ()
+    notices: tuple[str, ...] = ()
     rows: int | UnsetType = UNSET
     read_seq: int | None = None
     erased: int | None = None
@@ -118,8 +119,8 @@ class Queries:
         what it reads. With a signer, the client evaluates what a statement writes: see Transaction.query.
 
         Declared decimals and times are Decimal, date and datetime, as are numbers that a float would round.
-        The result's `warnings` are also issued as QueryWarning. Its `erased` counts the erased documents of
-        the query's tables.
+        The result's `warnings` are also issued as QueryWarning or QueryNotice. Its `erased` counts the erased
+        documents of the query's tables.
 
         `strict`: a wrong type or a missing field is an error instead of MISSING.
 
@@ -375,7 +376,7 @@ class Queries:
         )
         rows.read_seq, rows.erased = moment.seq, found.erased
         # Only the node has seen the documents that do not match.
-        warn(dotted := tuple(each for each in found.warnings if each.startswith(DOTTED)))
+        warn(dotted := tuple(each for each in found.warnings + found.notices if each.startswith(DOTTED)))
         rows.warnings += dotted
         return rows
 
@@ -494,7 +495,7 @@ class Queries:
                     yield rows
                     if end is not None:
                         _check_end(end, count)
-                        on_warnings(end.warnings)
+                        on_warnings(end.warnings + end.notices)
                         return
                 raise ConnectionResetError("the connection was closed")
         except retry.CONNECTION_ERRORS as error:

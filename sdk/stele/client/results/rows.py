@@ -13,6 +13,7 @@ from msgspec import UNSET
 from stele.client.models import Document, QueryRows, Revision, TransactionDocument
 from stele.client.transport.response import Answer
 from stele.rules.value_types import Types, with_types
+from stele.wire.notices import is_notice
 from stele.wire.numbers import decode_exactly as decode_exactly
 from stele.wire.numbers import exact_number as exact_number
 from stele.wire.numbers import may_have_long_numbers as may_have_long_numbers
@@ -24,8 +25,12 @@ class QueryWarning(UserWarning):
     """A query has probably not done what was meant, such as comparing a decimal text with a number."""
 
 
+class QueryNotice(UserWarning):
+    """A remark on a call that may well be correct, such as IF NOT EXISTS for a table that differs."""
+
+
 class Rows(list[Any]):
-    """The rows of a statement. Its `warnings` are also issued as QueryWarning.
+    """The rows of a statement. Its `warnings` are also issued as QueryWarning or QueryNotice.
 
     `complete`: the client has proved that the answer lacks no document as of block `read_seq`. `erased` is
     the number of erased documents, which no answer includes, in the tables that a query reads; None for a
@@ -79,7 +84,7 @@ def typed_document(read: Read, types: Types) -> Read:
 
 
 def rows_with(rows: Iterable[Any], texts: Iterable[str]) -> Rows:
-    """Build a Rows with the warnings `texts`, and issue them as QueryWarning."""
+    """Build a Rows with the warnings `texts`, and issue them."""
     found = Rows(rows)
     found.warnings = tuple(texts)
     warn(found.warnings)
@@ -88,7 +93,11 @@ def rows_with(rows: Iterable[Any], texts: Iterable[str]) -> Rows:
 
 def warn(texts: Iterable[str]) -> None:
     for text in texts:
-        warnings.warn(text, QueryWarning, stacklevel=1)
+        warnings.warn(text, QueryNotice if is_notice(text) else QueryWarning, stacklevel=1)
+
+
+def notify(text: str) -> None:
+    warnings.warn(text, QueryNotice, stacklevel=1)
 
 
 def warn_of_wrapped_parameter(statement: str, parameters: Sequence[object]) -> None:
@@ -96,7 +105,7 @@ def warn_of_wrapped_parameter(statement: str, parameters: Sequence[object]) -> N
     if len(parameters) == 1 and isinstance(only := parameters[0], tuple | list) and len(only) == 1:
         condition = statement.upper().partition("WHERE")[2]
         if re.search(r"(?:[=<>]|\bLIKE)\s*\?(?!\[)|\?\s*[=<>!]", condition):
-            warn(["the parameter is an array of one value: pass the value alone, and write [?] for an array"])
+            notify("the parameter is an array of one value: pass the value alone, and write [?] for an array")
 
 
 def rows_of(answer: QueryRows, *, typed: bool) -> Rows:
@@ -107,6 +116,6 @@ def rows_of(answer: QueryRows, *, typed: bool) -> Rows:
         for place, row in enumerate(rows):
             types = answer.types.get(str(place), types)
             rows[place] = with_types(row, types)
-    found = rows_with(rows, answer.warnings)
+    found = rows_with(rows, answer.warnings + answer.notices)
     found.read_seq, found.erased = answer.read_seq, answer.erased
     return found

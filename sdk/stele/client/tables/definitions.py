@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from stele.client.encoding import encode_json, texts_of
 from stele.client.errors import Gone, Invalid, NotFound, SteleError
 from stele.client.limits import QUERY_TIMEOUT_S
-from stele.client.results.rows import warn
+from stele.client.results.rows import notify, warn
 from stele.client.session import LedgerSession
 from stele.client.transport.http import Request
 from stele.wire.ledgers import IndexInfo, IndexList, QueryStatistics, TableInfo, TableList, Usage
@@ -58,7 +58,7 @@ class Tables:
 
         The arguments are those of `create_table`; None changes nothing. `fields` must include the present
         fields and checks: ALTER TABLE removes them. Fields keep their PostgreSQL types and defaults. A
-        QueryWarning names the rules that are removed, such as NOT NULL. Raises ConstraintViolation, which
+        QueryNotice names the rules that are removed, such as NOT NULL. Raises ConstraintViolation, which
         names a document that does not fit, Invalid and NotFound.
         """
         given = {
@@ -138,7 +138,7 @@ class Tables:
         fields have the same values as another document's, unless one of them is null or missing. A
         `provable` index of declared fields proves that a range is complete, its count, and the total of the
         field `sum`. The index is built in the background: `index` reports its progress. Raises Invalid,
-        NotFound (no such table) and Conflict. Issues a QueryWarning if the build has already failed.
+        NotFound (no such table) and Conflict. Issues a QueryNotice if the build has already failed.
         """
         settings: dict[str, object] = {"name": name, "fields": texts_of(fields), "unique": unique}
         if provable or sum is not None:  # Older nodes refuse these members.
@@ -147,7 +147,7 @@ class Tables:
         index = await self._session.fetch(Request("POST", self._index_path(table), body=body), IndexInfo)
         if index.state == "failed":
             what = f"index {name!r} of table {table!r} cannot be built, and enforces nothing"
-            warn([f"{what}: {index.detail}; correct the documents, drop it, and create it again"])
+            notify(f"{what}: {index.detail}; correct the documents, drop it, and create it again")
         return index
 
     async def index(self, table: str, name: str) -> IndexInfo:

@@ -16,6 +16,7 @@ import {
 import { Gone, invalid } from "./errors.js";
 import type { Guard } from "./guard.js";
 import { withMajority } from "./majority.js";
+import { notify } from "./notices.js";
 import type {
   CallOptions,
   ChangesOptions,
@@ -223,10 +224,12 @@ export class Ledger {
     checkOptions(options, "idempotencyKey", "conditions", "readSeq");
     const body = encodeBody({ operations, conditions: options.conditions, read_seq: options.readSeq });
     if (options.readSeq !== undefined && !options.conditions?.length)
-      this.#channel.binding.warn(
+      notify(
+        this.#channel,
         "readSeq without conditions checks no document: add conditions: [{ table, key }]",
       );
     const request: WriteRequest = { method: "POST", path: "/transactions", body, expects: "committed" };
+    request.isConditional = Boolean(options.conditions?.length);
     // The node refuses malformed operations.
     const written = Array.isArray(operations) ? operations.filter(Boolean) : [];
     const committed = await this.#write<Committed>(request, options, written);
@@ -301,6 +304,7 @@ export class Ledger {
         {
           expects: "written",
           targets: written,
+          isConditional: options.ifVersion !== undefined || options.ifAbsent === true,
           ...request,
           headers: precondition(options),
           idempotencyKey,

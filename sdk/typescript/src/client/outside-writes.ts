@@ -50,7 +50,8 @@ export function followed<T extends Acknowledged>(
 }
 
 interface OutsideWrite extends Write {
-  readonly hasOwnKey: boolean;
+  /** Whether it has a condition, or the caller's own idempotency key. */
+  readonly mayBeDeliberate: boolean;
   /** Whether it comes from another client, or outlasts the function. */
   readonly isOfOtherWriter: boolean;
 }
@@ -116,7 +117,7 @@ export class OutsideWrites {
       const isOfOtherClient = channel.transport !== this.#channel.transport;
       return {
         ...write,
-        hasOwnKey: key !== undefined,
+        mayBeDeliberate: key !== undefined || request.isConditional === true,
         isOfOtherWriter: isOfOtherClient || this.#hasReturned,
       };
     };
@@ -135,7 +136,7 @@ export class OutsideWrites {
       const overlap = reads.overlap(write, failure);
       if (overlap) this.#conflictsAgain = (next) => reads.overlap(next, failure);
       if (!overlap || write.isOfOtherWriter) continue;
-      if (overlap === "changed" && !write.hasOwnKey) throw ownWriteConflict(failure);
+      if (overlap === "changed" && !write.mayBeDeliberate) throw ownWriteConflict(failure);
       this.#requiredWrites = writes;
     }
   }

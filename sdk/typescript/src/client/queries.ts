@@ -5,6 +5,7 @@ import { Decimal } from "./decimal.js";
 import { decode, listOf, type Types, withTypes } from "./decoding.js";
 import { encode, encodeBody, idempotencyKeyOf } from "./encoding.js";
 import { errorOf, invalid, malformed } from "./errors.js";
+import { notify } from "./notices.js";
 import type { QueryOptions, RowsOptions } from "./options.js";
 import type { Target } from "./read-set.js";
 import { viewQuery } from "./reads.js";
@@ -23,6 +24,7 @@ interface ServedRows {
   /** The types of the rows from each index on. */
   types?: Record<number, Types>;
   warnings?: string[];
+  notices?: string[];
 }
 
 interface Line {
@@ -33,6 +35,7 @@ interface Line {
   documents_read?: number;
   erased?: number;
   warnings?: string[];
+  notices?: string[];
   problem?: unknown;
 }
 
@@ -112,16 +115,17 @@ export function decimalsIn(value: unknown): Types {
 }
 
 export function queryResult<T>(channel: Channel, served: ServedRows): QueryResult<T> {
-  const { types = {}, warnings = [], erased } = served;
+  const { types = {}, warnings = [], notices = [], erased } = served;
   let current: Types;
   const rows = listOf(served.rows).map((row, index) => {
     if (index in types) current = types[index];
     return withTypes(row, current) as T;
   });
   for (const warning of warnings) channel.binding.warn(warning);
+  for (const notice of notices) notify(channel, notice);
   return {
     rows,
-    warnings,
+    warnings: [...warnings, ...notices],
     readSeq: served.read_seq,
     complete: false,
     ...(erased === undefined ? {} : { erased }),
@@ -174,6 +178,7 @@ export async function* rows<T>(
     if (line.row !== undefined) yield line.row as T;
     if (line.erased !== undefined) options.onErased?.(line.erased);
     for (const warning of line.warnings ?? []) channel.binding.warn(warning);
+    for (const notice of line.notices ?? []) notify(channel, notice);
   }
 }
 

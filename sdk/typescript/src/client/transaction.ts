@@ -12,6 +12,7 @@ import {
   tablePath,
 } from "./encoding.js";
 import { Conflict, hasCode, invalid, SteleError, VersionMismatch } from "./errors.js";
+import { notify } from "./notices.js";
 import type { KeyRange, PutOptions, Update, WriteOptions } from "./options.js";
 import { OutsideWrites } from "./outside-writes.js";
 import { effectOf, queryResult, statementRequest, targetsOf } from "./queries.js";
@@ -155,7 +156,8 @@ export class Transaction {
     if (ifVersion === undefined || found?.version === ifVersion) return;
     if (!found || found.version !== undefined)
       throw new VersionMismatch("version-mismatch", `${name} is not at version ${ifVersion}`);
-    this.#session.channel.binding.warn(
+    notify(
+      this.#session.channel,
       `ifVersion is ignored for ${name}, which the transaction has written: pass it with the first write`,
     );
   }
@@ -184,7 +186,7 @@ export class Transaction {
     if (!isPlainObject(options)) return;
     for (const [name, value] of Object.entries(options)) {
       if (value !== undefined && !known.includes(name))
-        this.#session.channel.binding.warn(`a step of a transaction ignores the option ${name}: remove it`);
+        notify(this.#session.channel, `a step of a transaction ignores the option ${name}: remove it`);
     }
   }
 }

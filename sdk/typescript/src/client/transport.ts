@@ -41,6 +41,8 @@ export interface Request extends Effect {
   expects?: Expected;
   /** What it may write, if it writes documents. */
   targets?: readonly Target[] | undefined;
+  /** Whether it writes only if a condition holds. */
+  isConditional?: boolean;
   /** Names of the documents that it writes. It commits after this client's earlier writes of them. */
   documents?: readonly string[];
   /** Whether to repeat after a temporary error; by default, always. */

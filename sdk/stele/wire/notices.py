@@ -1,0 +1,20 @@
+"""Notices: the warnings that a correct statement can get.
+
+Programs turn a statement's `warnings` into errors, so responses have these in `notices` instead. They are
+recognized by their texts, because nodes of 0.5.0 send them among the warnings.
+"""
+
+from __future__ import annotations
+
+_PHRASES = (
+    "exists with another definition, and IF NOT EXISTS",
+    "the new declaration of table",
+    "DROP CONSTRAINT removes a copy",
+    "a name with a dot is not a path",
+    "records without fields",
+    "changes() lists only the tables that you may read",
+)
+
+
+def is_notice(text: str) -> bool:
+    return any(phrase in text for phrase in _PHRASES)

@@ -1,0 +1,62 @@
+"""Today's nodes neither stop the correct programs of earlier clients, nor hide warnings from them."""
+
+from pathlib import Path
+
+import pytest
+
+from stele.client import BlockingClient, QueryNotice
+from stele.wire.acts import ONLY_READABLE
+from stele.wire.notices import is_notice
+from tests.house.tree import ROOT
+from tests.node.served import ServedNode
+from tests.releases import V0_4, python, tree_of
+
+pytestmark = pytest.mark.system
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with ServedNode(tmp_path_factory.mktemp("node")) as served:
+        yield served
+
+
+@pytest.mark.parametrize("release", [V0_4, "today"])
+def test_a_program_that_stops_at_warnings(node, release):
+    tree = ROOT if release == "today" else tree_of(release)
+    python(tree, Path(__file__).parent / "programs/careful.py", node.url, node.ledger(release))
+
+
+@pytest.mark.parametrize(("version", "member"), [("0.5.0", "warnings"), ("0.6.0", "notices")])
+def test_notices_reach_the_program(node, version, member):
+    headers, name = {"User-Agent": f"stele-python/{version}"}, node.ledger(member)
+    statement = "SELECT * FROM cars AS c WHERE c.log.level = 1"
+    with BlockingClient(node.url, headers=headers) as client:
+        ledger = client.ledger(name)
+        ledger.put("cars", "a", {"log.level": 1})
+        with pytest.warns(QueryNotice):
+            (notice,) = ledger.query(statement).warnings
+        with pytest.warns(QueryNotice):
+            assert not [*ledger.rows(statement)]
+    response = node.ask("POST", f"/v1/ledgers/{name}/query", {"statement": statement}, headers=headers)
+    assert response.json[member] == [notice]
+
+
+def test_restricted_grants_are_no_mistake():
+    assert is_notice(ONLY_READABLE)
+
+
+def test_a_hold_is_concealed_or_its_response_warns(node):
+    path = f"/v1/ledgers/{node.ledger('held')}/tables/cars/holds"
+    headers = {"User-Agent": "Python/3.11 aiohttp/3.14.0", "Content-Type": "application/json"}
+    for body, is_plain in (
+        (b'{"release_keys":[],"release_quorum":0,"reason":"SECRET"}', True),
+        (b'{"reason":"SECRET","release_keys":[],"release_quorum":0}', False),
+    ):
+        placed = node.ask("POST", path, body, headers=headers)
+        assert (placed.status, "salt" not in placed.json, "Warning" in placed.headers) == (
+            201,
+            is_plain,
+            is_plain,
+        )
+    refused = node.ask("POST", path, {"reason": "x" * 5_000}).json
+    assert (refused["field"], "1000 characters" in refused["detail"]) == ("reason", True)
