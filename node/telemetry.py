@@ -9,7 +9,7 @@ import sys
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
 from itertools import accumulate
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, get_args
 
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, generate_latest
@@ -21,6 +21,7 @@ from node.stderr_queue import dropped_lines, queue_stderr
 from stele.format.api_token import without_secrets
 from stele.format.times import parse_time
 from stele.period.names import CLOSED_QUOTA_SIZE_BYTES, list_name, scheduled_end
+from stele.wire.cluster import JobKind
 
 if TYPE_CHECKING:
     from consensus.replica import Replica
@@ -186,6 +187,14 @@ class Metrics:
             "When this node last sent a complete backup; 0 if it has sent none since it started.",
             registry=self.registry,
         )
+        self.job_success = Gauge(
+            "stele_job_success_timestamp_seconds",
+            "When a job last told this node that its result is stored; 0 if none has since the node started.",
+            ["kind"],
+            registry=self.registry,
+        )
+        for kind in get_args(JobKind):
+            self.job_success.labels(kind)
         self.slow_readers = Counter(
             "stele_http_slow_readers",
             "Connections ended because the client did not read its answers.",
@@ -256,6 +265,7 @@ def node_readings(
         ),
         _single("stele_transactions_open", "Interactive transactions, on the leader.", len(sessions)),
         _single("stele_asyncio_tasks", "Tasks of the event loop.", len(asyncio.all_tasks())),
+        _single("stele_scrub_enabled", "0 if the scrub is turned off, else 1.", scrubbing.is_enabled),
         _single("stele_scrub_blocks", "Blocks that the scrub has checked since the start.", scrubbing.blocks),
         _single("stele_scrub_rounds", "Rounds of the scrub over all blocks.", scrubbing.rounds),
         _single("stele_scrub_age_seconds", "Time since the scrub last finished a round.", scrubbing.age_s),

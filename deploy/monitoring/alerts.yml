@@ -9,6 +9,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           action: "Look at its log. One zone more may be too many: stele cluster status"
+      - alert: SteleJobVanished
+        # A pod without an address has no series `up`. Sinks and sources are compared by pod, because none replaces another.
+        expr: (count by (job, namespace) (last_over_time(up{job=~"stele(/.*)?|(gateways|receivers)-of-stele"}[7d])) unless on (job, namespace) up) or (count by (job, namespace, pod) (last_over_time(up{job=~"(sinks|sources)-of-stele"}[7d])) unless on (job, namespace, pod) up)
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus no longer finds {{ or $labels.pod $labels.job }}"
+          action: "Look for pods that cannot start. If you removed it on purpose, silence this alert for a week"
       - alert: SteleNoLeader
         # If no node answers, there are no series of roles.
         expr: (sum by (job) (stele_raft_role{role="leader"}) or 0 * sum by (job) (up{job=~"stele(/.*)?"})) == 0
@@ -69,9 +77,11 @@ groups:
         annotations:
           summary: "A period of {{ $labels.series }} is open after its time"
           action: "Start the timer or CronJob of stele period rotate, and read its log"
-      # A node may have sent a backup that the job could not store.
+      # The chart's CronJobs are in the namespace of a cluster, and begin with the name of its release.
+      - record: stele:cronjobs
+        expr: count by (namespace, cronjob) (label_replace(label_join(kube_cronjob_created, "owner", "/", "namespace", "cronjob"), "job", "stele/$1", "owner", "(.+?)-(backup|rotate-[^/]+)") and on (job) last_over_time(up{job=~"stele/.+"}[1d]))
       - alert: SteleJobFailed
-        expr: kube_cronjob_status_last_schedule_time{cronjob=~".+-backup|.+-rotate-.+"} > (kube_cronjob_status_last_successful_time or kube_cronjob_created) unless kube_cronjob_status_active > 0
+        expr: (kube_cronjob_status_last_schedule_time and on (namespace, cronjob) stele:cronjobs) > (kube_cronjob_status_last_successful_time or kube_cronjob_created) unless kube_cronjob_status_active > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -79,7 +89,7 @@ groups:
           action: "Read the log of its pod, and run the job again"
       - alert: SteleRotationStopped
         # systemd unloads a disabled timer, so its past is compared with the present.
-        expr: count by (name, cronjob) ((max_over_time(node_systemd_unit_state{name=~"stele-rotate@.+timer", state="active"}[1d]) == 1 unless on (name) node_systemd_unit_state{state="active"} == 1) or avg_over_time(node_systemd_unit_state{name=~"stele-rotate@.+service", state="failed"}[1h]) > 0.5 or time() - (kube_cronjob_status_last_successful_time{cronjob=~".+-rotate-.+"} or kube_cronjob_created{cronjob=~".+-rotate-.+"}) > 86400)
+        expr: count by (name, cronjob) ((max_over_time(node_systemd_unit_state{name=~"stele-rotate@.+timer", state="active"}[1d]) == 1 unless on (name) node_systemd_unit_state{state="active"} == 1) or avg_over_time(node_systemd_unit_state{name=~"stele-rotate@.+service", state="failed"}[1h]) > 0.5 or time() - (kube_cronjob_status_last_successful_time{cronjob=~".+-rotate-.+"} or kube_cronjob_created{cronjob=~".+-rotate-.+"}) > 86400 and on (namespace, cronjob) stele:cronjobs)
         for: 3h
         labels: {severity: warning}
         annotations:
@@ -93,6 +103,13 @@ groups:
         annotations:
           summary: "A document of {{ $labels.ledger }} expired {{ $value | humanizeDuration }} ago, and is not erased"
           action: "Find the cause in the leader's log (docs/runbooks/README.md, Expiry is overdue)"
+      - alert: SteleScrubOff
+        expr: stele_scrub_enabled == 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The scrub of {{ $labels.instance }} is turned off"
+          action: "Remove the setting scrub_rows_per_s, and restart the node"
       - alert: SteleScrubOverdue
         expr: stele_scrub_age_seconds > 14 * 86400
         for: 1h
@@ -177,12 +194,13 @@ groups:
           summary: "{{ $labels.instance }} has refused lines of a bulk load, in responses with status 200"
           action: "Check that the sender reads the response's body. Log shippers need stele gateway logs (docs/develop/logs.md)"
       - alert: SteleNoBackup
-        expr: time() - max by (job) (max_over_time(stele_backup_sent_timestamp_seconds[1d])) > 86400
+        # A node of 0.5.0 or earlier knows only what it has sent.
+        expr: time() - max by (job) (max_over_time(stele_job_success_timestamp_seconds{kind="backup"}[1d]) or ignoring (kind) max_over_time(stele_backup_sent_timestamp_seconds[1d])) > 86400
         for: 1d
         labels: {severity: warning}
         annotations:
-          summary: "No node has sent a backup for more than a day"
-          action: "Look at the backup timer or job, and at stele backup list"
+          summary: "No job has reported a stored backup for more than a day"
+          action: "Look at the backup timer or job, and at stele backup list. If the job succeeds, upgrade its client"
       - alert: SteleSinkBehind
         expr: stele_sink_lag_seconds > 300 or up{job="sinks-of-stele"} == 0
         for: 5m

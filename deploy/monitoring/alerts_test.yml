@@ -356,7 +356,10 @@ tests:
       - {series: 'stele_series_overdue_seconds{job="stele", series="audit"}', values: "0+300x45"}
       - {series: 'node_systemd_unit_state{name="stele-rotate@a.timer", state="active"}', values: "1 stale"}
       - {series: 'node_systemd_unit_state{name="stele-rotate@b.timer", state="active"}', values: "1x45"}
-      - {series: 'kube_cronjob_status_last_successful_time{cronjob="bank-rotate-a"}', values: "-86400x45"}
+      - {series: 'kube_cronjob_status_last_successful_time{namespace="a", cronjob="bank-rotate-a"}', values: "-86400x45"}
+      - {series: 'up{job="stele/a/bank"}', values: "1x45"}
+      - {series: 'kube_cronjob_created{namespace="a", cronjob="bank-rotate-a"}', values: "-90000x45"}
+      - {series: 'kube_cronjob_created{namespace="a", cronjob="mysql-rotate-keys"}', values: "-90000x45"}
     alert_rule_test:
       - {alertname: SteleSeriesOverdue, eval_time: 2h, exp_alerts: []}
       - alertname: SteleSeriesOverdue
@@ -411,16 +414,21 @@ tests:
   - name: a backup job fails, and is repeated
     interval: 5m
     input_series:
-      - {series: 'kube_cronjob_created{cronjob="bank-backup"}', values: "0x20"}
-      - {series: 'kube_cronjob_status_last_schedule_time{cronjob="bank-backup"}', values: "1x20"}
-      - {series: 'kube_cronjob_status_active{cronjob="bank-backup"}', values: "1x4 0x15"}
-      - {series: 'kube_cronjob_status_last_successful_time{cronjob="bank-backup"}', values: "_x12 3600x8"}
+      - {series: 'up{job="stele/a/bank"}', values: "1x45"}
+      - {series: 'kube_cronjob_created{namespace="a", cronjob="mysql-backup"}', values: "0x20"}
+      - {series: 'kube_cronjob_status_last_schedule_time{namespace="a", cronjob="mysql-backup"}', values: "1x20"}
+      - {series: 'kube_cronjob_created{namespace="b", cronjob="bank-backup"}', values: "0x20"}
+      - {series: 'kube_cronjob_status_last_schedule_time{namespace="b", cronjob="bank-backup"}', values: "1x20"}
+      - {series: 'kube_cronjob_created{namespace="a", cronjob="bank-backup"}', values: "0x20"}
+      - {series: 'kube_cronjob_status_last_schedule_time{namespace="a", cronjob="bank-backup"}', values: "1x20"}
+      - {series: 'kube_cronjob_status_active{namespace="a", cronjob="bank-backup"}', values: "1x4 0x15"}
+      - {series: 'kube_cronjob_status_last_successful_time{namespace="a", cronjob="bank-backup"}', values: "_x12 3600x8"}
     alert_rule_test:
       - {alertname: SteleJobFailed, eval_time: 20m, exp_alerts: []}
       - alertname: SteleJobFailed
         eval_time: 50m
         exp_alerts:
-          - exp_labels: {severity: warning, cronjob: bank-backup}
+          - exp_labels: {severity: warning, namespace: a, cronjob: bank-backup}
             exp_annotations:
               summary: "The last job of bank-backup has failed"
               action: "Read the log of its pod, and run the job again"

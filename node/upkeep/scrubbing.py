@@ -68,13 +68,17 @@ class Scrubbing:
         self.rounds = 0
 
     @property
+    def is_enabled(self) -> bool:
+        return self._rows_per_s != 0
+
+    @property
     def age_s(self) -> float:
         """The time since the last round ended; before that, since the scrub first started."""
         return max(0.0, time.time() - self._progress.finished_s)
 
     async def run(self) -> None:
         """Scrub until damage is found. Raises StorageError."""
-        if self._rows_per_s == 0:
+        if not self.is_enabled:
             return
         try:
             if self._progress.ledgers:

@@ -9,10 +9,12 @@ from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from msgspec import structs
 
+from stele.backup.repository import Repository, RepositoryFailed
 from stele.cli.cluster_checks import judge
 from stele.cli.connection import Connection
 from stele.cli.diagnostics import Diagnostics, gather_diagnostics
@@ -123,6 +125,10 @@ def test_a_node_that_is_down_passes_nothing(alone: Stele, tmp_path: Path) -> Non
         to = f"--endpoints={members.url('n0')}"
         assert alone("cluster", "status", "--wait", to).code == 0
         assert check(alone, to)[1]["backup"] == {"backup-unknown"}
+        (tmp_path / "place").mkdir()
+        with patch.object(Repository, "complete", side_effect=RepositoryFailed("the disk is full")):
+            assert alone("backup", "create", tmp_path / "place", to).code == 1
+        eventually(lambda: check(alone, to)[1]["backup"] == {"backup-unconfirmed"})
         members.kill("n2")
         eventually(lambda: "member-down" in str(members.ask("n0", "GET", "/v1/cluster?consistency=strong")))
         code, codes = check(alone, to, "--timeout-s=3", "--save", tmp_path / "saved")
@@ -207,3 +213,23 @@ def test_an_overdue_scrub_fails(sound: Diagnostics) -> None:
 )
 def test_the_leaders_view_is_judged(sound: Diagnostics, changes: dict[str, Any], fault: str) -> None:
     assert fault in faults(replace(sound, status=structs.replace(sound.status, **changes)))
+
+
+def test_a_scrub_that_is_off_does_not_pass(sound: Diagnostics) -> None:
+    metrics = sound.nodes["n1"].metrics
+    assert isinstance(metrics, list)
+    off = [each._replace(value=0) if "scrub" in each.name else each for each in metrics]
+    assert faults(with_report(sound, metrics=off)) == {"scrub failed scrub-off"}
+    older = [each for each in off if each.name != "stele_scrub_enabled"]
+    assert faults(with_report(sound, metrics=older)) == {"scrub unchecked not-reported"}
+
+
+def test_nodes_that_take_no_report_pass_no_backup(sound: Diagnostics) -> None:
+    nodes = {}
+    for node, report in sound.nodes.items():
+        assert isinstance(report.metrics, list)
+        nodes[node] = replace(report, metrics=[each for each in report.metrics if "_job_" not in each.name])
+    assert faults(replace(sound, nodes=nodes)) == {"backup unchecked not-reported"}
+    assert faults(replace(sound, nodes=nodes, at=sound.at + timedelta(days=2))) == {
+        "backup failed backup-old"
+    }

@@ -281,6 +281,15 @@ def test_each_receiver_has_its_own_service_with_tls_and_is_scraped(helm):
         render(helm, RECEIVER[0])
 
 
+def test_the_alerts_find_the_cluster_of_each_backup_and_rotation(helm):
+    found = render(helm, "backup.enabled=true", "monitoring.enabled=true", *ROTATION)
+    alerts = (ROOT / "deploy" / "monitoring" / "alerts.yml").read_text()
+    (owner,) = re.findall(r'"stele/\$1", "owner", "([^"]+)"', alerts)
+    jobs = [re.sub(owner, r"stele/\1", f"default/{name}") for kind, name in found if kind == "CronJob"]
+    (endpoint,) = found["ServiceMonitor", "bank"]["spec"]["endpoints"]
+    assert jobs == [endpoint["relabelings"][-1]["replacement"]] * 2
+
+
 def test_a_rotation_runs_every_hour_and_keeps_its_exports(helm):
     objects = render(helm, *ROTATION)
     job = objects["CronJob", "bank-rotate-audit"]["spec"]

@@ -21,6 +21,7 @@ from node.api.v1 import (
     index_proofs,
     indexes,
     inventory,
+    jobs,
     journal,
     keys,
     ledgers,
@@ -72,5 +73,6 @@ ROUTES: tuple[Route, ...] = (
     *keys.ROUTES,
     *access.ROUTES,
     *backups.ROUTES,
+    *jobs.ROUTES,
     *operations.ROUTES,
 )

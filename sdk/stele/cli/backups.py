@@ -77,7 +77,7 @@ def _opened(place: str, *, create: bool = False) -> Iterator[Repository]:
     except (RepositoryFailed, NotEmpty, NotWritten) as error:
         raise InputError(str(error)) from error
     except BackupInvalid as error:
-        raise VerificationFailed(str(error)) from error
+        raise VerificationFailed(f"{place}: {error}") from error
 
 
 @contextmanager
@@ -155,7 +155,8 @@ def create(
             except Unavailable as error:
                 complain(f"{member.id} cannot be backed up; trying another node: {error}")
         else:
-            backup, copied_size_bytes = asyncio.run(copy(last))
+            member = last
+            backup, copied_size_bytes = asyncio.run(copy(member))
         if node and backup.node != node:
             raise Unavailable(f"{last.http} answered as {backup.node}: give an endpoint of {node} alone")
         backup = repository.complete(
@@ -164,10 +165,22 @@ def create(
         present = repository.backups()
         concurrent = {each.id for each in present} - {each.id for each in [*backups, backup]}
         _record_lineage(session, repository, backup, backups, Lineage(restores, tuple(sorted(concurrent))))
+        asyncio.run(_report_stored(session, member))
         _point_out_less([*backups, backup], backup)
         _point_out_histories(repository, present)
         _point_out_plain(place, [*backups, backup])
     session.printer().item({**_shown(backup), "copied_size_bytes": copied_size_bytes})
+
+
+async def _report_stored(session: Session, member: MemberStatus) -> None:
+    """Tell a node that its backup is stored. A failure is only a warning, because the backup is complete."""
+    try:
+        async with session.open_one(member.http) as client:
+            await client.report_job("backup")
+    except NotFound:
+        return  # The node's version takes no report, and stele cluster check says so.
+    except SteleError as error:
+        complain(f"warning: the backup is stored, but checks and alerts may not count it: {error}")
 
 
 def _record_lineage(

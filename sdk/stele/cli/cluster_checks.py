@@ -12,6 +12,7 @@ import msgspec
 from stele.cli.diagnostics import TOKEN_GAUGE, Diagnostics, NodeReport
 from stele.cli.metric_samples import Sample
 from stele.client import ClusterStatus, Forbidden, SteleError
+from stele.wire.cluster import JobKind
 
 VOTERS_MIN = 3
 SCRUB_AGE_S_MAX = 14 * 86_400
@@ -149,22 +150,36 @@ def _versions(found: Diagnostics) -> Iterator[Finding]:
         yield _failed("versions", "versions-differ", detail)
 
 
+def _succeeded_s(samples: list[Sample], kind: JobKind) -> float | None:
+    """When a job last reported its success to a node; None if the node takes no such report."""
+    reports = _named(samples, "stele_job_success_timestamp_seconds")
+    return next((each.value for each in reports if each.labels["kind"] == kind), None)
+
+
 def _backup(found: Diagnostics) -> Iterator[Finding]:
-    sent_s, unknown = 0.0, []
+    oldest_s = found.at.timestamp() - BACKUP_AGE_S_MAX
+    stored_s, sent_s, unknown = 0.0, 0.0, []
     for node, report in found.nodes.items():
         if isinstance(report.metrics, SteleError):
             unknown.append(_unanswered("backup", report.metrics, node))
-        elif samples := _named(report.metrics, "stele_backup_sent_timestamp_seconds"):
-            sent_s = max(sent_s, samples[0].value)
-        else:
+            continue
+        sent = [each.value for each in _named(report.metrics, "stele_backup_sent_timestamp_seconds")]
+        sent_s = max([sent_s, *sent])
+        if (succeeded_s := _succeeded_s(report.metrics, "backup")) is not None:
+            stored_s = max(stored_s, succeeded_s)
+        elif not sent or sent[0] >= oldest_s:
             unknown.append(_unreported("backup", node))
-    age_s = found.at.timestamp() - sent_s
-    if age_s <= BACKUP_AGE_S_MAX:
+    if stored_s >= oldest_s:
         return
     if unknown:
         yield from unknown
-    elif sent_s:
+    elif stored_s or 0 < sent_s < oldest_s:
+        age_s = found.at.timestamp() - (stored_s or sent_s)
         yield _failed("backup", "backup-old", f"the last known backup is {age_s / 3_600:,.0f} hours old")
+    elif sent_s:
+        detail = "a node has sent a backup, but no job has reported that it is stored"
+        remedy = "read the job's log; if the job succeeded, upgrade its client (docs/operate/backup.md)"
+        yield Finding("backup", "unchecked", "", "backup-unconfirmed", detail, remedy)
     else:
         detail = "no node has sent a backup since it started"
         yield Finding("backup", "unchecked", "", "backup-unknown", detail, _REMEDIES["backup"])
@@ -221,8 +236,16 @@ def _metrics(node: str, report: NodeReport) -> Iterator[Finding]:
     certificates = _named(report.metrics, "stele_certificate_expiry_timestamp_seconds")
     if plain := sorted({"http", "replication"} - {each.labels["use"] for each in certificates}):
         yield _failed("tls", "tls-off", f"it has no certificate for {' and '.join(plain)}", node)
-    ages = _named(report.metrics, "stele_scrub_age_seconds")
-    if not ages:
+    yield from _scrub(node, {each.name: each.value for each in report.metrics})
+
+
+def _scrub(node: str, values: dict[str, float]) -> Iterator[Finding]:
+    age_s = values.get("stele_scrub_age_seconds")
+    # A node without the first gauge shows only by its work that its scrub is on.
+    is_on = any(map(values.get, ("stele_scrub_enabled", "stele_scrub_blocks", "stele_scrub_rounds")))
+    if values.get("stele_scrub_enabled") == 0:
+        yield _failed("scrub", "scrub-off", "the scrub is turned off", node)
+    elif age_s is not None and age_s > SCRUB_AGE_S_MAX:
+        yield _failed("scrub", "scrub-overdue", f"no round ended for {age_s / 86_400:.0f} days", node)
+    elif age_s is None or not is_on:
         yield _unreported("scrub", node)
-    elif ages[0].value > SCRUB_AGE_S_MAX:
-        yield _failed("scrub", "scrub-overdue", f"no round ended for {ages[0].value / 86_400:.0f} days", node)

@@ -28,6 +28,7 @@ from stele.wire.cluster import (
     ClusterKeys,
     ClusterStatus,
     DatabaseFile,
+    JobKind,
     JournalComparison,
     JournalEnd,
     MemberInfo,
@@ -222,6 +223,13 @@ class Client(AccessControl):
         body = encode_json({"journals": list(earlier)})
         request = Request("POST", "/v1/backup/comparison", body=body, only_reads=True)
         return (await self._transport.call(request)).decode(JournalComparison)
+
+    async def report_job(self, kind: JobKind) -> None:
+        """Tell a node that a job has stored its result, for `stele cluster check` and the alerts.
+
+        Raises NotFound if the node's version takes no such report.
+        """
+        await self._transport.call(Request("POST", f"/v1/jobs/{kind}", only_reads=True))
 
     def copy_database(
         self, database: str = "", known: Iterable[DatabaseFile] = ()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 from msgspec import Meta
 
@@ -163,3 +163,7 @@ class JournalComparison(Response, frozen=True):
 
     journals: list[JournalEnd]
     continues: bool
+
+
+JobKind = Literal["backup"]
+"""The jobs that report their success to a node."""
