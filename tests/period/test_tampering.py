@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import gzip
 import json
+from unittest.mock import patch
 
 import msgspec
 import pytest
+from obstore.exceptions import PermissionDeniedError
 
 from stele.client import Put, VerificationFailed
+from stele.common.errors import InputError
 from stele.common.observer import LOGGING
 from stele.encryption import Identities
 from stele.journal.exporting import export_journal
@@ -66,6 +69,7 @@ def test_changed_exports(log, tmp_path):
         "of another period": (tmp_path / "other.gz").read_bytes(),
         "cut": gzip.compress(b"".join(lines[:-1])),
         "damaged": whole[:-20],
+        "with a wrong checksum": whole[:-8] + bytes(8),
         "altered": gzip.compress(b"".join(lines).replace(b'"amount":2', b'"amount":3')),
         "without a content": gzip.compress(lines[0] + b"\n".join(map(msgspec.json.encode, blocks))),
     }
@@ -74,6 +78,14 @@ def test_changed_exports(log, tmp_path):
     for what, content in changes.items():
         file.write_bytes(content)
         assert next(verify_periods(series, None, folder)).result == "FAILED", what
+    with patch("stele.period.export_folder.open_store") as store:
+        store().list_with_delimiter.return_value = {"objects": [{"path": file.name}]}
+        for answer in ("InvalidObjectState", "AccessDenied"):
+            store().head.side_effect = PermissionDeniedError(answer)
+            findings = verify_periods(series, None, "s3://bucket")
+            assert next(findings).result == "not checked"
+            with pytest.raises(InputError, match=old.name):
+                list(findings)
     file.unlink()
     assert next(verify_periods(series, None, folder)).result == "FAILED"
 

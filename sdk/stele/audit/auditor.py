@@ -6,7 +6,7 @@ The auditor trusts only its own copy and the signatures that its policy demands.
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Iterator
-from contextlib import aclosing, suppress
+from contextlib import AbstractContextManager, aclosing, suppress
 from dataclasses import dataclass
 from functools import reduce
 from hashlib import sha256
@@ -14,7 +14,9 @@ from itertools import chain, islice
 from time import monotonic
 from typing import Literal
 
-from stele.audit.journal_copy import CopyDamaged, Incoming, JournalCopy
+import msgspec
+
+from stele.audit.journal_copy import CopyDamaged, Incoming, JournalCopy, current_week
 from stele.audit.state_file import Summary
 from stele.client import Ledger, Rollback, SignedCheckpoint, VerificationFailed
 from stele.client.errors import NotFound
@@ -23,10 +25,11 @@ from stele.journal.spilled_rows import SpilledRows
 from stele.journal.spilled_store import spilled_store
 from stele.verify.chain import Chain
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint
-from stele.verify.errors import Incomplete, Mismatch, UnknownForm, Unsigned, VerificationError
+from stele.verify.errors import Incomplete, Mismatch, UnknownForm, Unsigned, VerificationError, checking
 from stele.verify.index_roots import NO_ROOTS, RootCounts
 from stele.verify.policy import TrustPolicy
 from stele.verify.saved_chain import Mark, head_of, mark, mark_in, take_up
+from stele.verify.shape import Block
 from stele.verify.store import StateDamaged
 from stele.verify.withheld import LateErasure, WithheldPlaces
 from stele.wire.journal import KeptCheckpoint
@@ -36,6 +39,11 @@ Progress = Callable[[int], None]
 
 _SAVE_EVERY_S = 60
 """A long run saves its state at the first seal after this time, so that it can be resumed."""
+
+_OWN_COPY_ADVICE = (
+    "This says nothing about the cluster: the likely cause is your own disk, or a change to the folder. Keep "
+    "the folder, copy its checkpoints.json into a new folder, and audit into the new folder"
+)
 
 _ROUNDS_MAX = 3
 """The most checkpoints that one audit pass reads up to.
@@ -101,6 +109,7 @@ class Auditor:
         self._ledger_id = ledger_id
         self._is_replayed = False
         self._checkpoints = 0
+        self._compared_week = copy.opened_week
         # Verified blocks that no checkpoint covers yet. They survive a broken connection.
         self._incoming: Incoming | None = None
 
@@ -124,18 +133,32 @@ class Auditor:
         """Verify the copy, and compare it with the checkpoint it was last checked against.
 
         Continues from the saved replay, if there is one: its state is checked against the same checkpoint,
-        and earlier blocks are compared by digest if their file was written since. A damaged state is rebuilt.
-        `from_start` begins at the first block instead. Raises VerificationError.
+        and earlier blocks are compared by digest if their file was written since, and once a week. A damaged
+        state is rebuilt. `from_start` begins at the first block instead. Raises VerificationError.
         """
         try:
-            self._replay(None if from_start else self._summary(), progress)
+            with self._checking_copy():
+                self._replay(None if from_start else self._summary(), progress)
         except StateDamaged as error:
             self._rebuild(error, progress)
         self._is_replayed = True
 
     def _rebuild(self, error: StateDamaged, progress: Progress | None) -> None:
         log_warning(f"warning: {error}; rebuilding the audit's state from the copy")
-        self._replay(None, progress)
+        with self._checking_copy():
+            self._replay(None, progress)
+
+    def _checking_copy(self) -> AbstractContextManager[None]:
+        return checking(f"the auditor's own copy in {self._copy.directory}", _OWN_COPY_ADVICE)
+
+    def _compare_copy(self) -> None:
+        """Raise VerificationFailed unless the copy still has the blocks that were verified."""
+        size = self._chain.next_seq
+        try:
+            with self._checking_copy():
+                _compare_digest(size, self._digest, reduce(_chained, self._reread(0, size), b""))
+        except Mismatch as error:
+            raise VerificationFailed(str(error)) from error
 
     def _replay(self, summary: Summary | None, progress: Progress | None) -> None:
         if self._incoming is not None:
@@ -147,7 +170,8 @@ class Auditor:
         if summary is not None and summary.incoming_bytes and self._resume(summary):
             return
         note = self._copy.note()
-        known = None if note is None else self._opened(note)
+        with checking("checkpoint.note"):
+            known = None if note is None else self._opened(note)
         if known is not None and known.size <= self._chain.next_seq:
             raise StateDamaged("the saved state is newer than the copy's checkpoint")
         for line in self._copy.blocks(self._offset_bytes):
@@ -158,9 +182,27 @@ class Auditor:
             if progress is not None:
                 progress(self._chain.next_seq)
         if known is not None and self._chain.next_seq < known.size:
-            raise Incomplete("blocks of the copy", expected=f">= {known.size}", found=self._chain.next_seq)
+            raise Incomplete(
+                "journal.ndjson was truncated or deleted; blocks of the copy",
+                expected=f">= {known.size}",
+                found=self._chain.next_seq,
+            )
+        self._name_withheld()
         # They were checked before they were copied, under the roles of that time.
         self._chain.withheld_places.clear()
+
+    def _name_withheld(self) -> None:
+        """Warn of the first content that the replayed blocks lack. No hash shows who left it out."""
+        places = self._chain.withheld_places
+        if not places.tables or self._chain.withheld <= len(self._copy.late_erasures()):
+            return
+        (seq, index), table = min((next(places.of(each)), each) for each in places.tables)
+        leaf = msgspec.json.decode(next(self._reread(seq, seq + 1)), type=Block).revisions[index].leaf
+        log_warning(
+            f"warning: the copy in {self._copy.directory} lacks contents, first that of version "
+            f"{leaf.version} of {leaf.key!r} in table {table!r}. If your roles let you read it when it was "
+            "copied, the copy may have been altered"
+        )
 
     def _summary(self) -> Summary | None:
         """Load the saved audit state; None if the audit must start from the first block.
@@ -169,7 +211,7 @@ class Auditor:
         """
         if (frames := self._copy.replay()) is not None:  # An earlier version ran last.
             if (at := mark_in(frames)) is not None and self._copy.note() is not None:
-                _compare_digest(at, self._copy.hashed(at.offset_bytes).digest())
+                _compare_digest(at.size, at.digest, self._copy.hashed(at.offset_bytes).digest())
             return None
         summary = self._copy.state.summary()
         if summary is None or summary.head.ledger != self._ledger_id:
@@ -178,7 +220,7 @@ class Auditor:
             at = summary.head.mark
             if self._copy.size_bytes < at.offset_bytes:
                 return None  # The checkpoint decides whether blocks are missing.
-            _compare_digest(at, reduce(_chained, islice(self._copy.blocks(), at.size), b""))
+            _compare_digest(at.size, at.digest, reduce(_chained, islice(self._copy.blocks(), at.size), b""))
         return summary
 
     def _resume(self, summary: Summary) -> bool:
@@ -252,6 +294,9 @@ class Auditor:
         """
         if not self._is_replayed:
             self.replay()
+        if (week := current_week()) != self._compared_week:
+            self._compare_copy()
+            self._compared_week = week
         try:
             return await self._follow(progress)
         except StateDamaged as error:
@@ -303,7 +348,7 @@ class Auditor:
         root = self._chain.tree.root()
         if root != newest.root:
             raise VerificationFailed(
-                f"the copy's root of {newest.size} blocks is {root.hex()}",
+                f"the cluster shows another history: the copy's root of {newest.size} blocks is {root.hex()}",
                 remembered=self._copy.note(),
                 seen=newest.note,
             )
@@ -321,6 +366,8 @@ class Auditor:
             except VerificationFailed as error:
                 raise Incomplete(str(error)) from error  # So that the blocks are kept as evidence.
         except VerificationError as error:
+            with suppress(CopyDamaged):  # A full disk is reported below.
+                self._compare_copy()  # Roots of indexes are recomputed from the copy's older blocks.
             if isinstance(error, UnknownForm):
                 # Raises ClientOutdated if the true block is newer. Otherwise the first error stands.
                 with suppress(VerificationFailed, NotFound):
@@ -331,7 +378,7 @@ class Auditor:
             except CopyDamaged as unsaved:  # A full disk must not hide the verdict.
                 evidence = f"the evidence is incomplete: {unsaved}"
             raise VerificationFailed(
-                f"the journal failed verification: {error} ({evidence})",
+                f"the cluster's journal failed verification: {error} ({evidence})",
                 remembered=self._copy.note(),
                 seen=note,
             ) from error
@@ -426,9 +473,14 @@ def _chained(digest: bytes, line: bytes) -> bytes:
     return sha256(digest + line).digest()
 
 
-def _compare_digest(at: Mark, found: bytes) -> None:
-    if found != at.digest:
-        raise Mismatch(f"digest of the first {at.size} blocks of the copy", expected=at.digest, found=found)
+def _compare_digest(size: int, expected: bytes, found: bytes) -> None:
+    if found != expected:
+        raise Mismatch(
+            "journal.ndjson does not match the saved state (--from-start checks the blocks alone); "
+            f"digest of the first {size} blocks of the copy",
+            expected=expected,
+            found=found,
+        )
 
 
 def _compare(signed: Checkpoint | SignedCheckpoint, root: bytes) -> None:

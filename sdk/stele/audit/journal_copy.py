@@ -20,9 +20,16 @@ from pathlib import Path
 import msgspec
 
 from stele.audit.state_file import StateFile
-from stele.common.files import open_private, write_private
+from stele.common.files import replacing, write_private
 from stele.common.system import IS_UNIX, lock_file
 from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
+
+_WEEK_S = 7 * 86_400
+
+
+def current_week() -> int:
+    """The number of this week. Decay changes no file's times, so a copy is read again in each week."""
+    return int(time.time() // _WEEK_S)
 
 
 class CopyDamaged(Exception):
@@ -51,6 +58,7 @@ class JournalCopy:
         """
         self.directory = directory
         self._opened_ns = time.time_ns()
+        self.opened_week = current_week()
         self._journal = directory / "journal.ndjson"
         self._incoming = directory / "incoming.ndjson"
         self._note = directory / "checkpoint.note"
@@ -67,7 +75,9 @@ class JournalCopy:
             self._begin_bytes = self._check_head(head)
             self._cut_torn_line()
             self.stamp: str | None = self._stamp()
-            """A fingerprint that changes with any write to the journal file. None after a foreign write."""
+            """A fingerprint that changes weekly, and with the journal file. None after a foreign write."""
+        except BlockingIOError as error:
+            raise CopyDamaged(f"another audit is using {directory}: wait until it has ended") from error
         except OSError as error:
             raise CopyDamaged(f"cannot use {directory}: {error.strerror or error}") from error
 
@@ -80,7 +90,7 @@ class JournalCopy:
         found = self._journal.stat()
         # Windows reports no time of change that a program cannot set, so a stamp holds for one run there.
         changed_ns = found.st_ctime_ns if IS_UNIX else self._opened_ns
-        return f"{found.st_ino} {found.st_size} {found.st_mtime_ns} {changed_ns}"
+        return f"{found.st_ino} {found.st_size} {found.st_mtime_ns} {changed_ns} {self.opened_week}"
 
     @property
     def size_bytes(self) -> int:
@@ -134,16 +144,9 @@ class JournalCopy:
 
     def keep_replay(self, frames: Iterable[bytes]) -> None:
         """Save the state of the verification (stele.verify.saved_chain)."""
-        temporary = self._replay.with_name(self._replay.name + ".tmp")
-        try:
-            with open_private(temporary) as file:
-                for frame in frames:
-                    file.write(len(frame).to_bytes(4, "big") + frame)
-                file.flush()
-                os.fsync(file.fileno())
-            os.replace(temporary, self._replay)
-        except OSError as error:
-            raise CopyDamaged(f"cannot write {self._replay}: {error.strerror or error}") from error
+        with _writing(self._replay), replacing(self._replay, mode=0o600) as file:
+            for frame in frames:
+                file.write(len(frame).to_bytes(4, "big") + frame)
 
     def replay(self) -> Iterator[bytes] | None:
         """The frames saved by `keep_replay`, or None."""

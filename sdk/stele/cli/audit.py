@@ -18,6 +18,7 @@ from stele.cli.verification import (
     warn_of_early_erasures,
     warn_of_future_blocks,
     warn_of_unkept_contexts,
+    warn_of_withheld,
 )
 from stele.client import CheckpointFile, ServerFailed, Unavailable
 
@@ -39,8 +40,8 @@ def audit(
     """Audit a ledger: check every block, version, state root and signed checkpoint.
 
     The journal is copied to a directory. A later run resumes from there, with a saved state that is checked
-    against the signed checkpoint. Ends with exit code 6 when anything is wrong; the evidence is kept in the
-    same directory.
+    against the signed checkpoint. Ends with exit code 6 if the cluster's journal or the copy was altered.
+    Evidence against the cluster is kept in the same directory.
 
     Parameters
     ----------
@@ -119,6 +120,7 @@ async def _follow(auditor: Auditor, output: Output, warned: set[int], *, once: b
         warn_of_future_blocks(report.last_at)
     if is_first:
         warn_of_unkept_contexts(report.unkept_contexts)
+        warn_of_withheld(report.withheld)
     if once or report.new_blocks:
         output.printer().item(_item(report))
     return True

@@ -21,7 +21,7 @@ from stele.verify.erasure_list import (
     Ranges,
     verify_erasure_list,
 )
-from stele.verify.errors import Unsigned
+from stele.verify.errors import Unsigned, checking
 
 RESULT_COLUMNS = ("table", "key", "versions", "outcome", "seq", "why")
 
@@ -41,9 +41,10 @@ def verify_list_file(path: Path, policy: Trust) -> ListReport:
     """Verify a list offline. Raises InputError and VerificationError."""
     text = read_list(path)
     try:
-        report = verify_erasure_list(text, policy)
+        with checking(f"the erasure list {path}"):
+            report = verify_erasure_list(text, policy)
     except Unsigned as error:
-        raise Unsigned(f"{path}: {error}. {OTHER_KEYS}") from error
+        raise Unsigned(f"{error}. {OTHER_KEYS}") from error
     for warning in hold_warnings(text):
         complain(f"warning: {warning}")
     return report

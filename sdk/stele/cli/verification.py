@@ -12,7 +12,7 @@ from cyclopts import Parameter
 from stele.cli.connection import SESSION, Connection, Flag, InputArgument, KeyText, Session, read_policy
 from stele.cli.encryption import IdentityFiles
 from stele.cli.erasure_lists import is_list_file, show_report, verify_list_file
-from stele.cli.exits import UsageError, complain
+from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.offline.checks import Demands, check_ledger, verify_receipt_file
 from stele.cli.progress import TERMINAL
 from stele.cli.root_counts import root_counts_item
@@ -24,7 +24,7 @@ from stele.format.wording import plural
 from stele.journal.index_workers import usable_cores
 from stele.journal.verifying import VerifiedExport, verify_journal
 from stele.report.changes import named_blocks
-from stele.verify.errors import Unsigned
+from stele.verify.errors import Unprovable
 from stele.verify.export import ExportReport
 from stele.verify.policy import TrustPolicy
 
@@ -51,7 +51,7 @@ def verify(
     A journal needs valid hashes, chain, tree, state roots and signatures. A ledger's journal is read from the
     cluster, and must extend what this user has seen of it before. An export (--file) and a receipt are
     verified offline. A receipt is recognized by a dot or a slash in its name, and needs --policy or --key.
-    Exit code 6: verification failed; 1: a file is not an export, receipt or policy.
+    Exit code 6: verification failed; 1: a file is not a whole export, a receipt or a policy.
 
     Parameters
     ----------
@@ -139,13 +139,17 @@ def verify(
         complain(f"warning: block {seq} set the time back to {at}, which changes answers as of later times")
     warn_of_early_erasures(report.early_erasures)
     warn_of_unkept_contexts(report.unkept_contexts)
-    if _unseen(report):
+    warn_of_withheld(_unseen(report))
+    session.printer().item(_report_item(report))
+
+
+def warn_of_withheld(count: int) -> None:
+    if count:
         complain(
-            f"warning: the contents of {plural(_unseen(report), 'revision')} are missing without a proved "
+            f"warning: the contents of {plural(count, 'revision')} are missing without a proved "
             "erasure, so nothing shows that they still exist. To check them, verify the ledger in its "
             "cluster with the role reader, after any import of it is finished"
         )
-    session.printer().item(_report_item(report))
 
 
 def warn_of_future_blocks(last_at: str) -> None:
@@ -212,9 +216,8 @@ def verify_export_file(
         )
     try:
         return VerifiedExport(file, trust, observer=TERMINAL, cores=usable_cores(), identities=identities)
-    except Unsigned:
-        complain("if the keys were rotated after the policy was made, run `stele policy update`")
-        raise
+    except Unprovable as error:
+        raise InputError(f"{error}. Export the ledger again, without --from and --to") from error
 
 
 def _report_item(report: ExportReport) -> dict[str, Any]:

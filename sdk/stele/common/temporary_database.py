@@ -8,6 +8,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 
+class TemporaryFileFailed(OSError):
+    """A temporary file cannot be written or read. The input is not at fault."""
+
+
 def temporary_database(owner: object, schema: str) -> sqlite3.Connection:
     """A database with one table, which lives as long as `owner`."""
     # Without a name, SQLite creates the file only when its cache is full, and deletes it itself.
@@ -26,7 +30,7 @@ def file_errors(what: str) -> Iterator[None]:
     except (sqlite3.IntegrityError, sqlite3.ProgrammingError):
         raise
     except sqlite3.DatabaseError as error:
-        raise OSError(
+        raise TemporaryFileFailed(
             f"cannot keep {what} in a temporary file: {error}; set TMPDIR to a writable directory with free "
             "space"
         ) from error

@@ -16,6 +16,7 @@ from types import TracebackType
 import msgspec
 
 from stele.common.child_process import module_command, module_environment
+from stele.common.temporary_database import TemporaryFileFailed
 from stele.journal.spilled_rows import SpilledRows
 from stele.verify.errors import Mismatch
 from stele.verify.index_replay import IndexReplay, ReplayedTree, TreeChanges
@@ -51,7 +52,7 @@ class _Failure(msgspec.Struct, array_like=True):
 
     def error(self) -> Exception:
         if self.roots is None:
-            return OSError(self.what)
+            return TemporaryFileFailed(self.what)
         return Mismatch(self.what, expected=self.roots[0], found=self.roots[1])
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
 from itertools import islice, zip_longest
 
@@ -17,17 +17,22 @@ from stele.client.times import is_future
 from stele.client.trust.policy import parse_key
 from stele.common.errors import InputError
 from stele.common.observer import LOGGING, Meter, Observer, Warn, log_warning
+from stele.common.temporary_database import TemporaryFileFailed
 from stele.encryption import Identities
 from stele.journal.index_workers import IndexWorkers
 from stele.journal.spilled_store import spilled_store
 from stele.load.sources import Source, opened
 from stele.verify.contents import rereading
-from stele.verify.errors import Incomplete
+from stele.verify.errors import Incomplete, OtherKeys, checking
 from stele.verify.export import ExportReport, ExportVerifier, verify_export
 from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
 from stele.verify.policy import TrustPolicy as Policy
 
 _BATCH_SIZE_BYTES = 1 << 20
+_OTHER_KEYS = (
+    "A key rotation, a recovery or a move has this effect. An export needs the policy that was current in "
+    "its cluster when it was made, unless those keys were stolen. Former keys in a later policy do not count"
+)
 
 OnBlock = Callable[[bytes], None]
 """Gets the line of each block after its own checks. The blocks are proved only when verification succeeds."""
@@ -53,7 +58,7 @@ def verify_journal(
     With several `cores`, child processes recompute large provable indexes. Raises VerificationFailed,
     VerificationError.
     """
-    with IndexWorkers(cores) as workers:
+    with checking(f"the cluster's journal of {journal.name!r}"), IndexWorkers(cores) as workers:
         return _verified(journal, observer, workers, on_block)
 
 
@@ -115,6 +120,7 @@ class VerifiedExport:
         with (
             self.open() as source,
             observer.progress("verifying", "blocks", total=source.size_bytes) as bar,
+            _checking_export(self.path),
             IndexWorkers(cores) as workers,
         ):
             self.report = verify_export(
@@ -144,6 +150,18 @@ class VerifiedExport:
             if batch is None or _digest(batch) != digest:
                 raise InputError(f"{self.path} has changed since it was verified: repeat the command")
             yield from batch
+
+
+@contextmanager
+def _checking_export(path: str) -> Iterator[None]:
+    try:
+        with checking(f"the export {path}"):
+            yield
+    except TemporaryFileFailed as error:  # `opened` would report it as an error of the export.
+        raise InputError(str(error)) from error
+    except OtherKeys as error:
+        error.likely_cause = error.likely_cause.replace(OtherKeys.likely_cause, _OTHER_KEYS)
+        raise
 
 
 def _digest(batch: list[bytes]) -> bytes:

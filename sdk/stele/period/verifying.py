@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import datetime
+from gzip import BadGzipFile
 from itertools import islice
 from pathlib import Path
 from typing import Any, Literal, NamedTuple
 
 import msgspec
+from obstore.exceptions import BaseError
 
 from stele.client import BlockingClient, BlockingLedger, NotFound, NotTrusted, VerificationFailed
 from stele.common.errors import InputError, UsageError
@@ -113,7 +115,10 @@ def verify_periods(
     identities: Identities | None = None,
     observer: Observer = LOGGING,
 ) -> Iterator[Finding]:
-    """Verify each period of a proved series. Without a `client`, only the recorded exports are checked."""
+    """Verify each period of a proved series. Without a `client`, only the recorded exports are checked.
+
+    If an export cannot be fetched, and nothing has failed, InputError follows the last finding.
+    """
     folder = None if exports is None else ExportFolder(exports)
     if folder is not None:
         if folder.path is not None and not folder.path.is_dir():
@@ -124,6 +129,7 @@ def verify_periods(
         if client is None
         else {info.name: info.id for info in periods_among(series.name, client.ledgers())}
     )
+    has_failed, unread = bool(series.faults), []
     for period in series.periods.values():
         exists = ledgers.get(period.name) == period.ledger_id
         if exists:
@@ -138,9 +144,15 @@ def verify_periods(
         except (NotTrusted, NewerFormat):
             raise
         except (VerificationFailed, VerificationError) as error:
+            has_failed = True
             yield Finding(period.name, "FAILED", str(error))
+        except InputError as error:
+            unread.append(f"{period.name} was not checked: {error}")
+            yield Finding(period.name, "not checked", str(error))
     for name in ledgers:
         observer.warn(f"warning: ledger {name} is named like a period, but the list does not have its id")
+    if unread and not has_failed:
+        raise InputError(f"{'; '.join(unread)}. No other period has failed")
 
 
 def _of_ledger(series: Series, period: Period, ledger: BlockingLedger, observer: Observer) -> Finding:
@@ -170,6 +182,10 @@ def _of_deleted(
         with exports.fetched(deletion.export) as path:
             report, tally = check_export(period, path, identities, observer)
     except (InputError, DecryptionFailed) as error:
+        cause = error.__cause__
+        is_of_access = isinstance(cause, OSError | BaseError) and not isinstance(cause, BadGzipFile)
+        if isinstance(error, InputError) and is_of_access and deletion.export in exports.names():
+            raise
         raise VerificationFailed(f"its export cannot be read: {error}") from error
     if report.size != deletion.size:  # Nothing proves the further blocks.
         raise VerificationFailed(f"its export has {report.size} blocks, and the list has {deletion.size}")

@@ -25,7 +25,6 @@ from stele.format.times import parse_time
 from stele.rules.changes import check_change, check_concealed, is_former, released_holds
 from stele.rules.erasure import Protection
 from stele.rules.errors import Waiver
-from stele.rules.references import References, Referring
 from stele.rules.table import Retention, Table
 from stele.rules.writes import check_revision, check_write, restricts_revisions, restricts_writes
 from stele.verify import shape
@@ -34,6 +33,7 @@ from stele.verify.corrections import EndedRetentions
 from stele.verify.errors import BrokenChain, Incomplete, InvalidSignature, Malformed, Unapproved
 
 if TYPE_CHECKING:
+    from stele.rules.references import References, Referring
     from stele.verify.history import History
 
 
@@ -222,6 +222,8 @@ class ApprovalHistory:
     @property
     def _references(self) -> References:
         if self._known_references is None:
+            from stele.rules.references import References  # A receipt does not need these rules.
+
             entries = (each.entry for each in self.tables.values())
             self._known_references = References(entries, is_whole=self._is_whole)
         return self._known_references

@@ -10,8 +10,6 @@ from hashlib import sha256
 import msgspec
 from msgspec import UNSET
 
-from stele.format.canonical import parse_object
-from stele.format.errors import CanonicalError
 from stele.format.times import parse_time
 from stele.verify import shape
 from stele.verify.approvals import ApprovalHistory, RequiredSigners, signers_of_erasure
@@ -33,6 +31,7 @@ from stele.verify.withheld import WithheldPlaces
 _HASH_SIZE_BYTES = 32
 _NO_PREVIOUS = "0" * 64
 _GENESIS = ("json-rfc8785", "rfc6962-sha256")
+_INFO_DIFFERS = "the author or another detail of the transaction differs from what was recorded; info"
 _transaction_id_matches = re.compile("[0-9a-f]{32}").fullmatch
 _block_decoder = msgspec.json.Decoder(shape.Block)
 
@@ -131,7 +130,7 @@ class Chain:
         block = shape.decode(_block_decoder, line, f"block {seq}")
         header, information = shape.canonical(block.header), shape.canonical(block.info)
         self._check_header(block.header)
-        _expect(seq, "info", sha256(information).hexdigest(), block.header.info)
+        _expect(seq, _INFO_DIFFERS, block.header.info, sha256(information).hexdigest())
         self.erasures.check_block(block, seq)
         signers = signers_of_erasure(self.ledger, block.info, block.header.at)
         if isinstance(block.info.erasure, shape.Erasure):
@@ -287,14 +286,10 @@ def _check_members(line: bytes, colons: int, seq: int) -> None:
     """Refuse repeated members. Another reader might use the one not checked here.
 
     In text without \\u escapes, each colon belongs to a member or to a string, as in its canonical parts. If
-    both have the same number, no member was dropped. Otherwise the reference parser decides.
+    both have the same number, no member was dropped. Otherwise the line is parsed again.
     """
-    if line.count(b":") == colons and b"\\u" not in line:
-        return
-    try:
-        parse_object(line, EXPORT_LINE_SIZE_BYTES_MAX)
-    except CanonicalError as error:
-        raise Malformed(f"block {seq}: {error}") from None
+    if line.count(b":") != colons or b"\\u" in line:
+        shape.refuse_repeated_members(line, f"block {seq}")
 
 
 def _expect(seq: int, what: str, expected: object, found: object) -> None:

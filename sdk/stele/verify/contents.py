@@ -12,6 +12,7 @@ import msgspec
 from stele.format.canonical import parse_object
 from stele.format.errors import CanonicalError
 from stele.verify import shape
+from stele.verify.entry import altered_content
 from stele.verify.errors import Incomplete, Malformed, Mismatch
 from stele.verify.history import History
 from stele.verify.index_replay import Content
@@ -90,7 +91,5 @@ def opened(revision: shape.Revision, seq: int, index: int) -> tuple[bytes, bytes
     salt = shape.decode_hex(revision.salt, _SALT_SIZE_BYTES, f"block {seq}: revision {index}: salt")
     found = sha256(salt + payload).hexdigest()
     if found != revision.leaf.commitment:
-        raise Mismatch(
-            f"block {seq}: revision {index}: commitment", expected=revision.leaf.commitment, found=found
-        )
+        raise altered_content(revision.leaf, found, f"block {seq}: ")
     return salt, payload

@@ -11,6 +11,7 @@ from msgspec import UNSET, UnsetType
 
 from stele.format.canonical import canonicalize
 from stele.format.errors import CanonicalError
+from stele.format.names import table_name
 from stele.verify import shape
 from stele.verify.approvals import signers_of_leaf
 from stele.verify.erasures import is_named
@@ -293,8 +294,18 @@ def committed_payload(leaf: shape.Leaf, salt: str, data: dict[str, object] | Non
         raise Malformed(f"data: {error}") from None
     found = hashlib.sha256(salted + payload).hexdigest()
     if found != leaf.commitment:
-        raise Mismatch("commitment to the data", expected=leaf.commitment, found=found)
+        raise altered_content(leaf, found)
     return payload
+
+
+def altered_content(leaf: shape.Leaf, found: str, where: str = "") -> Mismatch:
+    """The error for a content whose hash `found` is not the commitment in its leaf."""
+    return Mismatch(
+        f"{where}the content of version {leaf.version} of {leaf.key!r} in table {table_name(leaf.table)!r} "
+        "differs from what was recorded; commitment to the data",
+        expected=leaf.commitment,
+        found=found,
+    )
 
 
 def _expect_absent(member: object, what: str) -> None:

@@ -5,6 +5,9 @@ Trust a value only after its check has returned without one.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 
 class VerificationError(Exception):
     """A failed check.
@@ -129,6 +132,23 @@ class BrokenChain(VerificationError):
 
 class Incomplete(VerificationError):
     """Input that is truncated, or does not cover what was requested."""
+
+
+class Unprovable(Incomplete):
+    """An export whose first line says that no checkpoint covers it. It may be genuine."""
+
+
+@contextmanager
+def checking(subject: str, advice: str = "") -> Iterator[None]:
+    """Name what is checked, such as "the export a.ndjson", in a failure's message. Its class stays."""
+    try:
+        yield
+    except VerificationError as error:
+        altered = Malformed | InvalidSignature | InvalidProof | Mismatch | BrokenChain | Incomplete
+        is_altered = isinstance(error, altered) and not isinstance(error, Unprovable)
+        verdict = "was altered or is invalid" if is_altered else "is not proved"
+        error.args = (f"{subject} {verdict}: {error.args[0]}{advice and '. '}{advice}",)
+        raise
 
 
 def _shown(value: object) -> str:

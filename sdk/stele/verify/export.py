@@ -22,6 +22,7 @@ from stele.verify.errors import (
     Mismatch,
     NewerFormat,
     UnknownForm,
+    Unprovable,
     VerificationError,
 )
 from stele.verify.index_replay import NewReplay, NewRows
@@ -294,13 +295,13 @@ def _parse_start(line: bytes, ledger_id: str | None) -> shape.ExportStart:
 def _signed_checkpoint(start: shape.ExportStart, trust: VerifierKey | TrustPolicy) -> Checkpoint:
     """Verify the checkpoint in an export's first line."""
     if (start.from_, start.to) != (0, start.size):
-        raise Incomplete(
-            "an export that a checkpoint proves holds blocks",
+        raise Unprovable(
+            "only a whole export can be proved; its blocks",
             expected=f"0 to {start.size}",
             found=f"{start.from_} to {start.to}",
         )
     if start.checkpoint is None:
-        raise Incomplete("the export carries no checkpoint")
+        raise Unprovable("the export carries no checkpoint")
     if isinstance(
         trust, TrustPolicy
     ):  # Includes the logs of other ledgers of the cluster, which share its key.

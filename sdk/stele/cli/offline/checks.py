@@ -34,6 +34,7 @@ from stele.verify.errors import (
     UnknownForm,
     Unsigned,
     VerificationError,
+    checking,
 )
 from stele.verify.limits import ANSWER_RECEIPT_SIZE_BYTES_MAX, CLOCKS_DIFFER_MAX
 from stele.verify.origin import Origin
@@ -99,14 +100,16 @@ def _is_of_series(text: bytes) -> bool:
 def _verified_answer(path: str, text: bytes, policy: TrustPolicy, demands: Demands) -> dict[str, Any]:
     if demands.signer or demands.timestamp_ca_file is not None or demands.attachment is not None:
         raise InputError(f"{path} is a cosigned answer: it has no timestamp, file or author's signature")
-    return cosigned_item(text, policy)  # Checks 1, 2 and 9.
+    with checking(f"the receipt {path}"):
+        return cosigned_item(text, policy)  # Checks 1, 2 and 9.
 
 
 def _verified_proof(path: str, text: bytes, policy: TrustPolicy, demands: Demands) -> dict[str, Any]:
     authorities = read_authorities(demands.timestamp_ca_file)
-    signers = _demanded_signers(path, _parsed(path, text, policy), demands)
-    report = verify_proofs(text, policy, authorities, signers)  # Checks 1 to 8.
-    claim = _checked_statement(report) if report.receipt.kind == "statement" else {}  # Check 9.
+    with checking(f"the receipt {path}"):
+        signers = _demanded_signers(path, _parsed(path, text, policy), demands)
+        report = verify_proofs(text, policy, authorities, signers)  # Checks 1 to 8.
+        claim = _checked_statement(report) if report.receipt.kind == "statement" else {}  # Check 9.
     has_rows = any(each.rows for each in report.ranges)
     if demands.signer and not has_rows and (report.proven is None or report.proven.revision is None):
         raise Unsigned("--signer: the receipt shows no revision, so nothing in it is signed")
@@ -221,7 +224,7 @@ def check_ledger(found: str, wanted: str | None, policy: TrustPolicy | None) -> 
     name = Origin.parse(found).ledger
     if wanted is not None:
         if name != wanted:
-            raise Mismatch("ledger", expected=wanted, found=name)
+            raise Mismatch("the file is of another ledger", expected=wanted, found=name)
     elif policy is not None:
         named = [Origin.parse(each.name).ledger for each in policy.logs]
         if name not in named:

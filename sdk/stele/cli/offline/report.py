@@ -105,7 +105,11 @@ def file_members(report: ReceiptReport, path: Path | None) -> dict[str, Any]:
             raise InputError(f"cannot read {path}: {error.strerror or error}") from error
         expected, files = files[0].manifest.sha256, [each for each in files if each.manifest.sha256 == found]
         if not files:
-            raise Mismatch(f"SHA-256 of {path}", expected=expected, found=found)
+            raise Mismatch(
+                f"the receipt is valid, but proves another file; SHA-256 of {path}",
+                expected=expected,
+                found=found,
+            )
     if len(files) != 1 and path is None:
         return {}
     manifest = files[0].manifest

@@ -12,7 +12,7 @@ from stele.period.receipts import SeriesReceipt, verify_absence, verify_list, wi
 from stele.period.records import Period
 from stele.verify import shape
 from stele.verify.answer import is_cosigned
-from stele.verify.errors import Mismatch
+from stele.verify.errors import Mismatch, checking
 from stele.verify.origin import Origin
 from stele.verify.policy import TrustPolicy
 from stele.verify.receipt import parse_receipt
@@ -27,7 +27,14 @@ def series_item(
     """Verify a query's receipt for a series, and return the fields to print. Raises VerificationError."""
     receipt = shape.decode(msgspec.json.Decoder(SeriesReceipt), text, "receipt of a series")
     if wanted not in (None, receipt.series):
-        raise Mismatch("series", expected=wanted, found=receipt.series)
+        raise Mismatch("the receipt is of another series", expected=wanted, found=receipt.series)
+    with checking("the receipt of the series"):
+        return _verified(receipt, policy, verify_part)
+
+
+def _verified(
+    receipt: SeriesReceipt, policy: TrustPolicy, verify_part: Callable[[bytes], dict[str, Any]]
+) -> dict[str, Any]:
     series = verify_list(receipt.series, receipt.records, policy)
     names = [name for name, each in series.periods.items() if not each.deletion or name in receipt.periods]
     if names != sorted(receipt.periods):
