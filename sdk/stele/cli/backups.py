@@ -177,8 +177,6 @@ async def _report_stored(session: Session, member: MemberStatus) -> None:
     try:
         async with session.open_one(member.http) as client:
             await client.report_job("backup")
-    except NotFound:
-        return  # The node's version takes no report, and stele cluster check says so.
     except SteleError as error:
         complain(f"warning: the backup is stored, but checks and alerts may not count it: {error}")
 

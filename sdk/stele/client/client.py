@@ -227,7 +227,7 @@ class Client(AccessControl):
     async def report_job(self, kind: JobKind) -> None:
         """Tell a node that a job has stored its result, for `stele cluster check` and the alerts.
 
-        Raises NotFound if the node's version takes no such report.
+        Raises SteleError, also if the node's version takes no such report.
         """
         await self._transport.call(Request("POST", f"/v1/jobs/{kind}", only_reads=True))
 
