@@ -1,0 +1,86 @@
+"""Bulk loads that are repeated as they say. Most have no keys, so a repeated record would show."""
+
+import io
+import json
+from pathlib import Path
+
+import pytest
+
+from tests.advice.following import advised, succeeds, written
+
+REPEAT = r"repeat (?:it )?with (--.*?) to load"
+SIGNER = "--sign-as", "ada", "--key-file", "ada.pem"
+ROWS = [{"item": "tea", "price": 2}, {"item": "jam", "price": 3}]
+
+
+@pytest.mark.parametrize("signer", [(), SIGNER], ids=["plain", "signed"])
+def test_a_load_is_finished_after_the_quota_was_raised(stele, client, books, signer):
+    # Lines share no block across an empty line, so the quota ends the load in the middle of a chunk.
+    rows = [{"n": n, "text": "x" * 1_000} for n in range(30)]
+    Path("rows.ndjson").write_text("".join(json.dumps({"data": each}) + "\n\n" for each in rows))
+    succeeds(stele("approval", "key", *SIGNER))
+    client.create_ledger(books.name, quota_size_bytes=15_000)
+    command = "bulk", books.name, "t", "rows.ndjson", *signer
+    refused = stele(*command)
+    assert 0 < len(written(books)) < len(rows)
+    client.create_ledger(books.name, quota_size_bytes=0)
+    succeeds(stele(*command, *advised(REPEAT, refused.err)))
+    assert written(books) == rows
+
+
+@pytest.mark.parametrize(
+    "wrong", [b'{"data":{"n":1}}\n{"data":{"n"', b'{"data":{"n":1}}\n{"data":2}\n'], ids=["cut", "refused"]
+)
+def test_standard_input_is_loaded_again(stele, books, monkeypatch, wrong):
+    def load(content, *flags):
+        monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BufferedReader(io.BytesIO(content))))
+        return stele("bulk", books.name, "t", "-", *flags)
+
+    failed = load(wrong)
+    assert failed.code
+    succeeds(load(b'{"data":{"n":1}}\n{"data":{"n":2}}\n', *advised(REPEAT, failed.err)))
+    assert written(books) == [{"n": 1}, {"n": 2}]
+
+
+@pytest.mark.parametrize(
+    ("text", "advice", "rows"),
+    [
+        pytest.param("Prices\n\nitem,price\ntea,2\njam,3\n", r"(--skip-lines \d+)", ROWS, id="title"),
+        pytest.param(
+            "a,b\nx,1\ny,2\n\nitem,price,n\ntea,2,1\njam,3,1\n",
+            r"(--skip-lines \d+)",
+            [each | {"n": 1} for each in ROWS],
+            id="two tables",
+        ),
+        pytest.param(
+            "item,price\ntea,2\njam,3\nTotal,5\n",
+            "(--keep-total)",
+            [*ROWS, {"item": "Total", "price": 5}],
+            id="total",
+        ),
+        pytest.param(
+            "item,price\ntea,2\njam,3\nTotal,9\n",
+            "(--keep-total)",
+            [*ROWS, {"item": "Total", "price": 9}],
+            id="doubtful total",
+        ),
+        pytest.param("item,2024\ntea,2\n", "(--header)", [{"item": "tea", "2024": 2}], id="doubtful header"),
+    ],
+)
+def test_a_flag_that_a_load_suggests_repeats_no_record(stele, books, text, advice, rows):
+    Path("rows.csv").write_text(text)
+    command = "bulk", books.name, "t", "rows.csv"
+    said = stele(*command).err
+    flags = advised(advice, said)
+    if "also give" in said:
+        flags += advised(r"also give (--.*?), or", said)
+    succeeds(stele(*command, *flags))
+    assert written(books) == rows
+
+
+def test_a_suggested_flag_that_changes_loaded_records_writes_nothing(stele, books):
+    Path("rows.csv").write_text("tea,2\njam,3\n")
+    command = "bulk", books.name, "t", "rows.csv"
+    said, before = stele(*command).err, written(books)
+    assert stele(*command, *advised("(--no-header)", said), *advised(r"also give (--.*?), or", said)).code
+    assert written(books) == before

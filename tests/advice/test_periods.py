@@ -1,0 +1,53 @@
+"""Rotations that stop, and are repeated as they say."""
+
+from datetime import timedelta
+from unittest.mock import patch
+
+import pytest
+
+from stele.client import Conflict, Unavailable
+from tests.advice.following import advised
+from tests.period.conftest import dated, log
+
+__all__ = ["dated", "log"]
+
+
+def make_equal(log, error):
+    (table,), (name,) = advised(r"table ('\w+')", error), advised(r"table '\w+' of (\S+)", error)
+    ledger = log.client.ledger(name)
+    if "drop it in" in str(error):
+        ledger.drop_table(table)
+    else:
+        advised("(ALTER TABLE)", error)
+        ledger.query(f"ALTER TABLE {table} ADD COLUMN note STRING", verify=False)
+
+
+@pytest.mark.parametrize("write_once", [False, True])
+def test_a_table_has_changed_since_an_interrupted_rotation(log, write_once):
+    first = log.client.ledger(log.rotate())
+    first.create_table("t", ["n INT"], write_once=write_once)
+    with patch("stele.period.rotation.copy_grants", side_effect=Unavailable("")), pytest.raises(Unavailable):
+        log.rotate(1)
+    first.query("ALTER TABLE t ADD COLUMN note STRING", verify=False)
+    with pytest.raises(Conflict) as refused:
+        log.rotate()
+    make_equal(log, refused.value)
+    second = log.client.ledger(log.rotate())
+    assert second.name != first.name
+    assert second.table("t").declaration == first.table("t").declaration
+    second.put("t", "a", {"n": 1})
+
+
+def test_an_adopted_ledger_keeps_its_documents(log):
+    log.client.ledger(log.rotate()).create_table("t", ["n INT", "note STRING"])
+    name = f"{log.name}-{log.calendar.now() + timedelta(days=1):%Y-%m-%d}"
+    early = log.client.ledger(log.client.create_ledger(name).name)
+    early.create_table("t", ["n INT"])
+    early.put("t", "a", {"n": 1})
+    with pytest.raises(Conflict, match="give --adopt"):
+        log.rotate(1)
+    with pytest.raises(Conflict) as refused:
+        log.rotate(adopt=True)
+    make_equal(log, refused.value)
+    assert log.rotate(adopt=True) == name
+    assert [each.data for each in early.scan("t", verify=False)] == [{"n": 1}]

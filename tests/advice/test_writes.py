@@ -1,0 +1,165 @@
+"""Writes that fail, and are repeated as their errors say."""
+
+import io
+import itertools
+import random
+import shlex
+from pathlib import Path
+
+import pytest
+
+from stele.client import NotFound, OutcomeUnknown, QueryWarning, SteleError
+from tests.advice.following import advised, changes_of, losing_responses, succeeds, written
+from tests.waiting import eventually
+
+SIGNED = " --sign-as ada --key-file ada.pem"
+WRITES = [
+    "document put BOOKS t a '{\"n\": 2}'",
+    "document add BOOKS t '{\"n\": 2}'",
+    "document update BOOKS t a --add n=1",
+    "document delete BOOKS t a",
+    "query BOOKS 'UPDATE t SET n = n + 1'",
+    "transact BOOKS update.json",
+    "bulk BOOKS t rows.csv",
+]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *WRITES,
+        "attachment put BOOKS t a rows.csv",
+        "erasure create BOOKS t a --all --reason asked --yes",
+        *(pytest.param(each + SIGNED, marks=pytest.mark.extended) for each in WRITES),
+    ],
+)
+def test_a_command_with_an_unknown_outcome_writes_once(stele, new_books, line):
+    Path("update.json").write_text('{"operations": [{"op": "put", "table": "t", "key": "a", "data": {}}]}')
+    Path("rows.csv").write_text("n\n2\n3\n")
+    if SIGNED in line:
+        succeeds(stele("approval", "key", *SIGNED.split()))
+    journals = []
+    for request in itertools.count():
+        books = new_books()
+        books.put("t", "a", {"n": 1})
+        command = shlex.split(line.replace("BOOKS", books.name))
+        with losing_responses(request) as failed:
+            done = stele(*command)
+        if done.code and "Do not repeat" in done.err:
+            assert "repeat with" not in done.err
+        elif done.code:
+            flags = advised(r"repeat with (--[^)\n]*?)(?:\)| to )", done.err) if "repeat" in done.err else []
+            succeeds(stele(*command, *flags))
+        journals.append((written(books), sum(each.erasure is not None for each in changes_of(books))))
+        if not failed:
+            break
+    succeeds(done)
+    assert request > 0
+    assert journals == [journals[-1]] * len(journals)
+
+
+@pytest.mark.parametrize("key", [None, "once"])
+def test_a_transaction_with_an_unknown_outcome_commits_once(stele, books, key):
+    def count(transaction):
+        transaction.query("UPDATE t SET n = n + 1")
+
+    books.put("t", "a", {"n": 1})
+    with losing_responses(path="/commit"), pytest.raises(OutcomeUnknown) as unknown:
+        books.transact(count, idempotency_key=key)
+    if "Repeat the transaction" in str(unknown.value):
+        books.transact(count, idempotency_key=key)
+    else:
+        command = advised("`stele (.*?)`", unknown.value)
+        shown = stele(*command, books.name, *advised(r"its id (\w+)", unknown.value), "-o", "json")
+        assert succeeds(shown).json["seq"] == books.get("t", "a").seq
+    assert written(books) == [{"n": 1}, {"n": 2}]
+
+
+def downloaded(books, key):
+    out = io.BytesIO()
+    books.download("t", key, "scan", out)
+    return out.getvalue()
+
+
+def test_an_open_file_is_attached_again_with_data(books, tmp_path):
+    content = random.randbytes(3_000_000)
+    (tmp_path / "scan").write_bytes(content)
+    with (tmp_path / "scan").open("rb") as file:
+        with pytest.raises(NotFound) as refused:
+            books.attach("t", "e", file, name="scan")
+        (argument,) = advised(r"give `(\w+)`", refused.value)
+        books.attach("t", "e", file, name="scan", **{argument: {"x": 1}})
+    assert len(downloaded(books, "e")) == len(content)
+    assert downloaded(books, "e") == content
+    assert written(books) == [{"x": 1}]
+
+
+@pytest.mark.parametrize("size_bytes", [1_000, 3_500_000])
+def test_a_file_that_has_changed_is_attached_again(books, tmp_path, size_bytes):
+    path, changes = tmp_path / "scan", [random.randbytes(size_bytes)]
+    path.write_bytes(random.randbytes(3_000_000))
+
+    def change(*_):
+        if changes:
+            path.write_bytes(changes.pop())
+
+    with pytest.raises(SteleError, match="again"):
+        books.attach("t", "e", path, data={}, progress=change)
+    books.attach("t", "e", path, data={})
+    assert downloaded(books, "e") == path.read_bytes()
+    assert written(books) == [{}]
+
+
+def test_a_failed_index_is_created_again(stele, books):
+    for key in "ab":
+        books.put("t", key, {"n": 1})
+    command = "index", "create", books.name, "t", "n", "--unique", "--wait"
+    refused = stele(*command)
+    with pytest.warns(QueryWarning, match="correct the documents, drop it, and create it again"):
+        books.create_index("t", "by_n", ["n"], unique=True)
+    if "correct the documents" in refused.err:
+        books.put("t", "b", {"n": 2})
+    books.drop_index("t", *advised(r"index (\w+) cannot", refused.err))
+    succeeds(stele(*command))
+    eventually(lambda: books.index("t", "by_n").state == "ready", "the index is built")
+    assert written(books) == [{"n": 1}, {"n": 1}, {"n": 2}]
+
+
+@pytest.mark.parametrize(
+    ("files", "name", "corrected", "advice"),
+    [
+        ({"2_b.down.sql": "DELETE FROM t;"}, "2_b.down.sql", None, "remove it"),
+        (
+            {"2_b.sql": "CREATE TABLE u;\n-- migrate:down\nDELETE FROM t;"},
+            "2_b.sql",
+            "CREATE TABLE u;\n",
+            "remove that part",
+        ),
+    ],
+)
+def test_statements_that_undo_a_schema_file_are_removed(stele, books, files, name, corrected, advice):
+    folder = Path("schema")
+    folder.mkdir()
+    for each, text in {"1_a.sql": "INSERT INTO t VALUE {'n': 1};", **files}.items():
+        (folder / each).write_text(text)
+    command = "schema", "apply", books.name, folder
+    advised(f"{name}.*({advice})", stele(*command).err)
+    (folder / name).unlink()
+    if corrected:
+        (folder / name).write_text(corrected)
+    succeeds(stele(*command))
+    assert written(books) == [{"n": 1}]
+
+
+def test_a_failed_schema_file_is_given_up(stele, books):
+    folder, applied = Path("schema"), "UPDATE t SET n = n + 1;\n"
+    folder.mkdir()
+    (folder / "1_a.sql").write_text("INSERT INTO t VALUE {'n': 1};")
+    (folder / "2_b.sql").write_text(applied + "DELETE FROM missing;")
+    command = "schema", "apply", books.name, folder
+    assert stele(*command).code
+    (folder / "2_b.sql").unlink()
+    (name,) = advised(r"lacks: (\S+)\. Restore.*delete only its unapplied", stele(*command).err)
+    (folder / name).write_text(applied)
+    succeeds(stele(*command))
+    assert written(books) == [{"n": 1}, {"n": 2}]
