@@ -210,6 +210,13 @@ class Members(TypedDict, total=False):
     duplicate: str | UnsetType
 
 
+_CAVEATS = {
+    "ledger-importing": ". Delete it only if you still have the export or the original. If it is the copy of "
+    "a move, `stele ledger move --abort` must succeed first; otherwise repeat the move"
+}
+"""Added to texts of the state machine, which must stay the same in all releases of a format."""
+
+
 class Problem(Exception):
     """An error answer. `slug` is a key of CATALOGUE."""
 
@@ -245,7 +252,7 @@ class Problem(Exception):
             title=self.kind.title,
             status=self.kind.status,
             # A name in the message may contain a lone surrogate, which JSON cannot represent.
-            detail=self.detail.encode("utf-8", "backslashreplace").decode(),
+            detail=self.detail.encode("utf-8", "backslashreplace").decode() + _CAVEATS.get(self.slug, ""),
             retryable=self.kind.retryable,
             request_id=request_id,
             **self.members,

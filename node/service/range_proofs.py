@@ -196,7 +196,7 @@ def _check_ready(view: View, table: str, name: str) -> None:
     if not info.provable:
         raise Problem("index-not-provable", f"{what} is an ordinary index: use CREATE PROVABLE INDEX")
     if info.state == "failed":
-        detail = f"{what} could not be built: {info.detail}. Drop it, and create it again"
+        detail = f"{what} could not be built: {info.detail}. Correct that, drop it, and create it again"
         raise Problem("index-not-provable", detail)
     if info.state == "building":
         detail = (

@@ -180,7 +180,7 @@ def test_giving_up_the_copy_of_a_move_leaves_a_ledger_that_takes_writes(
         return
     advised("(delete the ledger)", said)
     succeeds(stele("ledger", "create", books.name, "--no-deletion-protection", *there))
-    succeeds(stele("ledger", "delete", books.name, "--yes", *there))
+    succeeds(stele("ledger", "delete", books.name, *there))
     assert books.info().move is None
     books.put("t", "a", {})
     assert written(books) == [*ROWS, {}]

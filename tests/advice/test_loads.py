@@ -47,7 +47,7 @@ def test_standard_input_is_loaded_again(stele, books, monkeypatch, wrong):
     [
         pytest.param("Prices\n\nitem,price\ntea,2\njam,3\n", r"(--skip-lines \d+)", ROWS, id="title"),
         pytest.param(
-            "a,b\nx,1\ny,2\n\nitem,price,n\ntea,2,1\njam,3,1\n",
+            "Prices\nx,1,1\n\nitem,price,n\ntea,2,1\njam,3,1\n",
             r"(--skip-lines \d+)",
             [each | {"n": 1} for each in ROWS],
             id="two tables",

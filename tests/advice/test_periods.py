@@ -4,12 +4,15 @@ from datetime import timedelta
 from unittest.mock import patch
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from stele.client import Conflict, Unavailable
-from tests.advice.following import advised
-from tests.period.conftest import dated, log
+from stele.format.note import SigningKey
+from stele.format.signed_write import ApprovalRule
+from tests.advice.following import advised, losing_responses, succeeds
+from tests.period.conftest import dated, log, stele
 
-__all__ = ["dated", "log"]
+__all__ = ["dated", "log", "stele"]
 
 
 def make_equal(log, error):
@@ -47,7 +50,30 @@ def test_an_adopted_ledger_keeps_its_documents(log):
     with pytest.raises(Conflict, match="give --adopt"):
         log.rotate(1)
     with pytest.raises(Conflict) as refused:
-        log.rotate(adopt=True)
+        log.rotate(adopts=True)
     make_equal(log, refused.value)
-    assert log.rotate(adopt=True) == name
+    assert log.rotate(adopts=True) == name
     assert [each.data for each in early.scan("t", verify=False)] == [{"n": 1}]
+
+
+def test_approval_rules_are_made_equal(log):
+    first = log.client.ledger(log.rotate())
+    name = f"{log.name}-{log.calendar.now() + timedelta(days=1):%Y-%m-%d}"
+    early = log.client.ledger(log.client.create_ledger(name).name)
+    early.create_table("events", write_once=True)
+    rules = [ApprovalRule("erase", 1, (SigningKey("ada", Ed25519PrivateKey.generate()).verifier_key(),))]
+    early.set_approval_rules("events", rules)
+    with pytest.raises(Conflict, match="make them equal, and repeat"):
+        log.rotate(1)
+    first.set_approval_rules("events", rules)
+    assert log.rotate() == name
+    assert list(early.approval_rules("events").rules) == rules
+
+
+def test_a_hold_of_a_series_is_completed(stele, log):
+    periods = [log.client.ledger(log.rotate(days)) for days in (0, 1)]
+    command = "hold", "create", log.name, "events", "--series", "--reason", "a case"
+    with losing_responses(1):
+        advised("(repeat the command)", stele(*command).err)
+    succeeds(stele(*command))
+    assert [len(each.retention("events").holds) for each in periods] == [1, 1]

@@ -53,7 +53,9 @@ def test_consumers_continue_after_two_restores(site):
         with pytest.raises(PositionLost) as lost:
             next(site.books.changes(after=seen[-1].position))
         first_seq = int(*advised(r"begin with block (\d+)", lost.value))
-        if seen is consumers[0] and (earlier := re.search(r"earlier recovery.* block (\d+)", str(lost.value))):
+        if seen is consumers[0] and (
+            earlier := re.search(r"earlier recovery.* block (\d+)", str(lost.value))
+        ):
             first_seq = int(earlier[1])
         assert seen[:first_seq] + changes_of(site.books, first_seq) == changes_of(site.books)
 

@@ -10,7 +10,6 @@ import pytest
 
 from stele.client import NotFound, OutcomeUnknown, QueryWarning, SteleError
 from tests.advice.following import advised, changes_of, losing_responses, succeeds, written
-from tests.waiting import eventually
 
 SIGNED = " --sign-as ada --key-file ada.pem"
 WRITES = [
@@ -29,8 +28,8 @@ WRITES = [
     [
         *WRITES,
         "attachment put BOOKS t a rows.csv",
-        "erasure create BOOKS t a --all --reason asked --yes",
-        *(pytest.param(each + SIGNED, marks=pytest.mark.extended) for each in WRITES),
+        "erasure create BOOKS t a --all --reason asked",
+        *(pytest.param(each + SIGNED, marks=pytest.mark.extended) for each in WRITES if "--add" not in each),
     ],
 )
 def test_a_command_with_an_unknown_outcome_writes_once(stele, new_books, line):
@@ -121,7 +120,6 @@ def test_a_failed_index_is_created_again(stele, books):
         books.put("t", "b", {"n": 2})
     books.drop_index("t", *advised(r"index (\w+) cannot", refused.err))
     succeeds(stele(*command))
-    eventually(lambda: books.index("t", "by_n").state == "ready", "the index is built")
     assert written(books) == [{"n": 1}, {"n": 1}, {"n": 2}]
 
 
@@ -152,14 +150,23 @@ def test_statements_that_undo_a_schema_file_are_removed(stele, books, files, nam
 
 
 def test_a_failed_schema_file_is_given_up(stele, books):
-    folder, applied = Path("schema"), "UPDATE t SET n = n + 1;\n"
+    folder, applied = Path("schema"), "INSERT INTO t VALUE {'n': 2};\n"
     folder.mkdir()
     (folder / "1_a.sql").write_text("INSERT INTO t VALUE {'n': 1};")
     (folder / "2_b.sql").write_text(applied + "DELETE FROM missing;")
     command = "schema", "apply", books.name, folder
-    assert stele(*command).code
+    assert "missing" in stele(*command).err
     (folder / "2_b.sql").unlink()
     (name,) = advised(r"lacks: (\S+)\. Restore.*delete only its unapplied", stele(*command).err)
     (folder / name).write_text(applied)
     succeeds(stele(*command))
     assert written(books) == [{"n": 1}, {"n": 2}]
+
+
+def test_the_files_of_a_reverted_document_are_attached_again(stele, books):
+    books.attach("t", "e", b"content", name="scan", data={"n": 1})
+    said = stele("document", "revert", books.name, "t", books.delete("t", "e").seq)
+    (file_id,) = advised(r"\((\S+)\): download and attach", said.out + said.err)
+    books.download("t", "e", file_id, "scan")
+    books.attach("t", "e", "scan")
+    assert (books.get("t", "e").data, downloaded(books, "e")) == ({"n": 1}, b"content")

@@ -121,7 +121,7 @@ class Column(NamedTuple):
         if self.origin == "inferred" and self.type == "integer":
             raise ValueError(
                 "is not an integer as JSON writes it, unlike the other cells; correct it, or begin a new "
-                f"load with --text {self.name}"
+                f"load with --text {self.name} into an empty table"
             )
         exact = digits_of(cell, self.decimal_mark, self.notation)
         if self.origin != "named" and has_leading_zero(cell):

@@ -18,6 +18,7 @@ from stele.client import (
 )
 from stele.common.observer import Observer
 from stele.journal.importing import wait_for_indexes
+from stele.period.journals import tally_from
 from stele.query.syntax.declarations import definitions_of
 from stele.rules.declaration import Declaration
 
@@ -64,7 +65,7 @@ def copy_definitions(
         ):
             with _explaining_older_nodes(table.name, source.name, target.name):
                 copy = target.declare_table(table.name, definitions_of(wanted), like=_like(source, wanted))
-        _compare(table, copy, source.name, target.name)
+        _compare(table, copy, source.name, target)
         for index in table.indexes:
             if index.state != "failed":
                 target.create_index(
@@ -126,12 +127,17 @@ def _explaining_older_nodes(table: str, source: str, target: str) -> Iterator[No
         ) from error
 
 
-def _compare(table: TableInfo, copy: TableInfo, source: str, target: str) -> None:
+def _compare(table: TableInfo, copy: TableInfo, source: str, target: BlockingLedger) -> None:
     is_writable = table.write_once_seq is None
     if table.declaration != copy.declaration or is_writable != (copy.write_once_seq is None):
+        # An adopted ledger has documents, and the name of a dropped write-once table cannot be used again.
+        if copy.write_once_seq is None and not tally_from(target, 0, until_write=True).writes:
+            remedy = f"drop it in {target.name}"
+        else:
+            remedy = "compare them with `stele schema show`, make them equal with ALTER TABLE"
         raise Conflict(
-            f"table {table.name!r} of {target} differs from that of {source}, which stays open. It has "
-            f"changed since an earlier attempt: drop it in {target}, and repeat the command"
+            f"table {table.name!r} of {target.name} differs from that of {source}, which stays open: "
+            f"{remedy}, and repeat the command"
         )
 
 
