@@ -32,7 +32,8 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from consensus.wire.tls import CredentialFiles, member_uri
 from node.access.http_tls import principal_uri
-from stele.common.files import write_private
+from stele.common.drafts import one_writer
+from stele.common.files import write_private, write_together
 from stele.key_files.pem import plain_pem
 
 AUTHORITY_VALID_DAYS = 3_650
@@ -172,16 +173,17 @@ def create(
             )
     try:
         folder.mkdir(parents=True, exist_ok=True, mode=0o700)
-        files = credential_files(folder, _AUTHORITY)
-        if not files.certificate.exists() and not files.key.exists():
-            write(files, new_authority(cluster, Validity.days(AUTHORITY_VALID_DAYS)))
-        authority = read_authority(folder, cluster)
-        made = [each for each in node_ids if not credential_files(folder, each).certificate.exists()]
-        for node_id in made:
-            issued = new_member(
-                authority, cluster, node_id, Validity.days(days), (hosts or {}).get(node_id, ())
-            )
-            write(credential_files(folder, node_id), issued)
+        with one_writer(folder / _AUTHORITY):
+            files = credential_files(folder, _AUTHORITY)
+            if not files.certificate.exists() and not files.key.exists():
+                write(files, new_authority(cluster, Validity.days(AUTHORITY_VALID_DAYS)))
+            authority = read_authority(folder, cluster)
+            made = [each for each in node_ids if not credential_files(folder, each).certificate.exists()]
+            for node_id in made:
+                issued = new_member(
+                    authority, cluster, node_id, Validity.days(days), (hosts or {}).get(node_id, ())
+                )
+                write(credential_files(folder, node_id), issued)
     except OSError as error:
         raise CertificatesFailed(f"{error.filename or folder}: {error.strerror}") from error
     return made
@@ -205,14 +207,15 @@ def renew(
     renewed: list[str] = []
     try:
         authority = read_authority(folder, cluster)
-        for node_id in node_ids:
-            files = credential_files(folder, node_id)
-            former = _read_certificate(files.certificate)
-            expires = former.not_valid_after_utc - datetime.now(UTC) <= timedelta(days=within_days)
-            if expires or node_id in hosts:
-                names = hosts.get(node_id) or _hosts_of(former)
-                write(files, new_member(authority, cluster, node_id, Validity.days(days), names))
-                renewed.append(node_id)
+        with one_writer(folder / _AUTHORITY):
+            for node_id in node_ids:
+                files = credential_files(folder, node_id)
+                former = _read_certificate(files.certificate)
+                expires = former.not_valid_after_utc - datetime.now(UTC) <= timedelta(days=within_days)
+                if expires or node_id in hosts:
+                    names = hosts.get(node_id) or _hosts_of(former)
+                    write(files, new_member(authority, cluster, node_id, Validity.days(days), names))
+                    renewed.append(node_id)
     except OSError as error:
         raise CertificatesFailed(f"{error.filename or folder}: {error.strerror}") from error
     return renewed
@@ -243,8 +246,7 @@ def write(files: CredentialFiles, issued: Issued) -> None:
 
     A node that reads between the two keeps its current ones (consensus/wire/tls.py).
     """
-    write_private(files.key, issued.key_pem())
-    write_private(files.certificate, issued.certificate_pem())
+    write_together({files.key: issued.key_pem(), files.certificate: issued.certificate_pem()}, mode=0o600)
 
 
 def _read_certificate(path: Path) -> x509.Certificate:

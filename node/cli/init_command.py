@@ -18,6 +18,7 @@ from node.access.first_token import first_token_of
 from node.cli.exits import EXIT_FAILED, EXIT_OK, EXIT_USAGE, fail
 from node.config import ConfigInvalid, Peer, address, check_data_path, check_identifier, is_loopback
 from node.trust.keys.signing_keys import create_log_key
+from stele.common.drafts import one_writer
 from stele.common.files import NotPrivate, read_private, write_private, write_whole
 from stele.common.text import decode
 from stele.format.api_token import new_token
@@ -181,34 +182,38 @@ def _write(
     if members and log_key is not None:
         raise ConfigInvalid(f"log_key: the cluster in {out} has one; give another folder")
     key = None if log_key is None else _key_file(log_key)
-    before = set(out.glob("*"))
-    hosts = {each.id: [each.raft_host] for each in new}
-    certificates.create(out, cluster, [*hosts], limits.CERTIFICATE_VALID_DAYS, hosts)
-    shared: dict[str, Any] = {"cluster": cluster, "data_dir": str(data_dir)}
-    if members or key is not None:
-        # Before its backup is restored, a node with the old log key must not bootstrap a new cluster.
-        shared["join"] = True
-    if not members:
-        token = new_token()
-        if key is None:
-            create_log_key(out / "log-key.pem")
-        else:
-            write_private(out / "log-key.pem", key)
-        write_private(out / "admin.token", f"{token}\n".encode())
-        shared["first_token"] = first_token_of(token)
-    # Nodes on loopback addresses share one machine, so each needs its own data directory.
-    local = [each for each in peers if is_loopback(each.raft_host)]
-    for each in new:
-        settings = {
-            "node_id": each.id,
-            "zone": each.zone,
-            **shared,
-            **({"data_dir": f"{data_dir}-{each.id}"} if each in local[1:] else {}),
-            **_settings(each, config_dir),
-            "peers": [str(peer) for peer in peers],
-        }
-        write_whole(out / f"{each.id}.toml", _toml(settings).encode())
-    return sorted(set(out.glob("*")) - before)
+    out.mkdir(parents=True, exist_ok=True, mode=0o700)
+    with one_writer(out / "admin.token"):
+        if _members(out, cluster) != members:
+            raise ConfigInvalid(f"out: another command has added nodes to {out}: check its files")
+        before = set(out.glob("*"))
+        hosts = {each.id: [each.raft_host] for each in new}
+        certificates.create(out, cluster, [*hosts], limits.CERTIFICATE_VALID_DAYS, hosts)
+        shared: dict[str, Any] = {"cluster": cluster, "data_dir": str(data_dir)}
+        if members or key is not None:
+            # Before its backup is restored, a node with the old log key must not bootstrap a new cluster.
+            shared["join"] = True
+        if not members:
+            token = new_token()
+            if key is None:
+                create_log_key(out / "log-key.pem")
+            else:
+                write_private(out / "log-key.pem", key)
+            write_private(out / "admin.token", f"{token}\n".encode())
+            shared["first_token"] = first_token_of(token)
+        # Nodes on loopback addresses share one machine, so each needs its own data directory.
+        local = [each for each in peers if is_loopback(each.raft_host)]
+        for each in new:
+            settings = {
+                "node_id": each.id,
+                "zone": each.zone,
+                **shared,
+                **({"data_dir": f"{data_dir}-{each.id}"} if each in local[1:] else {}),
+                **_settings(each, config_dir),
+                "peers": [str(peer) for peer in peers],
+            }
+            write_whole(out / f"{each.id}.toml", _toml(settings).encode())
+        return sorted(set(out.glob("*")) - before)
 
 
 def _key_file(log_key: Path) -> bytes:

@@ -23,7 +23,9 @@ from node.demo.demo_words import policy_text, ready_text
 from node.demo.drill_desk import DrillDesk, wipe_what_drills_left
 from node.demo.supervisor import OWN_VARIABLES, NodeProcess, Supervisor
 from node.trust.keys.signing_keys import create_log_key, load_log_keys
+from stele.common.drafts import draft_file
 from stele.common.extras import install_advice
+from stele.common.files import write_whole
 from stele.common.system import lock_file
 
 _RAFT_PORT_OFFSET = 100
@@ -116,9 +118,8 @@ def _prepare_ready_file(path: Path) -> None:
         if path.is_dir():
             raise IsADirectoryError(f"{path} is a directory")
         path.unlink(missing_ok=True)
-        temporary = _temporary(path)
-        temporary.touch()
-        temporary.unlink()
+        with draft_file(path.parent, 0o600):
+            pass
     except OSError as error:
         raise DemoFailed(f"ready_file: {path} cannot be written: {error}") from error
 
@@ -253,7 +254,9 @@ class DemoCluster:
         config_file = directory / "steled.toml"
         # JSON strings, numbers, booleans and lists of strings are valid TOML.
         lines = [f"{name} = {json.dumps(value)}\n" for name, value in settings.items()]
-        config_file.write_text("# steled demo rewrites this file at each start.\n" + "".join(lines))
+        write_whole(
+            config_file, b"# steled demo rewrites this file at each start.\n" + "".join(lines).encode()
+        )
         return NodeProcess(peer.id, config_file, directory / "steled.log")
 
     def _replication_settings(self, node_id: str) -> dict[str, object]:
@@ -271,7 +274,7 @@ class DemoCluster:
         if self._ready_file is None or self._verifier_key is None:
             return
         try:
-            _replace_file(self._ready_file, json.dumps(self._described()) + "\n")
+            write_whole(self._ready_file, json.dumps(self._described()).encode() + b"\n")
         except OSError as error:
             # The nodes still serve, and must be supervised.
             _say(f"ready_file: {self._ready_file} cannot be written: {error}")
@@ -430,7 +433,7 @@ class DemoCluster:
                 break
             await asyncio.sleep(0.05)
         text = policy_text(verifier_key, keys, required=len(voters) // 2 + 1)
-        _replace_file(self._policy_file, text)
+        write_whole(self._policy_file, text.encode())
 
     async def _until_done(
         self,
@@ -458,21 +461,6 @@ class DemoCluster:
                     message = f"{method} {path} was answered {response.status}: {answer.decode()}"
                     raise _Refused(message, response.status)
             await asyncio.sleep(0.1)
-
-
-def _temporary(path: Path) -> Path:
-    return path.with_name(path.name + ".tmp")
-
-
-def _replace_file(path: Path, text: str) -> None:
-    """Write a file atomically."""
-    temporary = _temporary(path)
-    try:
-        temporary.write_text(text)
-        os.replace(temporary, path)
-    except OSError:
-        temporary.unlink(missing_ok=True)
-        raise
 
 
 def _check_ports(port: int, nodes: int) -> None:

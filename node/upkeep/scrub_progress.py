@@ -13,6 +13,8 @@ from typing import Annotated
 import msgspec
 import structlog
 
+from stele.common.files import replacing
+
 PROGRESS_FILE = "scrub.json"
 
 _log = structlog.get_logger("node.scrubbing")
@@ -59,9 +61,8 @@ class ProgressFile:
         return Progress(min(found.finished_s, time.time()), found.ledgers)
 
     def save(self, progress: Progress) -> None:
-        temporary = self._path.with_suffix(".tmp")
         try:
-            temporary.write_bytes(msgspec.json.encode(progress))
-            temporary.replace(self._path)
+            with replacing(self._path, syncs=False) as file:  # A sync would block the event loop.
+                file.write(msgspec.json.encode(progress))
         except OSError as error:
             _log.warning("cannot save the scrub's progress", reason=str(error))

@@ -17,6 +17,7 @@ from node.own_node import NotDone, ask_own_node, repeated
 from node.trust.hardware import is_failing
 from node.trust.keys.own_keys import LogKeys
 from node.trust.keys.signing_keys import CosignerKeys, former_key_file, load_log_keys, next_key_file
+from stele.common.drafts import one_writer
 from stele.common.files import write_private
 from stele.format.key_statement import ROUTINE, retire_replica_text, set_log_text, set_replica_text
 from stele.format.note import SigningKey, sign_note
@@ -46,7 +47,8 @@ def rotate_replica(config: Config, *, ml_dsa: bool, uri: str | None = None) -> l
     present = repeated(lambda: _present_keys(config, history), _KeysPending)
     path = config.cosigner_key_path
     retired = {str(key) for _, key in history.retired}
-    following = _following(path, present, history, ml_dsa=ml_dsa, uri=uri)
+    with one_writer(path):
+        following = _following(path, present, history, ml_dsa=ml_dsa, uri=uri)
     signers = [_log_signer(config, history), following.plain]
     if not retired.intersection(present.verifier_keys):
         signers.insert(1, present.plain)
@@ -148,25 +150,26 @@ def add_log_key(config: Config, uri: str | None = None) -> bool:
     `uri` names a key in hardware. It replaces a waiting key whose HSM fails: the file has only the URI of
     that key, so no secret is lost. Raises KeyRotationFailed, SigningKeyInvalid, HardwareKeyError and OSError.
     """
-    history, path = _history(config), config.log_key_path
-    present, waiting = load_log_keys(path), _next_log_key(config, history)
-    kept = present
-    if waiting is not None:
-        lost = _why_lost(waiting.private_key)
-        if lost is None and (uri is None or _is_at(waiting.private_key, uri)):
-            return False
-        if lost is None:
-            raise KeyRotationFailed(
-                f"a key other than --uri is pending in {path}, and can sign. Switch to it with steled "
-                "keys rotate-log first, or remove its entry, the last one, from that file on every node"
-            )
-        if uri is None:
-            raise KeyRotationFailed(
-                f"the pending key in {path} cannot sign: {lost}; if it is lost, replace it with --uri"
-            )
-        kept = [key for key in present if key.public_key() != waiting.private_key.public_key()]
-    keys = [*kept, _next_key(present[0], uri, history)]
-    write_private(path, b"".join(encode_private_key(key) for key in keys), owner_of=path)
+    with one_writer(config.log_key_path):
+        history, path = _history(config), config.log_key_path
+        present, waiting = load_log_keys(path), _next_log_key(config, history)
+        kept = present
+        if waiting is not None:
+            lost = _why_lost(waiting.private_key)
+            if lost is None and (uri is None or _is_at(waiting.private_key, uri)):
+                return False
+            if lost is None:
+                raise KeyRotationFailed(
+                    f"a key other than --uri is pending in {path}, and can sign. Switch to it with steled "
+                    "keys rotate-log first, or remove its entry, the last one, from that file on every node"
+                )
+            if uri is None:
+                raise KeyRotationFailed(
+                    f"the pending key in {path} cannot sign: {lost}; if it is lost, replace it with --uri"
+                )
+            kept = [key for key in present if key.public_key() != waiting.private_key.public_key()]
+        keys = [*kept, _next_key(present[0], uri, history)]
+        write_private(path, b"".join(encode_private_key(key) for key in keys), owner_of=path)
     return True
 
 
@@ -211,12 +214,13 @@ def remove_former(config: Config) -> list[str]:
     history, path = _history(config), config.log_key_path
     _log_signer(config, history)  # Raises if the current key is missing.
     former = {key.public_key for key in history.former_logs}
-    held = load_log_keys(path)
-    kept = [key for key in held if key.public_key().public_bytes_raw() not in former]
-    changed: list[str] = []
-    if len(kept) < len(held):
-        write_private(path, b"".join(encode_private_key(key) for key in kept), owner_of=path)
-        changed.append(str(path))
+    with one_writer(path):
+        held = load_log_keys(path)
+        kept = [key for key in held if key.public_key().public_bytes_raw() not in former]
+        changed: list[str] = []
+        if len(kept) < len(held):
+            write_private(path, b"".join(encode_private_key(key) for key in kept), owner_of=path)
+            changed.append(str(path))
     replaced = former_key_file(config.cosigner_key_path)
     if replaced.exists():
         replaced.unlink()

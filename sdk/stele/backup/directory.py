@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import errno
 import os
-import secrets
 import stat
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
+
+from stele.common.files import replacing
 
 
 class StoredFile(NamedTuple):
@@ -74,19 +75,8 @@ def new_file(folder: int, name: str) -> BinaryIO:
 def replace_file(root: Path, path: str) -> Iterator[BinaryIO]:
     """Write a temporary file, and rename it to `path` unless there is an exception."""
     folder, _, name = path.rpartition("/")
-    temporary = f"{name}#{secrets.randbits(63)}"
-    with open_folder(root, folder, create=True) as descriptor:
-        file = new_file(descriptor, temporary)
-        try:
-            yield file
-            # One sync of a whole backup would hold up the log of a node on the same disk.
-            file.flush()
-            os.fsync(file.fileno())
-            file.close()
-            os.replace(temporary, name, src_dir_fd=descriptor, dst_dir_fd=descriptor)
-        except BaseException:
-            with suppress(OSError):  # A failed flush must not hide the first error.
-                file.close()
-            with suppress(OSError):
-                os.unlink(temporary, dir_fd=descriptor)
-            raise
+    with (
+        open_folder(root, folder, create=True) as descriptor,
+        replacing(Path(name), mode=0o600, dir_fd=descriptor) as file,
+    ):
+        yield file

@@ -18,10 +18,18 @@ import msgspec
 import obstore
 from msgspec import UNSET, Meta, UnsetType
 from obstore.exceptions import AlreadyExistsError, BaseError, PermissionDeniedError
-from obstore.store import LocalStore, ObjectStore
+from obstore.store import GCSStore, LocalStore, ObjectStore
 
 from stele.backup.directory import StoredFile, delete_file, list_files, open_folder, replace_file
-from stele.common.object_store import explain, is_archived, open_store, open_writer, read_pieces
+from stele.common.drafts import is_draft
+from stele.common.object_store import (
+    explain,
+    is_archived,
+    is_unsupported,
+    open_store,
+    open_writer,
+    read_pieces,
+)
 from stele.wire.cluster import JournalEnd
 
 if TYPE_CHECKING:
@@ -54,7 +62,7 @@ _TAG = "[0-9a-f]{16}"
 _FILE = f"{_FILES}/{_UUID}/({_NAME})--?[0-9]+([.]{_TAG}[.]age)?"
 is_database_file = re.compile(_FILE).fullmatch
 """Matches the paths of the files that backups store. No other file may be written or deleted."""
-_is_temporary = re.compile(f"({_FILE}|{_BACKUPS}/{_ID}([.]age)?[.]json)#[0-9]+").fullmatch
+_is_staged = re.compile(f"({_FILE}|{_BACKUPS}/{_ID}([.]age)?[.]json)#[0-9]+").fullmatch
 
 FileName = Annotated[str, Meta(pattern="^[A-Za-z0-9-]{1,64}([.][a-z]{1,8})?$")]
 """Names of RocksDB files. Excludes paths out of the directory."""
@@ -540,11 +548,24 @@ class Repository:
     def _create(self, path: str, content: bytes) -> None:
         """Write an object that does not exist yet. Raises BaseError and OSError."""
         try:
-            obstore.put(self.store, path, content, mode="create")
+            self._put_if_absent(path, content)
         except AlreadyExistsError:
             # If the answer to the first request was lost, the repeated one finds this object.
             if bytes(obstore.get(self.store, path).bytes()) != content:
                 raise
+
+    def _put_if_absent(self, path: str, content: bytes) -> None:
+        """Raises AlreadyExistsError, other BaseErrors and OSError."""
+        try:
+            obstore.put(self.store, path, content, mode="create")
+        except (BaseError, NotImplementedError) as error:
+            if not is_unsupported(error):
+                raise
+            # Without conditional writes, only backups with the same millisecond in their ids can collide.
+            if all(each.path != path for each in self._list(_BACKUPS)):
+                obstore.put(self.store, path, content)
+            if bytes(obstore.get(self.store, path).bytes()) != content:
+                raise AlreadyExistsError(f"another backup has written {path}: make this one again") from error
 
     def _check_kept(self, backup: Backup) -> None:
         """Raise RepositoryFailed unless all files of the backup exist with the right size."""
@@ -580,6 +601,9 @@ class Repository:
 
     def keeps_versions(self, backup: Backup) -> bool:
         """Whether the store gave a backup a version, which a deletion may keep. Raises RepositoryFailed."""
+        if isinstance(self.store, GCSStore):  # Each object has a generation, with or without versioning.
+            _logger.warning("cannot tell whether %s keeps deleted objects: check its settings", self.place)
+            return False
         try:
             return obstore.head(self.store, backup.manifest_path)["version"] is not None
         except (BaseError, OSError) as error:
@@ -629,7 +653,8 @@ class Repository:
             found = [
                 each
                 for each in self._list(_FILES) + self._list(_BACKUPS)
-                if each.path not in named and (is_database_file(each.path) or _is_temporary(each.path))
+                if each.path not in named
+                and (is_database_file(each.path) or _is_staged(each.path) or is_draft(Path(each.path).name))
             ]
             old = [each.path for each in found if each.modified_s < before_s]
             self._delete(old)

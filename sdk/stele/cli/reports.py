@@ -31,7 +31,8 @@ from stele.client import (
 from stele.client.journal.blocks import may_read
 from stele.client.times import time_text
 from stele.client.trust.policy import parse_key
-from stele.common.files import write_whole
+from stele.common.drafts import one_writer
+from stele.common.files import write_together
 from stele.common.text import restored
 from stele.format.note import sign_note
 from stele.format.wording import plural
@@ -110,10 +111,10 @@ def create_report(
     if key is not None:
         files[".note"] = sign_note(f"{_SIGNED}\n{hashlib.sha256(text).hexdigest()}\n", key).encode()
         complain(f"signed with {key.verifier_key()}")
-    for suffix, content in files.items():
-        write_whole(stem.with_name(stem.name + suffix), content)
-    if key is None:
-        stem.with_name(f"{stem.name}.note").unlink(missing_ok=True)  # It signs the report that was replaced.
+    with one_writer(stem):
+        write_together({stem.with_name(stem.name + suffix): content for suffix, content in files.items()})
+        if key is None:
+            stem.with_name(f"{stem.name}.note").unlink(missing_ok=True)  # It signs the replaced report.
     complain(f"wrote {', '.join(stem.name + suffix for suffix in files)}")
     if report.importing:
         complain("the ledger's import is unfinished, so its rules do not protect it: see the report")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, TypeVar
@@ -25,6 +26,7 @@ from stele.client import BlockingLedger, Conflict, ErasurePlan, Invalid, PlanApp
 from stele.client.erasure.lost_holds import LostHold
 from stele.client.erasure.plans import PlanOutdated
 from stele.client.erasure.subjects import to_approve
+from stele.common.drafts import one_writer
 from stele.common.files import is_special, write_private, write_whole
 from stele.format.deprecation import moved
 from stele.format.wording import plural
@@ -155,7 +157,7 @@ def erase_subject(
             return Exit.NOT_FOUND
         return _carry_out(reached, first, plan, _Files(list_file, pending), steps, output)
 
-    with session.open() as client:
+    with _turn_at(list_file, steps), session.open() as client:
         if series:
             periods = Periods(client, ledger)
             if list_file is not None and not steps.preview and not list_file.exists():
@@ -195,7 +197,7 @@ def repeat_erasures(
     if not lists or policy is None:
         raise UsageError("give at least one list, and --list-policy, --policy or --verifier-key to verify it")
     texts = [read_list(each) for each in lists]
-    with session.open() as client:
+    with _turn_at(list_file, steps), session.open() as client:
         reached = client.ledger(ledger)
 
         def plan(_: ErasurePlan | None) -> ErasurePlan:
@@ -209,6 +211,11 @@ def repeat_erasures(
             "erasure or expiry"
         )
     return Exit.REFUSED if lost and code == Exit.OK and not steps.preview else code
+
+
+def _turn_at(list_file: Path | None, steps: Steps) -> AbstractContextManager[None]:
+    """Keep other commands from extending the list meanwhile, because their erasures would be dropped."""
+    return nullcontext() if list_file is None or steps.preview else one_writer(list_file)
 
 
 @dataclass(frozen=True)
@@ -350,12 +357,12 @@ def export_erasures(
     to_seq
         Only erasures before this block.
     """
-    with session.open() as client:
+    with one_writer(list_file), session.open() as client:
         earlier = read_list(list_file) if list_file.exists() else None
         result = client.ledger(ledger).erasure_list(
             from_seq=from_seq, to_seq=to_seq, since=since, extend=earlier
         )
-    _write(list_file, result.proof, private=False)
+        _write(list_file, result.proof, private=False)
     session.printer().item({"ledger": ledger, "erasures": len(result.erased), "file": str(list_file)})
 
 

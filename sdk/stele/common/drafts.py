@@ -1,4 +1,4 @@
-"""Temporary files with unique names, and the removal of those that killed processes have left.
+"""Temporary files and locks that keep overlapping writers apart.
 
 A process locks its draft, so a draft without a lock is abandoned. The next draft in the folder removes it.
 """
@@ -6,6 +6,7 @@ A process locks its draft, so a draft without a lock is abandoned. The next draf
 from __future__ import annotations
 
 import errno
+import hashlib
 import os
 import re
 import shutil
@@ -18,7 +19,7 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
-from stele.common.system import IS_UNIX
+from stele.common.system import IS_UNIX, lock_file
 
 if sys.platform != "win32" and IS_UNIX:
     import fcntl
@@ -26,6 +27,8 @@ if sys.platform != "win32" and IS_UNIX:
 is_draft = re.compile(r"\.stele-[0-9a-f]{16}\.tmp").fullmatch
 
 _ATTEMPTS_MAX = 10
+_LOCK_WAIT_S = 60
+_LOCK_PAUSE_S = 0.05
 _RENAMED_WITHIN_S = 60
 _SMALL_FOLDER_FILES_MAX = 1000
 _large_folders: deque[tuple[int, int]] = deque(maxlen=1024)
@@ -47,8 +50,7 @@ def draft_file(folder: Path, mode: int, dir_fd: int | None = None) -> Iterator[t
             finally:
                 with suppress(OSError):  # A failed flush must not hide the first error.
                     file.close()
-                with suppress(OSError):
-                    _remove(path, dir_fd)
+                _remove(path, dir_fd)
     raise OSError(errno.EBUSY, "another process keeps deleting temporary files", str(folder))
 
 
@@ -73,6 +75,42 @@ def _lock(path: Path, file: BinaryIO, dir_fd: int | None, stack: ExitStack) -> b
     return True
 
 
+@contextmanager
+def one_writer(path: Path) -> Iterator[None]:
+    """Take turns with other processes that read and then replace `path`, or write several files for it.
+
+    Raises TimeoutError. Where no lock is possible, as in a read-only folder, the block runs without one.
+    """
+    lock = path.parent / f".stele-{hashlib.sha256(os.fsencode(path.name)).hexdigest()[:16]}.lock"
+    for _ in range(int(_LOCK_WAIT_S / _LOCK_PAUSE_S)):
+        with ExitStack() as stack:
+            if _take_turn(lock, stack):
+                yield
+                return
+        time.sleep(_LOCK_PAUSE_S)
+    raise TimeoutError(errno.ETIMEDOUT, "another command is writing it: wait for its end", str(path))
+
+
+def _take_turn(lock: Path, stack: ExitStack) -> bool:
+    """Hold a lock file, and delete it when `stack` closes. Returns False if another process has it."""
+    try:
+        if sys.platform != "win32" and IS_UNIX:
+            descriptor = os.open(lock, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o666)
+            stack.callback(os.close, descriptor)
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            with suppress(FileNotFoundError):
+                if os.path.samestat(lock.stat(), os.fstat(descriptor)):
+                    stack.callback(_remove, lock, None)
+                    return True
+            return False  # The previous holder deleted it after it was opened.
+        held = lock_file(lock)
+        stack.callback(_remove, lock, None)
+        stack.enter_context(held)
+    except OSError as error:
+        return not isinstance(error, BlockingIOError)
+    return True
+
+
 def remove_abandoned(folder: Path, dir_fd: int | None = None) -> None:
     """Delete the drafts of ended processes, as far as this user may. `dir_fd` is the folder, opened."""
     place = folder if dir_fd is None else dir_fd
@@ -91,9 +129,10 @@ def remove_abandoned(folder: Path, dir_fd: int | None = None) -> None:
                 fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
                 _remove(path, dir_fd)
             elif time.time() - path.stat().st_mtime > _RENAMED_WITHIN_S:
-                _remove(path, dir_fd)  # Windows refuses while the file is open.
+                _remove(path, dir_fd)
 
 
 def _remove(path: Path, dir_fd: int | None) -> None:
-    os.unlink(path, dir_fd=dir_fd)
-    shutil.rmtree(path.with_suffix(".d"), ignore_errors=True, dir_fd=dir_fd)
+    with suppress(OSError):  # It was renamed, or is open on Windows.
+        os.unlink(path, dir_fd=dir_fd)
+        shutil.rmtree(path.with_suffix(".d"), ignore_errors=True, dir_fd=dir_fd)

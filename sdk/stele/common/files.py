@@ -40,14 +40,30 @@ def write_whole(path: Path, content: bytes, *, mode: int = 0o666, owner_of: Path
         file.write(content)
 
 
+def write_together(contents: dict[Path, bytes], *, mode: int = 0o666) -> None:
+    """Replace files in the given order, once all are on the disk. Hold `one_writer`. Raises OSError."""
+    with contextlib.ExitStack() as stack:
+        for path, content in reversed(contents.items()):
+            file = stack.enter_context(replacing(path, mode=mode))
+            file.write(content)
+            file.flush()
+            if not is_special(path):
+                os.fsync(file.fileno())
+
+
 @contextlib.contextmanager
 def replacing(
-    path: Path, *, mode: int = 0o666, owner_of: Path | None = None, dir_fd: int | None = None
+    path: Path,
+    *,
+    mode: int = 0o666,
+    owner_of: Path | None = None,
+    dir_fd: int | None = None,
+    syncs: bool = True,
 ) -> Iterator[BinaryIO]:
     """A new file that is synced and renamed to `path`, unless the block raises. Raises OSError.
 
     Writers may overlap: the last to finish wins. Devices such as /dev/null, and pipes, are not replaced but
-    written to, unless `path` is relative to `dir_fd`.
+    written to, unless `path` is relative to `dir_fd`. Without `syncs`, a power failure can damage the file.
 
     As root, it copies owner, group and the group's read permission from `owner_of`, which may be the former
     file, so that other users' programs can read the file. Do not use this for root's secrets.
@@ -61,19 +77,21 @@ def replacing(
             _leave_to_readers_of(owner_of, file.fileno())
         yield file
         file.flush()
-        os.fsync(file.fileno())
+        if syncs:
+            os.fsync(file.fileno())
         file.close()
-        rename_durably(draft, path, dir_fd)
+        put_in_place(draft, path, dir_fd, syncs=syncs)
 
 
-def rename_durably(source: Path, path: Path, dir_fd: int | None = None) -> None:
+def put_in_place(source: Path, path: Path, dir_fd: int | None = None, *, syncs: bool = True) -> None:
     """Give a synced file its final name, and sync the folder. Raises OSError."""
     if dir_fd is None:
         retry_in_use(os.replace, source, path)
     else:
         os.replace(source, path, src_dir_fd=dir_fd, dst_dir_fd=dir_fd)
     try:
-        sync_directory(path.parent, dir_fd)
+        if syncs:
+            sync_directory(path.parent, dir_fd)
     except OSError as error:
         # A drop folder cannot be opened, and some network file systems cannot sync a folder.
         if error.errno not in (errno.EACCES, errno.EPERM, errno.EINVAL, errno.ENOTSUP):

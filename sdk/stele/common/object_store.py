@@ -91,6 +91,11 @@ def is_archived(error: Exception) -> bool:
     return re.search("InvalidObjectState|BlobArchived|BlobBeingRehydrated", str(error)) is not None
 
 
+def is_unsupported(error: Exception) -> bool:
+    """Whether the store, or its configuration, lacks a feature that a request needs."""
+    return isinstance(error, NotImplementedError) or "501 Not Implemented" in str(error)
+
+
 def explain(error: Exception) -> Failure:
     """What to print for an error of a store. obstore appends a dump of its data structures."""
     if is_archived(error):

@@ -9,8 +9,8 @@ from __future__ import annotations
 import os
 import shutil
 from collections import defaultdict
-from collections.abc import Iterable
-from contextlib import ExitStack, nullcontext
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager, nullcontext
 from itertools import chain, islice
 from pathlib import Path
 from tempfile import TemporaryDirectory, TemporaryFile
@@ -21,8 +21,9 @@ from msgspec import UNSET, Raw, UnsetType
 
 from stele.client import BlockingLedger, ServerFailed, Unavailable
 from stele.client.journal.export import ExportHead
+from stele.common.drafts import draft_folder
 from stele.common.errors import InputError
-from stele.common.files import destination, is_special
+from stele.common.files import destination, is_special, put_in_place
 from stele.common.observer import LOGGING, Observer
 from stele.encryption import Identities, Recipients
 from stele.encryption.keys import temporary_keys
@@ -60,19 +61,39 @@ def export_journal(
     file, keys = os.fspath(file), Recipients.parse(recipients)
     if file.endswith(".age") and not keys:
         observer.warn(f"warning: despite its name, {file} is not encrypted: give --recipient")
-    withheld, end_seq = _write(journal, file, from_seq, to_seq, keys, observer)
-    if withheld and (from_seq, to_seq) == (0, None) and file != "-" and not is_special(Path(file)):
-        if not keys:
-            withheld, end_seq = _extend(journal, file, withheld, end_seq, keys, Identities())
-        elif _erased_from(journal, end_seq):
-            withheld, end_seq = _repeat_encrypted(journal, file, keys, observer)
-    # If more contents are missing than were erased, a permission is missing, and a repeat cannot help.
-    if to_seq is None and withheld and withheld <= _erased_from(journal, end_seq):
-        raise Unavailable(
-            f"the export cannot be imported, because an erasure removed {plural(withheld, 'revision')} while "
-            "it ran: repeat it. A whole export with -o FILE includes such erasures"
-        )
+    with _staged(file) as draft:
+        withheld, end_seq = _write(journal, draft, from_seq, to_seq, keys, observer, replaces=file)
+        if withheld and (from_seq, to_seq) == (0, None) and draft != file:
+            if not keys:
+                withheld, end_seq = _extend(journal, draft, withheld, end_seq, keys, Identities())
+            elif _erased_from(journal, end_seq):
+                withheld, end_seq = _repeat_encrypted(journal, draft, keys, observer)
+        # If more contents are missing than were erased, a permission is missing, and a repeat cannot help.
+        if to_seq is None and withheld and withheld <= _erased_from(journal, end_seq):
+            raise Unavailable(
+                f"the export cannot be imported, because an erasure removed {plural(withheld, 'revision')} "
+                "while it ran: repeat it. A whole export with -o FILE includes such erasures"
+            )
     return withheld
+
+
+@contextmanager
+def _staged(file: str) -> Iterator[str]:
+    """The place where an export is written and extended, before it replaces `file`. Raises InputError."""
+    if file == "-" or (os.path.exists(file) and is_special(Path(file))):
+        yield file
+        return
+    target = Path(os.path.realpath(file))
+    try:
+        with draft_folder(target.parent) as folder:
+            draft = folder / Path(file).name
+            yield str(draft)
+            put_in_place(draft, target)
+    except (InputError, OSError) as error:
+        cause = error.__cause__ if isinstance(error, InputError) else error
+        if not isinstance(cause, OSError):
+            raise
+        raise InputError(f"cannot write {file}: {cause.strerror or cause}") from cause
 
 
 def _write(
@@ -82,6 +103,7 @@ def _write(
     to_seq: int | None,
     recipients: Recipients,
     observer: Observer,
+    replaces: str = "-",
 ) -> tuple[int, int]:
     """Write blocks to a file. Returns how many contents it lacks, and its end."""
     withheld = 0
@@ -89,7 +111,7 @@ def _write(
         lines = journal.export(from_seq, to_seq, verify=journal.verifies)
         first = next(lines)
         head = ExportHead.parse(first)
-        _warn_of_lost_blocks(file, head, observer)
+        _warn_of_lost_blocks(replaces, head, observer)
         out.write(first + b"\n")
         with observer.progress("exporting", "blocks", total=head.to_seq - head.from_seq) as bar:
             for number, line in enumerate(lines, start=1):

@@ -21,6 +21,7 @@ from cryptography.hazmat.primitives.serialization import (
     load_pem_public_key,
 )
 
+from stele.common.drafts import one_writer
 from stele.common.files import NotPrivate, read_private, write_private
 from stele.common.text import NotText
 from stele.hardware import HardwareKey, HardwareKeyError, KeyUri, KeyUriInvalid, is_key_uri
@@ -100,7 +101,9 @@ def load_or_create_key(source: Path) -> Ed25519PrivateKey:
     try:
         if not source.exists():
             source.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            write_private(source, encode_private_key(Ed25519PrivateKey.generate()))
+            with one_writer(source):
+                if not source.exists():
+                    write_private(source, encode_private_key(Ed25519PrivateKey.generate()))
     except OSError as error:
         raise PrivateKeyInvalid(f"{source}: {error.strerror or error}") from error
     key = read_private_keys(source)[0]

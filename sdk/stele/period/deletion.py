@@ -8,10 +8,11 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from tempfile import gettempdir
 
 from stele.client import BlockingClient, BlockingLedger, Conflict, LedgerInfo
 from stele.client.times import time_text
+from stele.common.drafts import draft_folder, remove_abandoned
 from stele.common.errors import InputError
 from stele.common.observer import Observer
 from stele.encryption import Identities
@@ -27,6 +28,7 @@ from stele.verify.errors import VerificationError
 from stele.verify.export import ExportReport
 
 _DRAFTS = re.compile(r"\.(?P<stem>[^.]+\.\w+)\..*")
+"""The temporary folders of releases up to 0.5.0."""
 _NO_EXPORT = "nowhere"
 """The export name recorded for a missing period. In a series with exports, version 0.4.0 requires a name."""
 
@@ -48,7 +50,7 @@ class Archive:
         with folder.explaining("export to"):
             if folder.path is not None:
                 folder.path.mkdir(parents=True, exist_ok=True)
-            with TemporaryDirectory(dir=folder.path, prefix=f".{_stem(period)}.") as drafts:
+            with draft_folder(folder.path or Path(gettempdir())) as drafts:
                 draft = Path(drafts, f"draft{suffix}")
                 export_journal(ledger, draft, observer=observer, recipients=recipients)
                 report, _ = check_export(period, draft, identities, observer)
@@ -85,6 +87,8 @@ class Archive:
     def tidy(self, deleted: Iterable[Period]) -> None:
         """Remove the temporary export folders left by periods that were exported and deleted."""
         folder = ExportFolder(self.folder)
+        if folder.path:
+            remove_abandoned(folder.path)
         names = set(folder.names())
         stems = {_stem(period) for period in deleted if period.deletion and period.deletion.export in names}
         for name in names:

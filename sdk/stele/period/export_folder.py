@@ -8,13 +8,14 @@ import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from tempfile import gettempdir
 
 from obstore.exceptions import BaseError
 from obstore.store import LocalStore, MemoryStore
 
+from stele.common.drafts import draft_folder
 from stele.common.errors import InputError, UsageError
-from stele.common.files import sync_directory
+from stele.common.files import put_in_place, sync_directory
 from stele.common.object_store import explain, open_store, read_pieces, upload
 from stele.common.observer import Observer
 from stele.period.records import Series
@@ -61,8 +62,7 @@ class ExportFolder:
         """Store a file durably. An upload is read back, and compared with the file."""
         with self.explaining("export to"):
             if self.path is not None:
-                os.replace(draft, self.path / name)
-                sync_directory(self.path)
+                put_in_place(draft, self.path / name)
                 sync_directory(self.path.resolve().parent)
                 return
             upload(self._store, name, draft)
@@ -76,7 +76,7 @@ class ExportFolder:
         if self.path is not None:
             yield self.path / name
             return
-        with self.explaining("read"), TemporaryDirectory() as folder:
+        with self.explaining("read"), draft_folder(Path(gettempdir())) as folder:
             with Path(folder, name).open("wb") as copy:
                 copy.writelines(read_pieces(self._store, name, self._store.head(name)["size"]))
             yield Path(folder, name)

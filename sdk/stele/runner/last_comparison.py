@@ -5,10 +5,11 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-from prometheus_client import CollectorRegistry, Gauge, write_to_textfile
+from prometheus_client import CollectorRegistry, Gauge, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
 from stele.common.errors import InputError
+from stele.common.files import write_whole
 
 RESULTS = ("equal", "differs", "gap", "incomplete", "failed")
 _RESULT = "stele_compare_result"
@@ -54,6 +55,6 @@ class LastComparison:
         equal_at = Gauge(_EQUAL_AT, "When a comparison was last equal, or 0.", ["ledger"], registry=registry)
         equal_at.labels(self._ledger).set(self._values.get(_EQUAL_AT, 0))
         try:
-            write_to_textfile(str(self._path), registry)
+            write_whole(self._path, generate_latest(registry))
         except OSError as error:
             raise InputError(f"cannot write {self._path}: {error.strerror or error}") from error
