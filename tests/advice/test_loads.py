@@ -47,7 +47,7 @@ def test_standard_input_is_loaded_again(stele, books, monkeypatch, wrong):
     [
         pytest.param("Prices\n\nitem,price\ntea,2\njam,3\n", r"(--skip-lines \d+)", ROWS, id="title"),
         pytest.param(
-            "Prices\nx,1,1\n\nitem,price,n\ntea,2,1\njam,3,1\n",
+            "Prices,,\nx,1,1\n\nitem,price,n\ntea,2,1\njam,3,1\n",
             r"(--skip-lines \d+)",
             [each | {"n": 1} for each in ROWS],
             id="two tables",
@@ -84,3 +84,14 @@ def test_a_suggested_flag_that_changes_loaded_records_writes_nothing(stele, book
     said, before = stele(*command).err, written(books)
     assert stele(*command, *advised("(--no-header)", said), *advised(r"also give (--.*?), or", said)).code
     assert written(books) == before
+
+
+@pytest.mark.parametrize("title", ["Prices\nx,1,1\n", "Prices,,\nx,1,1\n", "Prices,2024\nx,1,1\n"])
+def test_the_lines_above_the_header_are_skipped(stele, books, title):
+    Path("rows.csv").write_text(title + "a,b,c\nx,y,z\n")
+    command = "bulk", books.name, "t", "rows.csv"
+    refused = stele(*command)
+    print(refused.err)
+    assert refused.code
+    succeeds(stele(*command, *advised("(--skip-lines)", refused.err), 2))
+    assert written(books) == [{"a": "x", "b": "y", "c": "z"}]

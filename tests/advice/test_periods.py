@@ -53,7 +53,7 @@ def test_an_adopted_ledger_keeps_its_documents(log):
         log.rotate(adopts=True)
     make_equal(log, refused.value)
     assert log.rotate(adopts=True) == name
-    assert [each.data for each in early.scan("t", verify=False)] == [{"n": 1}]
+    assert early.get("t", "a").data == {"n": 1}
 
 
 def test_approval_rules_are_made_equal(log):

@@ -1,7 +1,6 @@
 """Advice about backups, and to consumers after a restore."""
 
 import json
-import re
 from pathlib import Path
 from unittest.mock import patch
 
@@ -53,10 +52,8 @@ def test_consumers_continue_after_two_restores(site):
         with pytest.raises(PositionLost) as lost:
             next(site.books.changes(after=seen[-1].position))
         first_seq = int(*advised(r"begin with block (\d+)", lost.value))
-        if seen is consumers[0] and (
-            earlier := re.search(r"earlier recovery.* block (\d+)", str(lost.value))
-        ):
-            first_seq = int(earlier[1])
+        if seen is consumers[0] and "several recoveries, undo everything" in str(lost.value):
+            first_seq = 0
         assert seen[:first_seq] + changes_of(site.books, first_seq) == changes_of(site.books)
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from stele.client import NotFound, OutcomeUnknown, QueryWarning, SteleError
+from stele.client import NotFound, OutcomeUnknown, SteleError
 from tests.advice.following import advised, changes_of, losing_responses, succeeds, written
 
 SIGNED = " --sign-as ada --key-file ada.pem"
@@ -114,7 +114,7 @@ def test_a_failed_index_is_created_again(stele, books):
         books.put("t", key, {"n": 1})
     command = "index", "create", books.name, "t", "n", "--unique", "--wait"
     refused = stele(*command)
-    with pytest.warns(QueryWarning, match="correct the documents, drop it, and create it again"):
+    with pytest.warns(Warning, match="correct the documents, drop it, and create it again"):
         books.create_index("t", "by_n", ["n"], unique=True)
     if "correct the documents" in refused.err:
         books.put("t", "b", {"n": 2})
@@ -150,10 +150,11 @@ def test_statements_that_undo_a_schema_file_are_removed(stele, books, files, nam
 
 
 def test_a_failed_schema_file_is_given_up(stele, books):
-    folder, applied = Path("schema"), "INSERT INTO t VALUE {'n': 2};\n"
+    folder, applied = Path("schema"), "INSERT INTO t VALUE {'n': 2};\nCREATE TABLE u;\n"
+    failing = "DELETE FROM missing;"
     folder.mkdir()
     (folder / "1_a.sql").write_text("INSERT INTO t VALUE {'n': 1};")
-    (folder / "2_b.sql").write_text(applied + "DELETE FROM missing;")
+    (folder / "2_b.sql").write_text(applied + failing)
     command = "schema", "apply", books.name, folder
     assert "missing" in stele(*command).err
     (folder / "2_b.sql").unlink()

@@ -134,7 +134,7 @@ def _compare(table: TableInfo, copy: TableInfo, source: str, target: BlockingLed
         if copy.write_once_seq is None and not tally_from(target, 0, until_write=True).writes:
             remedy = f"drop it in {target.name}"
         else:
-            remedy = "compare them with `stele schema show`, make them equal with ALTER TABLE"
+            remedy = "compare them with `stele schema show`, make them equal, as with ALTER TABLE"
         raise Conflict(
             f"table {table.name!r} of {target.name} differs from that of {source}, which stays open: "
             f"{remedy}, and repeat the command"
