@@ -177,6 +177,11 @@ def create(
             files = credential_files(folder, _AUTHORITY)
             if not files.certificate.exists() and not files.key.exists():
                 write(files, new_authority(cluster, Validity.days(AUTHORITY_VALID_DAYS)))
+            if not files.certificate.exists():
+                raise CertificatesFailed(
+                    f"{files.certificate} is missing: copy it from a node. If the command that created "
+                    f"{files.key} was interrupted, give another folder"
+                )
             authority = read_authority(folder, cluster)
             made = [each for each in node_ids if not credential_files(folder, each).certificate.exists()]
             for node_id in made:

@@ -1,4 +1,4 @@
-"""Outgoing HTTP clients, install advice and the reading of messages each have few homes."""
+"""Outgoing HTTP clients, install advice, renaming files and reading messages each have few homes."""
 
 import ast
 import re
@@ -24,6 +24,22 @@ TO_STELE = {
     "sdk/stele/client/transport/connections.py": 1,
 }
 """The number of clients that connect to nodes, and so must not take HTTPS_PROXY."""
+
+MOVE_FILES = {
+    "node/local/preparing.py": "the identity of a finished folder",
+    "node/trust/keys/own_keys.py": "the next key, and the former one",
+    "sdk/stele/audit/journal_copy.py": "received blocks that become evidence",
+    "sdk/stele/backup/restore.py": "a store",
+    "storage/directory.py": "stores",
+    "storage/snapshot/received.py": "a store",
+}
+"""The files that rename something that is already complete, and what they rename."""
+
+WRITE_IN_PLACE = {
+    "node/query/worker.py": "a setting in /proc",
+    "sdk/stele/sink/delta/folders.py": "data files, which count only once the Delta log names them",
+    "storage/snapshot/received.py": "parts of an unfinished snapshot",
+}
 
 READ_MESSAGES = {
     # Libraries that give no code.
@@ -65,6 +81,15 @@ def matches(pattern):
 def test_only_service_session_creates_clients_for_outside_services():
     allowed = TO_STELE | {"sdk/stele/client/transport/proxies.py": 1}
     assert [name for name, found in matches(CLIENT).items() if len(found) > allowed.get(name, 0)] == []
+
+
+def test_only_one_function_replaces_files():
+    renames = r"\bos\.(?:replace|renames?)\b|\.rename\(|\.replace\([\w./ ]+\)|shutil\.move|write_to_textfile"
+    assert matches(renames).keys() - MOVE_FILES.keys() == {"sdk/stele/common/files.py"}
+    assert list(matches(r"""\.(?:tmp|part)["']|mkstemp|NamedTemporaryFile""")) == [
+        "sdk/stele/common/drafts.py"
+    ]
+    assert matches(r"(?<!super\(\))\.write_(?:text|bytes)\(").keys() <= WRITE_IN_PLACE.keys()
 
 
 def test_only_install_advice_says_how_to_install():

@@ -60,7 +60,7 @@ class Run:
 
 
 class Site:
-    """The ledger's version is `n`: it has the documents 1 to n, and `k` has n. Attributes fill the {fields}."""
+    """At version `n`, the ledger has the documents 1 to n, and `k` has n. Attributes fill the {fields}."""
 
     def __init__(self, row, node, client, root, stack, fixture):
         self.row, self.node, self.client, self.stack, self.fixture = row, node, client, stack, fixture

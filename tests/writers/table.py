@@ -8,12 +8,14 @@ import ssl
 import tomllib
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import get_args
 
 from consensus.wire.tls import MutualTls
 from node.certificates import credential_files
 from node.cli.init_command import first_token_of
 from node.trust.keys.signing_keys import load_log_keys
 from stele.backup.repository import Repository
+from stele.cli.cluster import Check
 from stele.format.api_token import key_id_of
 from tests.commands import stele, steled
 from tests.sink.lake import rows
@@ -168,6 +170,8 @@ def plan(site):
 
 
 def bucket(site):
+    for name in ("SSL_CERT_FILE", "SSL_CERT_DIR"):  # Without any authority, obstore opens no store.
+        site.fixture("monkeypatch").delenv(name, raising=False)
     site.bucket = site.stack.enter_context(serving(site.out))
     site.variables |= site.bucket.environment
 
@@ -203,8 +207,7 @@ def audit_copy(site):
 
 
 def lake(site):
-    (table,) = site.out.glob("t-*")
-    return newest([n for each in rows(table, "_document") for n in numbers_in(list(each))])
+    return newest(numbers_in([each for (each,) in rows(site.out / "t-1" / "current", "_data")]))
 
 
 def webhook(site):
@@ -227,14 +230,16 @@ def series(site):
     node, site.calendar = site.fixture("dated")
     site.variables["STELE_ENDPOINTS"] = node.url
     del site.variables["STELE_POLICY"]
-    site.stele("period rotate {name} --by day --delete-after-days 1")
+    site.stele("period rotate {name} --by day --delete-after-days 3")
 
 
 def end_period(site):
     site.period = f"{site.name}-{site.calendar.now():%Y-%m-%d}"
     site.stele("table create {period} t{n}")
     site.stele("""document put {period} t{n} k '{{"n":{n}}}'""")
-    site.calendar.skip(3)
+    site.calendar.skip(1)
+    site.stele("period rotate {name}")
+    site.calendar.skip(5)
 
 
 def period_export(site):
@@ -278,6 +283,7 @@ def log_keys(site):
 NODE = "--node-id n0 --data-dir {node.config.data_dir} --http-port {node.port} --insecure --log-key-file key"
 QUERY = "{name} \"SELECT n FROM t BY id WHERE id = 'k'\""
 POSITION = "--position-file file --once"
+SKIPS = " ".join(f"--skip {each}" for each in get_args(Check))
 ADA = "--key-file {home}/ada --yes"
 ERASING = "--list-file file --yes --no-wait"
 
@@ -305,7 +311,7 @@ ROWS = {
         (signer,),
         renames_several=True,
     ),
-    "diagnostics": Row("stele cluster check", "--save file", whole_json),
+    "diagnostics": Row("stele cluster check", f"--save file {SKIPS}", whole_json),
     "token": Row("stele token create", "ada -o file", token),
     "key": Row(
         "stele approval key",
@@ -346,7 +352,12 @@ ROWS = {
         creates=True,
         refusal="restore into another directory",
     ),
-    "audit": Row("stele audit", "{name} --copy .", audit_copy),
+    "audit": Row(
+        "stele audit",
+        "{name} --copy .",
+        audit_copy,
+        advance=running("receipt get {name} t k -o {home}/cosigned"),
+    ),
     "delta": Row("stele sink delta", "{name} . --once", lake),
     "delta-bucket": Row("stele sink delta", "{name} s3://bucket --once", lake, (bucket,)),
     "webhook": Row(
