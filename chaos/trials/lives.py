@@ -1,6 +1,7 @@
 """Ledgers and tables that are dropped and created again, some of them after an erasure.
 
 Expected: a transaction cannot rely on reads of the old one in the new one, and no node fails.
+Each creation and deletion of a ledger has exactly one record, also if the leader died meanwhile.
 """
 
 from __future__ import annotations
@@ -16,6 +17,11 @@ from chaos.trials.trial import GaveUp, Nodes, nodes_at, until
 _AT_ONCE = 4
 _PAUSE_S = 0.1
 _ERASED_BEFORE_S = 0.3
+_BALANCE = "SUM(CASE l.act WHEN 'create' THEN 1 WHEN 'delete' THEN -1 ELSE 0 END)"
+_UNBALANCED = (
+    f"SELECT l.ledger_id AS id, {_BALANCE} AS balance FROM ledgers AS l WHERE l.ledger = ? "  # noqa: S608
+    f"GROUP BY l.ledger_id HAVING {_BALANCE} <> 0"
+)
 
 
 class Lives:
@@ -28,6 +34,8 @@ class Lives:
         self._rng = rng
         self._found: list[Anomaly] = []
         self.judged = 0
+        self.expects_records = True
+        """False if nodes of another build take part, which may record nothing."""
 
     async def work(self, stopped: asyncio.Event) -> None:
         async with nodes_at(self._endpoints, self._rng) as nodes, asyncio.TaskGroup() as tasks:
@@ -75,4 +83,16 @@ class Lives:
         await nodes.done("DELETE", name)
 
     async def judge(self) -> list[Anomaly]:
+        if self.expects_records and self.judged:
+            async with nodes_at(self._endpoints, self._rng) as nodes:
+                for number in range(_AT_ONCE):
+                    await self._judge_records(nodes, f"trial-lives-{number}")
         return self._found
+
+    async def _judge_records(self, nodes: Nodes, name: str) -> None:
+        """Only the present ledger of this name has a creation without a deletion."""
+        present = await nodes.insist("PUT", name)
+        found = await nodes.insist("POST", "$access/query", {"statement": _UNBALANCED, "parameters": [name]})
+        if found["rows"] != [{"id": present["id"], "balance": 1}]:
+            what = f"{name} has the id {present['id']}, and the records leave {found['rows']}"
+            self._found.append(Anomaly("the records of ledgers differ from what happened", what))

@@ -17,6 +17,7 @@ from consensus.config import ReplicaStatus
 from consensus.errors import NotLeader
 from node import limits
 from node.ledger.committer import CommitError, Committer, CommitUnknown, Overloaded
+from node.ledger.ledger_acts import LedgerActs
 from node.ledger.reads import Reads
 from storage.commands import DropLedger
 from storage.outcomes import Outcome
@@ -50,7 +51,7 @@ class Deletions:
     status: Callable[[], ReplicaStatus]
     get: Callable[[str, str, float], Awaitable[bytes | None]]
 
-    async def submit(self, command: DropLedger) -> Outcome:
+    async def submit(self, command: DropLedger, acts: LedgerActs, by: str) -> Outcome:
         """Commit a deletion; return its outcome, also if it was refused.
 
         Raises MembersBehind, and what Reads.strong and Committer.submit raise.
@@ -65,7 +66,7 @@ class Deletions:
                 return refused
             await self._confirm(ledger)
             confirmed = signed
-        return await self.committer.submit(command)
+        return await acts.submit(command, by)
 
     async def _confirm(self, ledger: str) -> None:
         """Wait until every member has durably applied all that this node has."""

@@ -8,7 +8,7 @@ from typing import Literal, get_args
 
 import msgspec
 
-from node.ledger.own_ledgers import ACCESS_LEDGER, SYSTEM_LEDGER
+from node.ledger.own_ledgers import ACCESS_LEDGER, LEDGERS_TABLE, SYSTEM_LEDGER
 from node.problems import Problem
 from stele.format.names import table_name
 from stele.period.names import LIST_SUFFIX, RECORDS_TABLE, SUMMARIES_TABLE
@@ -112,6 +112,10 @@ class Principal:
         if ledger == SYSTEM_LEDGER and permission in _OF_SYSTEM_LEDGER:
             return True
         if ledger == ACCESS_LEDGER and permission == "read":
+            if table == LEDGERS_TABLE:
+                return any(
+                    each.role in ("admin", "auditor") and each.covers(ledger, table) for each in self.grants
+                )
             permission = "grant"  # Its document keys would show auditors who may do what.
         permission = _needed(permission, ledger, table)
         partly = partly or permission == "verify"

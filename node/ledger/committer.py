@@ -10,6 +10,9 @@ There are three queues, and commands of a queue are proposed and applied in orde
 streams go last, because a bulk load queues whole chunks of lines, but each entry includes at least one of
 them. While streams yield to single writes (pacing.py), only one entry in flight has commands of streams.
 
+An act on a whole ledger waits in a further queue until no entry is in flight, and then begins the next entry
+(`submit_first`).
+
 A single command has a timeout. Commands of streams wait as long as entries are being applied, so that
 overload slows down a bulk load without breaking it off.
 
@@ -116,6 +119,9 @@ class Proposer(Protocol):
     def is_leader(self) -> bool: ...
 
     @property
+    def is_new_leader(self) -> bool: ...
+
+    @property
     def leader_id(self) -> str | None: ...
 
     def propose(self, payload: bytes) -> asyncio.Future[object]: ...
@@ -167,6 +173,8 @@ class _Pending(Struct, eq=False):
     """The command's position in a chain of ordered writes (series.py)."""
     documents: int = 1
     """The number of documents that the command writes, if it is part of a stream."""
+    following: Callable[[int], Sequence[Command]] | None = None
+    """Makes the commands that follow this one in its entry (`submit_first`)."""
 
 
 class Committer:
@@ -207,10 +215,11 @@ class Committer:
         self._on_group = on_group
         self._on_queued = on_queued
         self._loop = asyncio.get_running_loop()
+        self._first: deque[_Pending] = deque()
         self._ahead: deque[_Pending] = deque()
         self._single: deque[_Pending] = deque()
         self._streamed: deque[_Pending] = deque()
-        self._queues = (self._ahead, self._single, self._streamed)
+        self._queues = (self._first, self._ahead, self._single, self._streamed)
         self._locking = asyncio.Lock()
         self._locked: frozenset[tuple[str, str]] = frozenset()
         """Ledger and name of the locked tables."""
@@ -231,7 +240,7 @@ class Committer:
 
     @property
     def pending_commands(self) -> int:
-        return len(self._ahead) + len(self._single) + len(self._streamed)
+        return len(self._first) + len(self._ahead) + len(self._single) + len(self._streamed)
 
     @property
     def entries_in_flight(self) -> int:
@@ -256,6 +265,18 @@ class Committer:
         outcome = self._submit(command, queue)
         queue[-1].link = link
         link.note_queued(command, outcome, is_delayed=queue is self._blocked)
+        return outcome
+
+    def submit_first(
+        self, command: Command, following: Callable[[int], Sequence[Command]]
+    ) -> asyncio.Future[Outcome]:
+        """Queue a command that begins an entry, once all earlier entries are applied. Raises as `submit`.
+
+        `following` gets the entry's time, and sees the very state to which the command will be applied. It
+        returns a few small commands for the same entry, whose outcomes are dropped.
+        """
+        outcome = self._submit(command, self._first)
+        self._first[-1].following = following
         return outcome
 
     def _submit(self, command: Command, queue: deque[_Pending]) -> asyncio.Future[Outcome]:
@@ -361,7 +382,7 @@ class Committer:
 
     async def _until_applied(self) -> None:
         self._check_open()
-        queues = (self._single, self._streamed) if self._streamed else (self._single,)
+        queues = [self._single, *filter(None, (self._first, self._streamed))]
         await asyncio.gather(*(self._enqueue(b"", None, queue) for queue in queues))
 
     @asynccontextmanager
@@ -453,7 +474,7 @@ class Committer:
         """Whether to propose now, or wait for more commands to share the entry."""
         if not self._in_flight:
             return True
-        if len(self._in_flight) >= self._entries_in_flight_max:
+        if self._first or len(self._in_flight) >= self._entries_in_flight_max:
             return False
         if self._streamed and self._holds_streams():
             return len(self._ahead) + len(self._single) >= _GROUP_AHEAD_COMMANDS_MIN
@@ -515,7 +536,7 @@ class Committer:
         if self._gathering is not None:
             self._gathering.cancel()
             self._gathering = None
-        if not self._clock.is_compared():
+        if not self._clock.is_compared() or (self._first and self._proposer.is_new_leader):
             self._gathering = self._loop.call_later(_CLOCK_POLL_S, self._flush)
             return
         while self.pending_commands and self._may_propose():
@@ -525,6 +546,12 @@ class Committer:
             encoded = [item.encoded for item in group if item.encoded]
             try:
                 at = self._clock.entry_time_us() if encoded else 0
+                if (following := group[0].following) is not None:
+                    encoded[1:1] = added = [*map(encode_command, following(at))]
+                    group[1:1] = [
+                        _Pending(each, None, self._loop.create_future(), math.inf, False, None)
+                        for each in added
+                    ]
                 proposed = self._proposer.propose(join_group(encoded, at))
             except (ConsensusError, CommitError) as error:
                 # Nothing of this group was sent. Fail all other commands, too: they would meet the same
@@ -551,6 +578,8 @@ class Committer:
         for queue in self._queues:
             taken, others_size_bytes = 0, size_bytes
             taken_max = self._streamed_commands_max() if queue is self._streamed else len(queue)
+            if queue is self._first:
+                taken_max = 1
             while queue and taken < taken_max and (taken == 0 or len(group) < GROUP_COMMANDS_MAX):
                 size_bytes_max = GROUP_SIZE_BYTES_MAX if taken else ENTRY_SIZE_BYTES_MAX
                 if taken and queue is self._streamed:
@@ -637,7 +666,7 @@ class Committer:
         """Fail expired commands. One timer for all costs less than one for each command."""
         now_s = self._loop.time()
         expired: list[_Pending] = []
-        for queue in (self._ahead, self._single):
+        for queue in (self._first, self._ahead, self._single):
             while queue and queue[0].deadline_s <= now_s:
                 expired.append(queue.popleft())
         stalled = bool(self._in_flight) and self._progress_s + self._timeout_s <= now_s

@@ -12,7 +12,10 @@ SYSTEM_LEDGER = "$system"
 """Signed statements about the cluster's keys. Every client may read it."""
 
 ACCESS_LEDGER = "$access"
-"""API tokens and grants."""
+"""API tokens, grants, and acts on whole ledgers."""
+
+LEDGERS_TABLE = "ledgers"
+"""The table of $access that records who created, changed and deleted ledgers. Auditors may read it."""
 
 TIMESTAMPS_LEDGER = "$timestamps"
 """Timestamps by an outside authority. They are not in $system, because clients replay all of that ledger."""

@@ -152,8 +152,11 @@ class Ledgers:
         stamps = self.writer.stamps
         now_us, by = stamps.now_us(), call.principal.name
         protected = asked.deletion_protection is not False
-        outcome = await self.writer.submit(
-            CreateLedger(asked.name, stamps.ledger_id(), stamps.transaction_id(now_us), now_us, by, protected)
+        outcome = await self.writer.act(
+            CreateLedger(
+                asked.name, stamps.ledger_id(), stamps.transaction_id(now_us), now_us, by, protected
+            ),
+            by,
         )
         if not (isinstance(outcome, LedgerChanged) and outcome.created):
             detail = f"The Ledger with name {asked.name} already exists"
@@ -198,7 +201,7 @@ class Ledgers:
         require(call.principal, "define", name)
         _check_key(asked.kms_key)
         if asked.deletion_protection is not None:
-            await self.writer.submit(SetLedger(name, asked.deletion_protection))
+            await self.writer.act(SetLedger(name, asked.deletion_protection), call.principal.name)
         return _described(call, await self.known(call, name))
 
     @_operation("UpdateLedgerPermissionsMode", "PATCH", "/ledgers/{name}/permissions-mode", _Permissions)
@@ -254,7 +257,7 @@ class Ledgers:
     async def delete(self, call: Call, name: str) -> None:
         await self.known(call, name)
         require(call.principal, "define", name)
-        outcome = await self.deletions.submit(DropLedger(name))
+        outcome = await self.deletions.submit(DropLedger(name), self.writer.acts, call.principal.name)
         if isinstance(outcome, Refused) and outcome.reason == "deletion-protected":
             raise QldbError("ResourcePreconditionNotMetException", outcome.detail, ResourceName=name)
         self.writer.accepted(DropLedger(name), outcome)

@@ -91,6 +91,10 @@ class JournalActs:
         found = [FILES_UNMATCHED] if self._has_unmatched_files else []
         if not self._may_read(self.table):
             found.append("tables that you may not read appear without contents, file names and claimed users")
+            if self.by is not None:
+                found.append(
+                    "in those tables, the search by author matches only principals, not claimed users"
+                )
             if has_source:
                 found.append(
                     "without the role reader on a mirrored table, you cannot see when the source did not "

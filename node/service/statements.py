@@ -52,6 +52,9 @@ from stele.query.syntax.tree import Delete, Insert, Update
 from stele.rules.errors import RuleBroken
 from stele.rules.references import erased_key_taken
 from stele.wire.postgres import IN_TRANSACTION, Description, command_tag
+from storage.apply.moving import stopped_by
+from storage.errors import LedgerImporting
+from storage.ledger_state import CATALOGUE_TABLE
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
 from storage.outcomes import Committed, Refused
 from storage.view import View
@@ -281,7 +284,20 @@ class Statements:
             await notes.flush()  # Before the changes, which a refusal could not undo.
         if reads.transaction is not None:
             _check_keys_free(reads.transaction, found.writes)
+            is_definition = found.schema_change is not None and reads.sender.import_id() is None
+            if is_definition or (found.is_write and not found.writes):
+                self._check_live(reads.transaction)
         return found
+
+    def _check_live(self, transaction: Transaction) -> None:
+        """Refuse a statement in a moved or unfinished copy: `apply` never sees one that changes nothing."""
+        info = self.views.store.ledger(transaction.view.ledger)
+        if info is None or transaction.replayed_seq is not None:
+            return
+        if info.importing:
+            raise LedgerImporting(info.name)
+        if info.move is not None and info.move.state != "paused":
+            raise refusal(stopped_by(info.name, info.move))
 
     async def _run(self, sender: Sender, transaction: Transaction, ask: StatementRequest) -> Answer:
         async def read() -> Answer:
@@ -295,19 +311,20 @@ class Statements:
         if ask.postgres is not None:
             _check_write_once(transaction, found.writes)
             if transaction.replayed_seq is None:
-                self._check_moves(ask.ledger, found.writes)
+                self._check_moves(transaction, found.writes)
         with nullcontext() if ask.postgres is None else transaction.unless_full():
             for each in found.writes:
                 transaction.write(each.table, each.key, each.document)
             _record(transaction, ask, found)
         return found
 
-    def _check_moves(self, ledger: str, writes: Sequence[Write]) -> None:
+    def _check_moves(self, transaction: Transaction, writes: Sequence[Write]) -> None:
         """Raise Problem if a change of primary key (a delete, then a put) moves a row out of a hold."""
         moves = [(old, new) for old, new in pairwise(writes) if old.document is None and new.document]
         if not moves:
             return
-        table, store = moves[0][0].table, self.views.store
+        ledger, table, store = transaction.view.ledger, moves[0][0].table, self.views.store
+        transaction.remember_key(CATALOGUE_TABLE, table)  # A hold that is placed later fails the commit.
         for hold in store.table_rules(ledger, store.table_rules(ledger, table).table_id).holds:
             if any(hold.covers(old.key) and not hold.covers(new.key) for old, new in moves):
                 raise Problem(

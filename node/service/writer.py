@@ -17,12 +17,14 @@ from msgspec.structs import astuple, replace
 from consensus.errors import ConsensusError
 from node.access.roles import NODE, Principal, require, require_for_condition
 from node.ledger.committer import CommitError, Committer, CommitUnknown, Submit
+from node.ledger.ledger_acts import LedgerActs
 from node.ledger.reads import Reads
 from node.ledger.series import CURRENT_LINK
 from node.ledger.sessions import Sessions
 from node.ledger.transaction import Key, Transaction
 from node.problems import Problem
 from node.service.authors import principal_in
+from node.service.closed_periods import quota_detail
 from node.service.constraint_validation import InvalidDocument, Validation
 from node.service.referencing import check_targets, concealed, resolved
 from node.stamps import Stamps
@@ -31,6 +33,7 @@ from stele.format.names import table_name
 from stele.rules.declaration import Declaration
 from stele.rules.references import references_of
 from stele.rules.system import CONTEXTS_TABLE
+from storage.apply.machine import LedgerAct
 from storage.commands import (
     Command,
     CreateDeclaredTable,
@@ -49,6 +52,7 @@ from storage.commands import (
 )
 from storage.errors import LedgerImporting, LedgerUnknown
 from storage.index.reading import IndexInfo
+from storage.ledger_state import CATALOGUE_TABLE
 from storage.outcomes import KEY_OF_UNKNOWN_REQUEST, Committed, Outcome, Refused, Violated
 from storage.store import Store
 from storage.view import View
@@ -126,6 +130,7 @@ class Writer:
     def __post_init__(self) -> None:
         self._forwarded: dict[bytes, bool] = {}
         """Recent ids chosen by other nodes, so that none is used twice. True: reported as never committed."""
+        self.acts = LedgerActs(self.store, self.committer, self.stamps, self.reads)
 
     def new_stamp(self) -> Stamp:
         at_us = self.stamps.now_us()
@@ -286,6 +291,10 @@ class Writer:
         Raises Problem if it was refused, and what Committer.submit raises.
         """
         return self.accepted(command, await self.committer.submit(command))
+
+    async def act(self, command: LedgerAct, by: str) -> Outcome:
+        """Commit an act on a whole ledger, and record its author. Raises as `submit` does."""
+        return self.accepted(command, await self.acts.submit(command, by))
 
     async def submit_step(self, command: Command, check: Callable[[], None]) -> Outcome:
         """Commit a command of background work, paced so that clients' writes go first.
@@ -586,7 +595,7 @@ def refusal(refused: Refused, tx: bytes | None = None) -> Problem:
         slug = "gone"
     problem = Problem(
         slug,
-        _KEY_FORGOTTEN if slug == "idempotency-key-expired" else refused.detail,
+        _KEY_FORGOTTEN if slug == "idempotency-key-expired" else quota_detail(refused.detail),
         tx=UNSET if tx is None else tx.hex(),
         condition=UNSET if refused.condition is None else refused.condition,
         current_version=UNSET if refused.current_version is None else refused.current_version,
@@ -603,6 +612,11 @@ def explained(refused: Refused, command: Transact) -> Refused:
     if refused.reason != "condition-failed" or place is None:
         return refused
     read = command.conditions[place]
+    if read.table == CATALOGUE_TABLE and read.key is not None:
+        detail = (
+            f"the holds or the definition of table {read.key!r} changed during the transaction: repeat it"
+        )
+        return replace(refused, detail=detail)
     if read.key is not None or read.index is not None or read.prefix or read.low or read.high:
         return refused
     detail = (

@@ -52,6 +52,8 @@ from storage.ledger_state import CATALOGUE_TABLE, LedgerState, TableState, decod
 from storage.lifecycle import PERMITTED
 from storage.outcomes import Committed, Refused
 
+REMOVED_AGAIN = "the ledger was removed again"
+
 Begin = Callable[[Transition, str, rows.StoredBlock], LedgerState | Refused]
 Remove = Callable[[Transition, LedgerState, int], None]
 
@@ -80,11 +82,10 @@ def import_blocks(
     """
     for block in command.blocks:
         try:
-            header = parse_header(block.header)
-            if not 0 <= header.at_us <= limits.IMPORTED_TIME_US_MAX:
-                raise BlockInvalid(f"block {header.seq} has the time {header.at}, and imports end in 8941")
+            header = _header_of(block)
             if state is None:
-                begun = _begin(transition, command, header, block, begin)
+                _check_first(command, header, block)
+                begun = begin(transition, command.ledger, rows.StoredBlock(block.header, block.information))
                 if isinstance(begun, Refused):
                     return begun
                 state = begun
@@ -96,7 +97,7 @@ def import_blocks(
             return Refused("overloaded", str(error))
         except _StateDiffers as error:
             remove(transition, state, index)  # type: ignore[arg-type]
-            return Refused("import-refused", f"{error}; the ledger was removed again")
+            return Refused("import-refused", f"{error}; {REMOVED_AGAIN}")
         except INVALID as error:
             return Refused("import-refused", str(error))
     if state is None:
@@ -125,9 +126,26 @@ def import_blocks(
     return Committed(state.size - 1, state.last_at, bytes(16), ())
 
 
-def _begin(
-    transition: Transition, command: Import, header: Header, block: ImportedBlock, begin: Begin
-) -> LedgerState | Refused:
+def id_to_import(command: Import) -> str | None:
+    """The ledger id in the command's first block; None unless that block can begin the ledger."""
+    if not command.blocks:
+        return None
+    try:
+        header = _header_of(command.blocks[0])
+        _check_first(command, header, command.blocks[0])
+    except INVALID:
+        return None
+    return header.ledger
+
+
+def _header_of(block: ImportedBlock) -> Header:
+    header = parse_header(block.header)
+    if not 0 <= header.at_us <= limits.IMPORTED_TIME_US_MAX:
+        raise BlockInvalid(f"block {header.seq} has the time {header.at}, and imports end in 8941")
+    return header
+
+
+def _check_first(command: Import, header: Header, block: ImportedBlock) -> None:
     if header.kind != "genesis":
         raise BlockInvalid(
             f"there is no ledger {command.ledger!r} yet: begin with its first block, not {header.seq}"
@@ -135,7 +153,6 @@ def _begin(
     if header.name != command.ledger:
         raise BlockInvalid(f"the blocks are of ledger {header.name!r}, not of {command.ledger!r}")
     _idempotency_key(header, block)
-    return begin(transition, command.ledger, rows.StoredBlock(block.header, block.information))
 
 
 def _check_known(state: LedgerState, transition: Transition, header: Header, block: ImportedBlock) -> None:

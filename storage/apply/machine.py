@@ -22,8 +22,8 @@ from storage.apply.approval_requests import (
 from storage.apply.block_times import close_time, correct_time
 from storage.apply.catalogue import CatalogueChange, change_catalogue
 from storage.apply.erasure import erase
-from storage.apply.imported import import_blocks
-from storage.apply.moving import move_ledger, move_refusal
+from storage.apply.imported import id_to_import, import_blocks
+from storage.apply.moving import move_ledger, move_refusal, step_refusal
 from storage.apply.recovery import load_ledgers, save_trees
 from storage.apply.replayed import replay
 from storage.apply.request_expiry import forget_requests
@@ -74,6 +74,8 @@ from storage.statemap.state_map import StateMap
 
 _RECOVERED = Refused("approval-refused", "the cluster was recovered: ask for approvals again")
 _ID_USED = Refused("transaction-id-used", "another transaction has this id; nothing was written")
+
+LedgerAct = CreateLedger | Import | SetLedger | MoveLedger | DropLedger
 
 
 class LedgerMachine:
@@ -187,6 +189,28 @@ class LedgerMachine:
         """The refusal to delete an existing ledger because of its protection, holds or approval rules."""
         state = self.ledgers[ledger]
         return deletion_protected(state) or (None if state.phase == "copying" else tables_kept(state))
+
+    def accepts(self, command: LedgerAct, at_us: int) -> bool:
+        """Whether `apply` would carry out a command at the start of the next entry, with this time.
+
+        For CreateLedger and Import: whether it would create the ledger. Call between entries.
+        """
+        state, transition = self.ledgers.get(command.ledger), Transition(self.disk, at_us)
+        transition.legacy = legacy_at(self.required_version)
+        if malformed(command):
+            return False
+        if isinstance(command, CreateLedger | Import):
+            new_id = id_to_import(command) if isinstance(command, Import) else command.id.hex()
+            if state is not None or new_id is None or len(self.ledgers) >= limits.LEDGERS_MAX:
+                return False
+            return self._refusal_of_import(transition, command.ledger, new_id) is None
+        if state is None or command.ledger_id not in (b"", state.row.id):
+            return False
+        if isinstance(command, MoveLedger):
+            return MoveLedger in PERMITTED[state.phase] and step_refusal(state, command) is None
+        return isinstance(command, SetLedger) or not (
+            deletion_protected(state) or ledger_kept(state, transition)
+        )
 
     def refusal_of_id(self, name: str, ledger_id: str, dropped: Mapping[str, bytes]) -> Refused | None:
         """The refusal to import a ledger with the id (in hex) that one of another name has or had.
@@ -344,14 +368,17 @@ class LedgerMachine:
 
         The cluster has signed checkpoints of the deleted one, which the import could contradict.
         """
-        ledger_id = parse_header(block.header).ledger
+        refused = self._refusal_of_import(transition, name, parse_header(block.header).ledger)
+        return refused or self._begin_ledger(transition, name, block, protected=True, importing=True)
+
+    def _refusal_of_import(self, transition: Transition, name: str, ledger_id: str) -> Refused | None:
         taken = self.refusal_of_id(name, ledger_id, transition.dropped_ids)
         if taken is not None and not transition.legacy.reuses_ledger_ids:
             return taken
         if _has_id(self._dropped_ids(transition, name), ledger_id):
             detail = f"ledger {name!r} was deleted from this cluster; import it into another one"
             return Refused("import-refused", detail)
-        return self._begin_ledger(transition, name, block, protected=True, importing=True)
+        return None
 
     def _begin_ledger(
         self,

@@ -13,12 +13,22 @@ from storage.outcomes import LedgerChanged, Refused
 
 def move_ledger(state: LedgerState, transition: Transition, command: MoveLedger) -> LedgerChanged | Refused:
     """Take one step of a move. A step can be repeated."""
+    if refused := step_refusal(state, command):
+        return refused
+    move = None if command.state == "live" else Move(command.state, command.target)
+    if move != state.row.move:
+        transition.change_row(state, move=move)
+    return LedgerChanged(created=False)
+
+
+def step_refusal(state: LedgerState, command: MoveLedger) -> Refused | None:
+    """Why a move cannot take this step; None if it can, or has taken it."""
     move = state.row.move
     present = "live" if move is None else move.state
     if move is not None and move.target != command.target:
         return Refused("move-refused", f"ledger {state.name!r} has another target, {move.target}")
     if command.state == present:
-        return LedgerChanged(created=False)
+        return None
     if (present, command.state) not in MOVE_STEPS:
         return Refused(
             "move-refused", f"ledger {state.name!r} is {present}, and cannot become {command.state}"
@@ -30,10 +40,7 @@ def move_ledger(state: LedgerState, transition: Transition, command: MoveLedger)
             f"{sealed_size} are sealed: repeat the move"
         )
         return Refused("move-refused", detail)
-    transition.change_row(
-        state, move=None if command.state == "live" else Move(command.state, command.target)
-    )
-    return LedgerChanged(created=False)
+    return None
 
 
 def move_refusal(state: LedgerState, transition: Transition, command: Command, move: Move) -> Refused | None:

@@ -246,3 +246,22 @@ def test_a_reader_of_one_table_does_not_learn_who_erased_or_why(node):
     [erasure] = [each for each in found if each["operation"] == "erasure"]
     assert (erasure["principal"], erasure["reason"]) == (None, None)
     assert "erasure" not in operations(node, "--by", "admin", token=token)
+
+
+def test_an_auditor_learns_what_is_left_out_and_who_created_the_ledger(node):
+    assert "may not read them: 5;" in node("changes", "shop", "-o", "csv", token=node.eve).err
+    assert "only principals" in node("changes", "shop", "--by", "u-4", token=node.eve).err
+    for options in ((), ("--table", "ledgers")):
+        found = node.must("changes", "$access", *options, "--by", "admin", "-o", "json", token=node.eve).json
+        assert (found[0]["after"]["act"], found[0]["after"]["ledger"]) == ("create", "shop")
+
+
+def test_csv_has_the_user_that_a_context_claims(node):
+    rows = csv.DictReader(io.StringIO(node.must("changes", "shop", "--by", "u-4", "-o", "csv").out))
+    assert [each["claimed_user"] for each in rows] == ["u-4"]
+
+
+def test_the_name_of_a_series_gets_its_periods(node):
+    node.must("ledger", "create", "log-2027")
+    done = node("changes", "log")
+    assert (done.code, "log-2027" in done.err) == (3, True)

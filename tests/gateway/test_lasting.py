@@ -82,6 +82,33 @@ def test_a_new_key_escapes_neither_holds_nor_erasures(connection, stele_blocking
     connection.execute("UPDATE t SET id = 2 WHERE id = 1")
 
 
+def test_a_new_key_does_not_escape_a_hold_placed_around_its_commit(connection, stele_blocking_ledger, caplog):
+    connection.execute("INSERT INTO t VALUES (1), (3)")
+    connection.execute("BEGIN")
+    connection.execute("UPDATE t SET id = 2 WHERE id = 1")
+    stele_blocking_ledger.place_hold("t", key="1", reason="a case")
+    with pytest.raises(psycopg.errors.SerializationFailure, match="holds"):
+        connection.execute("COMMIT")
+    connection.execute("UPDATE t SET id = 4 WHERE id = 3")
+    assert "is deleted" not in caplog.text
+    stele_blocking_ledger.place_hold("t", key="3", reason="a case")
+    assert "is deleted" in caplog.text
+
+
+def test_a_moved_ledger_warns_once_and_refuses_a_write_of_no_rows(connection, stele_blocking_ledger):
+    ledger, notices = stele_blocking_ledger, []
+    connection.add_notice_handler(lambda notice: notices.append(notice.message_primary))
+    ledger.set_move("paused", "other")
+    size = len([*ledger.export()]) - 1
+    for state in ("committed", "moved"):
+        ledger.set_move(state, "other", size=size)
+    for _ in range(2):
+        assert connection.execute("SELECT * FROM t").fetchall() == []
+    assert ["has moved" in each for each in notices] == [True]
+    with pytest.raises(psycopg.Error, match="read-only"):
+        connection.execute("DELETE FROM t")
+
+
 def test_a_ping_or_commit_is_refused_after_the_token_has_ended(start_for_module):
     cluster = start_for_module(access_control=True)
     with (

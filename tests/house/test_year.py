@@ -167,12 +167,17 @@ def test_a_part_of_the_year(part: str, hosts: Hosts) -> None:
     hosts.found()
     hosts.follow(sections("operate/monitor")["Set up curl"])
     client = hosts.start("python -m tests.house.writing")
+    hosts.run("stele ledger create scratch --no-deletion-protection")
     for page, heading in PARTS[part]:
         if heading in EVENTS:
             EVENTS[heading](hosts)
         hosts.follow(sections(page)[heading])
         assert client.poll() is None, client.communicate()[0]
     hosts.run("stele cluster status --wait")
+    hosts.run("stele ledger delete scratch")
+    acts = hosts.run("stele changes '$access' --table ledgers --unverified -o json")
+    records = [json.loads(line)["after"] for line in acts.splitlines() if line.startswith("{")]
+    assert [each["act"] for each in records if each["ledger"] == "scratch"] == ["create", "delete"]
     look = "for node in ${STELE_ENDPOINTS//,/ }; do curl -K cluster/curl.conf -fsS $node/readyz; done"
     eventually(lambda: "alarms" not in hosts.run(look), "no node has an alarm", within_s=NOTICED_WITHIN_S)
     (hosts.desk / "stop").touch()

@@ -124,6 +124,42 @@ def test_clients_go_on_at_the_target(pair):
     assert pair.move().pause_s is None
 
 
+@pytest.mark.filterwarnings("error")
+def test_a_copy_says_so_and_refuses_statements_that_match_nothing(pair, monkeypatch, caplog):
+    def check(node, ledger, state, slug):
+        for path in (
+            "",
+            "/tables/t/documents/k",
+            "/tables/t/documents/none",
+            "/export",
+            "/tables",
+            "/blocks/0",
+        ):
+            assert node.ask("GET", pair.path + path).headers.get("Stele-Copy") == state, path
+        caplog.clear()
+        for _ in range(2):
+            assert len(ledger.query("SELECT * FROM t", verify=False)) == 1
+        assert [pair.name in each.message for each in caplog.records if each.name == "stele"] == [True]
+        for text in ("DELETE FROM t WHERE n = 7", "UPDATE t SET n = 2 WHERE n = 7", "DROP TABLE IF EXISTS u"):
+            assert node.ask("POST", f"{pair.path}/query", {"statement": text}).slug == slug
+
+    def acts(client):
+        found = [each.data for each in client.ledger("$access").scan("ledgers", verify=False)]
+        return [each.get("state", each["act"]) for each in found if each["ledger"] == pair.name]
+
+    pair.old.put("t", "k", {"n": 1})
+    before(monkeypatch, "commit", kill)
+    with pytest.raises(Killed):
+        pair.move()
+    check(pair.nodes[1], pair.new, "importing", "ledger-importing")
+    pair.move()
+    check(pair.nodes[0], pair.old, "moved", "ledger-read-only")
+    assert "Stele-Copy" not in pair.nodes[1].ask("GET", pair.path).headers
+    with pytest.raises(LedgerReadOnly):
+        pair.old.erase_subject(pair.old.plan_erasure(reason="asked", where="n = 7"))
+    assert (acts(pair.source), acts(pair.target)) == (["create", "paused", "committed", "moved"], ["import"])
+
+
 def test_streams_of_the_source_end_after_its_last_block(pair):
     with closing(pair.old.changes(from_seq=0)) as changes:
         seen = [next(changes)]

@@ -152,6 +152,7 @@ SCHEMA_NAMES = {
 _SHOWN = {
     "Stele-Ledger-Id": "The id of the ledger, in hex. A later ledger can have the same name.",
     "Stele-Read-Seq": "Of a read: the block as of which it was answered.",
+    "Stele-Copy": "`moved` or `importing`, if this is not the live copy of the ledger.",
 }
 
 

@@ -19,7 +19,9 @@ from node.api.edge.problems import SERVER
 from node.api.edge.request import Request
 from node.problems import Problem
 from node.service.views import Reading
+from stele.wire.ledgers import COPY_HEADER, copy_state
 from stele.wire.query_time import extra_wait_s
+from storage.store import Store
 
 JSON = "application/json"
 NDJSON = "application/x-ndjson"
@@ -67,12 +69,14 @@ class Call:
         "request_id",
         "reserved_bytes",
         "route",
+        "store",
         "streaming",
         "tx",
     )
 
-    def __init__(self, request: Request, request_id: str) -> None:
+    def __init__(self, request: Request, request_id: str, store: Store | None = None) -> None:
         self._arrived_s = monotonic()
+        self.store = store
         self.request = request
         self.method = request.method
         self.request_id = request_id
@@ -158,6 +162,9 @@ class Call:
         headers["Server"] = SERVER
         if self.ledger_id is not None:
             headers["Stele-Ledger-Id"] = self.ledger_id.hex()
+            state = self.store.machine.ledgers.get(self.names[0]) if self.store and self.names else None
+            if state is not None and (copy := copy_state(state.row.importing, state.row.move)):
+                headers[COPY_HEADER] = copy
         if self.read_seq is not None:
             headers["Stele-Read-Seq"] = f"{self.read_seq}"
 

@@ -118,7 +118,8 @@ class Dispatcher:
     async def __call__(self, request: Request) -> Response:
         started = perf_counter()
         given = request.headers.get("X-Request-Id")
-        call = Call(request, given if given and _REQUEST_ID.fullmatch(given) else next(self._request_ids))
+        request_id = given if given and _REQUEST_ID.fullmatch(given) else next(self._request_ids)
+        call = Call(request, request_id, self.store)
         self._in_flight += 1
         try:
             response = await self._answer(call)

@@ -69,10 +69,10 @@ async def put_ledger(
         command = CreateLedger(
             name, writer.stamps.ledger_id(), tx, at, call.principal.name, protected is not False
         )
-        outcome = await writer.submit(command)
+        outcome = await writer.act(command, call.principal.name)
         created = isinstance(outcome, LedgerChanged) and outcome.created
     if (not created and protected is not None) or quota is not None:
-        await writer.submit(SetLedger(name, protected, query.wanted_ledger, quota))
+        await writer.act(SetLedger(name, protected, query.wanted_ledger, quota), call.principal.name)
     elif not created:
         await reads.strong()
     if query.wanted_ledger:
@@ -198,7 +198,8 @@ async def put_move(
     """
     step, _ = await bodies.parse(call, MoveBody)
     stamp(call, writer)  # As for a deletion.
-    await writer.submit(MoveLedger(call.names[0], step.state, step.target, step.size, query.wanted_ledger))
+    command = MoveLedger(call.names[0], step.state, step.target, step.size, query.wanted_ledger)
+    await writer.act(command, call.principal.name)
     return answer_struct(_shown(call, writer.store, signing))
 
 
@@ -215,7 +216,7 @@ async def delete_ledger(call: Call, query: LedgerQuery, writer: Writer, deletion
     # outcome is final, and then the ledger exists or not.
     stamp(call, writer)
     command = DropLedger(call.names[0], query.wanted_ledger)
-    writer.accepted(command, await deletions.submit(command))
+    writer.accepted(command, await deletions.submit(command, writer.acts, call.principal.name))
     return web.Response(status=204)
 
 

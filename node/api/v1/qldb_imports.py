@@ -247,7 +247,8 @@ class _Importing:
             )
         except FormatError as error:
             raise Problem("import-refused", str(error)) from error
-        await self._submit(Import(self.ledger, (ImportedBlock(header, information),)))
+        await self._gate.check(self._call)
+        await self._writer.act(Import(self.ledger, (ImportedBlock(header, information),)), self._by)
 
     def check_strand(self) -> None:
         """Raise Problem if the ledger belongs to another journal."""

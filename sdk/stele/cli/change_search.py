@@ -15,6 +15,7 @@ from stele.cli.queries import StreamedRows
 from stele.cli.query_progress import QueryProgress
 from stele.client import BlockingLedger, QueryWarning, SteleError
 from stele.client.queries.changes import COLUMNS, ChangeFilter, coverage
+from stele.rules.contexts import SOURCE_TABLE
 from stele.wire.acts import ONLY_READABLE
 
 PART_BLOCKS = 100_000
@@ -38,7 +39,7 @@ class ChangeSearch:
         self._ledger, self._wanted = ledger, replace(wanted, last_block=head_seq)
         self._head_seq, self._shows_acts = head_seq, shows_acts
         self._notes: list[str] = []
-        self._act_count = self._erased = 0
+        self._act_count = self._unread_count = self._erased = 0
 
     def rows(self, progress: QueryProgress, timeout_s: float | None) -> Iterator[Item]:
         """The rows of `changes()`. After a part that exceeds a limit, it continues with smaller parts."""
@@ -87,6 +88,8 @@ class ChangeSearch:
         acts = self._acts()
         for item in heapq.merge(rows, acts, key=lambda each: each["block"], reverse=self._wanted.newest):
             self._act_count += "act" in item
+            if "act" in item and item["operation"] in ("put", "delete"):
+                self._unread_count += item["table_name"] != SOURCE_TABLE
             if "operation" in item and (self._shows_acts or "act" not in item):
                 yield item
                 count += "act" not in item
@@ -121,8 +124,13 @@ class ChangeSearch:
     def notes(self) -> Iterator[str]:
         """What the finished search has covered and left out."""
         yield from self._notes
-        if self._act_count and not self._shows_acts:
-            count = f"{'at least ' * (self._act_count >= COUNTED_ACTS_MAX)}{self._act_count:,}"
-            yield f"other acts, such as erasures and changes of tables: {count}; --all lists them"
+        left_out = {
+            "writes of documents that are left out, because you may not read them": self._unread_count,
+            "other acts, such as erasures and changes of tables": self._act_count - self._unread_count,
+        }
+        bound = "at least " * (self._act_count >= COUNTED_ACTS_MAX)
+        for what, count in left_out.items():
+            if count and not self._shows_acts:
+                yield f"{what}: {bound}{count:,}; --all lists them"
         if self._erased:
             yield f"erased contents and contexts in these blocks, before any filter: {self._erased}"

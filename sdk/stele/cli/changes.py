@@ -24,6 +24,7 @@ from stele.cli.queries import (
     showing_warnings,
 )
 from stele.cli.query_progress import QueryProgress
+from stele.cli.series import naming_periods
 from stele.client import BlockingLedger
 from stele.client.journal.blocks import has_role
 from stele.client.queries.changes import ACT_COLUMNS, COLUMNS, ChangeFilter, bound_of, quoted
@@ -90,7 +91,7 @@ def changes(
     elif session.trusts and not unverified:
         raise UsageError("a policy or key asks for proofs: give --cosigned, or --unverified to do without")
     start, end = bound_of(since), bound_of(until, is_end=True)
-    with session.open() as client, showing_warnings():
+    with session.open() as client, showing_warnings(), naming_periods(session, ledger):
         warnings.filterwarnings("ignore", re.escape(ONLY_READABLE))
         found, who = client.ledger(ledger), client.whoami()
         name = None
@@ -122,7 +123,7 @@ def changes(
             complain(note)
         sees_grants = has_role(who, ("admin", "auditor", "reader", "eraser"), "$access")
         if sees_grants and table is None and key is None and ledger not in OWN_LEDGERS:
-            complain("for grants and tokens, see `stele changes '$access'`")
+            complain("for grants, tokens and acts on whole ledgers, see `stele changes '$access'`")
         if name is not None and key is not None and (hint := key_hint(client, ledger, name, key)):
             complain(hint)
 
@@ -138,6 +139,7 @@ def _readable_name(ledger: BlockingLedger, table: str, *, sees_keys: bool) -> st
 
 
 def _print(rows: Iterable[Item], session: Session, columns: Sequence[str], act_mark: str = "") -> None:
+    rows = map(_with_claimed_user, rows)
     if session.format != "table":
         Printer(session.format).items(rows, columns)
         return
@@ -153,6 +155,12 @@ def _print(rows: Iterable[Item], session: Session, columns: Sequence[str], act_m
         complain("found nothing in what was searched")
 
 
+def _with_claimed_user(row: Item) -> Item:
+    """Take the claimed user from the context, unless a mirrored table names one."""
+    user = row["context"].get("user") if isinstance(row["context"], dict) else None
+    return {**row, "claimed_user": user} if row["claimed_user"] is None and isinstance(user, str) else row
+
+
 def _heading(row: Item) -> str:
     """A transaction: when, who, and why."""
     parts = [f"block {row['block']}", row["time"]]
@@ -162,8 +170,6 @@ def _heading(row: Item) -> str:
         parts.append(f"by {_name(row['principal'])}")
     if row["claimed_user"] is not None:
         parts.append(f"claimed user {_name(row['claimed_user'])}")
-    elif isinstance(row["context"], dict) and isinstance(user := row["context"].get("user"), str):
-        parts.append(f"claimed user {_name(user)}")
     if row["context"] is not None:
         parts.append(f"context {_value(row['context'])}")
     return "  ".join(parts)

@@ -12,7 +12,6 @@ from stele.cli import series_holds
 from stele.cli.confirmation import is_agreed, read_shown
 from stele.cli.connection import CONNECTION, SESSION, Connection, File, Flag, Session, Unverified
 from stele.cli.exits import Exit, UsageError, complain
-from stele.cli.ledgers import warn_if_importing
 from stele.cli.series import OfSeries, hinting_at_series
 from stele.cli.signing_keys import signing_key
 from stele.client import BlockingLedger, Hold
@@ -93,7 +92,7 @@ def list_holds(
         reached = client.ledger(ledger)
         with hinting_at_series(client, ledger):
             holds = reached.retention(name, verify=False).holds
-        warn_if_importing(reached.info())
+        reached.info()  # Warns of a copy, also if the node is too old to mark its answers.
     session.printer().items([each for each in holds if table in (name, each.table_id)], HOLD_COLUMNS)
     return Exit.OK
 
@@ -107,7 +106,7 @@ def show_hold(ledger: str, table: str, hold: int, /, *, session: Session = SESSI
     with session.open() as client:
         reached = client.ledger(ledger)
         shown = reached.hold(table, hold)
-        warn_if_importing(reached.info())
+        reached.info()  # Warns of a copy, also if the node is too old to mark its answers.
     session.printer(signed=True).item(shown)
 
 

@@ -11,6 +11,7 @@ from stele.cli.connection import SESSION, InputArgument, Session
 from stele.cli.encryption import IdentityFiles
 from stele.cli.erasure_lists import advise_repeating
 from stele.cli.exits import complain
+from stele.cli.ledgers import warn_of_single_import
 from stele.cli.progress import TERMINAL
 from stele.cli.verification import policy_of, verify_export_file, warn_of_weak_proof
 from stele.format.deprecation import moved
@@ -58,6 +59,7 @@ def import_journal(
     target.trust()  # Refuse an unreadable policy before the long work.
     export = verify_export_file(file, policy_of(session, session.verifier_key), identity=identity)
     with target.open() as client:
+        warn_of_single_import(client, export.report.name)
         imported = import_export(client, export, until, observer=TERMINAL)
     warn_of_weak_proof(target)
     if not imported.proved:

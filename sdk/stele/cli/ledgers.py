@@ -10,7 +10,7 @@ from cyclopts import App, Parameter
 from stele.cli.connection import CONNECTION, SESSION, Connection, Session, Unverified
 from stele.cli.exits import complain
 from stele.cli.output import item_of
-from stele.client import LedgerInfo, QueryWarning, TableInfo, local
+from stele.client import BlockingClient, LedgerInfo, QueryWarning, TableInfo, local
 
 LEDGER_COLUMNS = ("name", "size", "created_at", "deletion_protection", "id", "importing")
 TABLE_COLUMNS = ("name", "state", "created_seq", "id")
@@ -42,6 +42,22 @@ def warn_if_importing(info: LedgerInfo) -> None:
         )
 
 
+def warn_of_single_import(target: BlockingClient, ledger: str) -> None:
+    """Warn before the first block of a ledger is copied into a cluster."""
+    if all(each.name != ledger for each in target.ledgers()):
+        complain(
+            f"a cluster takes ledger {ledger!r} only once: after this copy is finished or deleted, it "
+            "refuses a newer export or another move. Rehearse in another cluster"
+        )
+
+
+def _warn_of_final_deletion(info: LedgerInfo) -> None:
+    if info.importing or info.copy_id or info.move:
+        complain(
+            f"warning: once ledger {info.name!r} is deleted, this cluster refuses every import or move of it"
+        )
+
+
 @ledger_app.command(name="create")
 def create_ledger(
     ledger: str,
@@ -69,6 +85,8 @@ def create_ledger(
             ledger, deletion_protection=deletion_protection, quota_size_bytes=quota_size_bytes
         )
     session.printer().item(created)
+    if deletion_protection is False:
+        _warn_of_final_deletion(created)
 
 
 @ledger_app.command(name="list")
@@ -84,7 +102,6 @@ def show_ledger(ledger: str, /, *, unverified: Unverified = False, session: Sess
     with session.open_unproved("what a server says of a ledger", unverified=unverified) as client:
         info = client.ledger(ledger).info()
     session.printer().item(info)
-    warn_if_importing(info)
     if info.move is not None:
         advice = "" if info.move.state == "moved" else "; if its move was interrupted, repeat it"
         complain(f"ledger {ledger!r} is read-only in this cluster{advice}")
@@ -97,6 +114,9 @@ def delete_ledger(ledger: str, /, *, connection: Connection = CONNECTION) -> Non
     It does not check that a backup, an export or another cluster has a copy.
     """
     with connection.open() as client:
+        for info in client.ledgers():
+            if info.name == ledger:
+                _warn_of_final_deletion(info)
         client.delete_ledger(ledger)
 
 

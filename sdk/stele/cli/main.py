@@ -13,6 +13,7 @@ from stele.cli.exits import Exit, complain
 from stele.cli.process import exit_code_of, run_process
 from stele.cli.start_up import import_command
 from stele.cli.usage_errors import describe_usage
+from stele.common.copies import warning_of_copies
 from stele.common.system import IS_UNIX, needs_unix
 
 HELP_FLAGS = ("--help", "-h")
@@ -129,7 +130,8 @@ def run(arguments: Sequence[str]) -> int:
             # With a value, it means a document's version, and must not skip the command.
             for each in app.parse_commands(arguments)[1]:
                 each.version_flags = ()
-        return exit_code_of(lambda: app(arguments))
+        with warning_of_copies(lambda text: complain(f"warning: {text}")):
+            return exit_code_of(lambda: app(arguments))
     except CycloptsError as error:
         complain(describe_usage(error))
         complain("see --help")

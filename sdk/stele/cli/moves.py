@@ -10,6 +10,7 @@ from pathlib import Path
 from stele.cli.confirmation import is_agreed
 from stele.cli.connection import SESSION, Flag, Session
 from stele.cli.exits import UsageError, complain
+from stele.cli.ledgers import warn_of_single_import
 from stele.cli.progress import TERMINAL
 from stele.cli.verification import warn_of_weak_proof
 from stele.client import Unavailable
@@ -62,7 +63,12 @@ def move(
     """
     if abort:
         with session.open() as client:
+            if client.ledger(ledger).info().move is None:
+                complain("warning: nothing was aborted, because no move has stopped this ledger's writes")
             session.printer().item(abort_move(client.ledger(ledger)))
+        complain(
+            "--abort does not stop a move that is still copying: interrupt that command, then abort again"
+        )
         complain("the target keeps any unfinished copy, which erasures reach only if you repeat the move")
         return
     if to is None:
@@ -78,6 +84,7 @@ def move(
         certificate_file=target_certificate_file or session.certificate_file,
     )
     with session.open() as source, other.open() as target:
+        warn_of_single_import(target, ledger)
         moved = move_ledger(
             source,
             target,

@@ -16,7 +16,6 @@ from stele.cli.confirmation import is_agreed
 from stele.cli.connection import SESSION, Flag, Session, Unverified
 from stele.cli.exits import Exit, UsageError, complain
 from stele.cli.key_hints import hinting_at_key
-from stele.cli.ledgers import warn_if_importing
 from stele.client import BlockingLedger, LedgerInfo, NotFound, SteleError
 from stele.format.names import table_name
 from stele.format.wording import plural
@@ -165,7 +164,6 @@ def show_retention(
         reached = client.ledger(ledger)
         rules = reached.retention(table, verify=False)
         info = reached.info()
-    warn_if_importing(info)
     if rules.erase_after_days is not None:
         _warn_if_paused(info)
     session.printer().item(
@@ -197,7 +195,6 @@ def explain_retention(
         reached = client.ledger(ledger)
         rules = reached.retention(table, verify=False)
         info = reached.info()
-        warn_if_importing(info)
         present = reached.approval_rules(name, verify=False)
         # A table can only be dropped without approval rules.
         approvals = present.rules if present.table_id == rules.table_id else ()

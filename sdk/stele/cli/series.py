@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import Parameter
 
+from stele.cli.connection import Connection
 from stele.cli.exits import Exit, complain
 from stele.client import BlockingClient, Forbidden, NotFound, SteleError, VerificationFailed
-from stele.period.names import list_name
+from stele.period.names import list_name, periods_among
 
 if TYPE_CHECKING:
     from stele.period.records import Series
@@ -74,6 +75,22 @@ def series_hint(client: BlockingClient, name: str) -> str | None:
     """Advice if `name` is a series, and not a ledger."""
     names = {info.name for info in client.ledgers()}
     return f"{name} is a series: give --series" if list_name(name) in names and name not in names else None
+
+
+@contextmanager
+def naming_periods(connection: Connection, name: str) -> Iterator[None]:
+    """Name the periods if a command that has no --series fails on the name of a series."""
+    try:
+        yield
+    except (NotFound, Forbidden):
+        with suppress(SteleError), connection.open_trusting(None) as client:  # Report the first error.
+            ledgers = client.ledgers()
+            if all(each.name != name for each in ledgers) and (periods := periods_among(name, ledgers)):
+                complain(
+                    f"{name!r} is a series: name one of its periods, such as {periods[-1].name}. "
+                    f"`stele period list {name}` lists them, and `stele period verify {name}` verifies all"
+                )
+        raise
 
 
 @contextmanager

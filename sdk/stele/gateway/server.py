@@ -11,6 +11,7 @@ from contextlib import AsyncExitStack
 
 from pygwire import messages as pg
 
+from stele.common.copies import warning_of_copies
 from stele.gateway import limits
 from stele.gateway.catalogue import Catalogue
 from stele.gateway.channel import Channel, Disconnected
@@ -159,6 +160,7 @@ class Gateway:
         session = Session(
             ledger, settings, process_id, memory, channel.send_error, has_token=token is not None
         )
+        stack.enter_context(warning_of_copies(lambda text: session.notify("WARNING", "01000", text)))
         stack.push_async_callback(session.registry.close_portals)
         stack.push_async_callback(session.transactions.end, commit=False)
         key = process_id.to_bytes(4) + secret

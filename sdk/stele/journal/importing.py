@@ -21,6 +21,7 @@ from stele.client import (
 from stele.client.journal.export import ExportHead
 from stele.client.times import is_future
 from stele.client.trust.policy import name_of
+from stele.common.copies import warning_of_copies
 from stele.common.errors import InputError, UsageError
 from stele.common.observer import LOGGING, Observer
 from stele.format.errors import InvalidTime
@@ -85,6 +86,7 @@ class Until:
         self.seq = seq
 
 
+@warning_of_copies(None)
 def import_export(
     client: BlockingClient,
     export: VerifiedExport,

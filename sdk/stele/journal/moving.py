@@ -27,6 +27,7 @@ from stele.client import (
 )
 from stele.client.bridge import blocking
 from stele.client.trust.policy import cluster_of
+from stele.common.copies import warning_of_copies
 from stele.common.errors import UsageError
 from stele.common.observer import LOGGING, Observer
 from stele.format.names import OWN_LEDGERS
@@ -60,6 +61,7 @@ class MovedLedger(msgspec.Struct, frozen=True):
     proved: bool
 
 
+@warning_of_copies(None)
 def move_ledger(
     source: BlockingClient,
     target: BlockingClient,
@@ -106,7 +108,10 @@ def move_ledger(
 
 
 def abort_move(ledger: BlockingLedger) -> LedgerInfo:
-    """Let the source of an interrupted move take writes again. Raises Conflict if the move is committed."""
+    """Let the source of an interrupted move take writes again. It does not stop a running move.
+
+    Raises Conflict if the move is committed.
+    """
     info = ledger.info()
     if info.move is None:
         return info

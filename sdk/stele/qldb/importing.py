@@ -11,6 +11,7 @@ import msgspec
 from stele.client import Conflict, NotFound
 from stele.client.blocking import BlockingClient, BlockingLedger
 from stele.client.encoding import texts_of
+from stele.common.copies import warning_of_copies
 from stele.common.errors import InputError, UsageError
 from stele.common.observer import LOGGING, Observer, Warn
 from stele.format.wording import plural
@@ -75,6 +76,7 @@ class QldbExport:
         """Recompute every hash, and compare with the digests."""
         return self._run(None)
 
+    @warning_of_copies(None)
     def import_into(self, client: BlockingClient, ledger: str | None = None) -> QldbResult:
         """Check and import. Repeat it with a trust policy to prove the finished import. Raises Conflict."""
         name = ledger or self._listing.ledger

@@ -33,6 +33,16 @@ class Move(Response, frozen=True):
     target: str
 
 
+COPY_HEADER = "Stele-Copy"
+
+
+def copy_state(importing: bool, move: Move | None) -> str | None:
+    """The value of COPY_HEADER; None for the live copy. During a move's pause, that is still the source."""
+    if importing:
+        return "importing"
+    return None if move is None or move.state == "paused" else "moved"
+
+
 class LedgerInfo(Response, frozen=True):
     """One ledger. `size` is the number of blocks in its journal.
 

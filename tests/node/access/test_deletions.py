@@ -40,7 +40,7 @@ class Leader:
 
     async def delete(self) -> Outcome:
         deletions = Deletions(self.driver.store, cast(Any, self), cast(Any, self), self.status, self.get)
-        return await deletions.submit(DropLedger(LEDGER))
+        return await deletions.submit(DropLedger(LEDGER), cast(Any, self), "ada")
 
     def status(self) -> ReplicaStatus:
         index = self.driver.store.machine.applied_index
@@ -59,7 +59,7 @@ class Leader:
     async def settle(self) -> None:
         self.driver.apply()
 
-    async def submit(self, command: DropLedger) -> Outcome:
+    async def submit(self, command: DropLedger, _by: str) -> Outcome:
         self.submitted.append(command)
         return self.driver.one(command)
 

@@ -57,7 +57,7 @@ def fill(client, run, folder):
 
 
 def sign(run, policy, *ledgers):
-    for ledger in ("$system", "bank", *ledgers):
+    for ledger in ("$system", "$access", "bank", *ledgers):
         run("verify", ledger, "--policy", policy)
 
 
@@ -137,7 +137,13 @@ def test_a_genuine_backup_passes_as_far_as_it_is_signed(made, check):
     code, report, ledgers = check(made / "backups", made / "policy")
     assert code == 0, report
     results = {name: each["result"] for name, each in ledgers.items()}
-    assert results == {"$system": "verified", "again": "verified", "bank": "verified", "new": "unchecked"}
+    assert results == {
+        "$access": "verified",
+        "$system": "verified",
+        "again": "verified",
+        "bank": "verified",
+        "new": "unchecked",
+    }
     assert (ledgers["bank"]["unsigned_blocks"], ledgers["new"]["signed_blocks"]) == (2, 0)
     assert (
         sum(each["signed_blocks"] + each["unsigned_blocks"] for each in ledgers.values())

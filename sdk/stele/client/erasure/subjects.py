@@ -40,6 +40,7 @@ from stele.client.errors import (
     Conflict,
     Forbidden,
     Invalid,
+    LedgerReadOnly,
     NotFound,
     OutcomeUnknown,
     SteleError,
@@ -63,6 +64,7 @@ from stele.rules.system import ATTACHMENTS_TABLE, CONTEXTS_TABLE
 from stele.verify.checkpoint import Trust, policy_of
 from stele.verify.erasure_list import Erased, Kept, Ranges
 from stele.wire.inventory import Inventory, StoredTable
+from stele.wire.ledgers import LedgerInfo
 from stele.wire.retention import ErasureReplica
 
 APPROVALS_VALID = timedelta(days=7)
@@ -339,6 +341,8 @@ class Subjects:
         if not isinstance(plan.selection, Selection):
             raise Invalid("a decoded plan lacks its selection: pass it to plan_erasure as `resume`")
         await self._check_copy(plan)
+        if not plan.documents:
+            check_not_moved(await self._session.info())
         await self._check_trust()
         erasures, written = await self._lists.blocks_of(extend)
         survey = Survey(self._search, plan.selection, await self._inventories.inventory())
@@ -461,6 +465,14 @@ class Subjects:
 def _check_reason(reason: str) -> None:
     if not isinstance(reason, str) or not 0 < len(reason) <= REASON_LENGTH_MAX:
         raise Invalid(f"a reason has 1 to {REASON_LENGTH_MAX} characters")
+
+
+def check_not_moved(info: LedgerInfo) -> None:
+    """Raise LedgerReadOnly if a search in this copy says nothing about the live ledger."""
+    if info.move is not None and info.move.state != "paused":
+        raise LedgerReadOnly(
+            f"nothing was erased: ledger {info.name!r} has moved to cluster {info.move.target}; erase there"
+        )
 
 
 def to_approve(plan: ErasurePlan, key: SigningKey) -> list[PlannedDocument]:

@@ -8,12 +8,14 @@ from stele.client.errors import Conflict, Forbidden, Invalid, NotFound, ServerFa
 from stele.client.models import key_text
 from stele.client.session import LedgerSession, name_and_id
 from stele.client.tables.key_values import key_of_values, meant_keys, primary_key
+from stele.common.observer import log_warning
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
 from stele.wire.inventory import StoredRevisions
 
 Kind = Literal["key", "prefix"]
 
+_PAGES_MAX = 20
 _NOUNS: dict[Kind, str] = {"key": "the key", "prefix": "the key prefix"}
 
 
@@ -70,7 +72,24 @@ async def _chosen(session: LedgerSession, table: str, kind: Kind, given: str, me
         warnings.append(f"the hold covers no document: {fact}. It only keeps later ones")
     elif found.next is None and all(each.is_delete or each.erased is not None for each in found.revisions):
         warnings.append(f"the hold covers no contents: all with {noun} {chosen!r} are erased already")
+    elif kind == "key" and await _is_deleted(session, table, chosen, found):
+        # Only logged, because a hold on a deleted document's history is a correct call.
+        log_warning(
+            f"document {chosen!r} of table {table!r} is deleted, so a hold keeps only its history: if the "
+            "row has got another primary key, hold that key too"
+        )
     return Extent(chosen, warnings)
+
+
+async def _is_deleted(session: LedgerSession, table: str, key: str, first: StoredRevisions) -> bool:
+    """Whether the newest revision is a delete. False for a history of more than _PAGES_MAX pages."""
+    page, newest = first, first.revisions[-1]
+    for _ in range(_PAGES_MAX):
+        if page.next is None:
+            return newest.is_delete
+        page = await _stored(session, table, "key", key, after=page.next)
+        newest = page.revisions[-1] if page.revisions else newest
+    return False
 
 
 def _fault(kind: Kind, text: str) -> InvalidName | None:
@@ -82,7 +101,9 @@ def _fault(kind: Kind, text: str) -> InvalidName | None:
     return None
 
 
-async def _stored(session: LedgerSession, table: str, kind: Kind, text: str) -> StoredRevisions:
-    """The first page of the revisions, also those of deleted documents and dropped tables."""
+async def _stored(
+    session: LedgerSession, table: str, kind: Kind, text: str, **cursor: str
+) -> StoredRevisions:
+    """A page of the revisions, also those of deleted documents and dropped tables."""
     name, query = name_and_id(table)
-    return await session.get(f"/inventory/{name}", StoredRevisions, query | {kind: text})
+    return await session.get(f"/inventory/{name}", StoredRevisions, query | {kind: text} | cursor)

@@ -45,7 +45,9 @@ from stele.client.transport.request_limit import Window
 from stele.client.transport.response import Answer, read_body
 from stele.client.transport.route import Route
 from stele.client.transport.write_order import DocumentName, Turn, WriteOrder
+from stele.common.copies import CopyWarnings
 from stele.wire.cluster import ClusterStatus
+from stele.wire.ledgers import COPY_HEADER
 from stele.wire.problem_rules import EXPIRED_RULE
 from stele.wire.query_time import LONGEST, TIMEOUT, TIMEOUT_S_MAX, extra_wait_s
 
@@ -301,6 +303,7 @@ class Transport:
         self._order = WriteOrder()
         self._transactions = asyncio.Semaphore(TRANSACTIONS_OPEN_MAX)
         self._node_headers = NodeHeaders()
+        self.copies = CopyWarnings()
         self.lazy_functions: weakref.WeakSet[object] = weakref.WeakSet()
         """The functions of `transact` that have run without using `id` or `read_seq`."""
         self._streams: dict[aiohttp.ClientResponse, asyncio.AbstractEventLoop] = {}
@@ -592,6 +595,8 @@ class Transport:
                 # Timed out or cancelled. The endpoint may hang, or forward to a node that does.
                 self.route.failed(url, time.monotonic())
                 raise
+            if (copy := response.headers.get(COPY_HEADER)) is not None:
+                self.copies.note(request.path.removeprefix("/v1/ledgers/").partition("/")[0], copy)
             try:
                 await self._check(url, response)
             except BaseException as error:

@@ -1,0 +1,124 @@
+"""Commits acts on whole ledgers, each with a record of its author in $access.
+
+These commands have no author, and a deletion leaves no journal. So the record is a second command in the
+same Raft entry, and both are applied or neither. The act is the first command after all that the leader has
+applied. The leader therefore knows whether it will be refused, and the last root of a deleted ledger.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import structlog
+
+from node.ledger.committer import Committer
+from node.ledger.own_ledgers import ACCESS_LEDGER, LEDGERS_TABLE, WRITTEN_BY
+from node.ledger.reads import Reads
+from node.stamps import Stamps
+from stele.format.block import parse_header
+from stele.format.canonical import canonicalize
+from storage.apply.machine import LedgerAct
+from storage.commands import (
+    Command,
+    CreateLedger,
+    CreateTable,
+    DropLedger,
+    Import,
+    MoveLedger,
+    Operation,
+    SetLedger,
+    Transact,
+)
+from storage.outcomes import LedgerChanged, Outcome, Refused
+from storage.store import Store
+
+Record = dict[str, str | int]
+
+_log = structlog.get_logger("node.access")
+
+
+@dataclass
+class LedgerActs:
+    """Creates, changes and deletes ledgers, on the leader."""
+
+    store: Store
+    committer: Committer
+    stamps: Stamps
+    reads: Reads
+
+    async def submit(self, command: LedgerAct, by: str) -> Outcome:
+        """Commit an act; return its outcome, also if it was refused. Only a change leaves a record.
+
+        Raises what Reads.strong and Committer.submit raise.
+        """
+        # Many clients may do this at their start, and each act takes a Raft entry of its own.
+        if self._changes_nothing(command):
+            await self.reads.strong()
+            if self._changes_nothing(command):
+                return LedgerChanged(created=False)
+        record: Record = {}
+
+        def recording(at_us: int) -> list[Command]:
+            if self.store.machine.accepts(command, at_us):
+                record.update(self._record(command))
+            return self._writing(command.ledger, by, record) if record else []
+
+        outcome = await self.committer.submit_first(command, recording)
+        if record:
+            _log.info("a ledger was changed", ledger=command.ledger, principal=by, **record)
+            if self.store.ledger(ACCESS_LEDGER) is None:
+                _log.error("only this log records the change: the cluster has too many ledgers for $access")
+        return outcome
+
+    async def record_removal(self, ledger: str, ledger_id: str, by: str, refused: Refused) -> None:
+        """Record that `apply` has removed an unfinished import whose state differed from its seal."""
+        record: Record = {"act": "discard", "ledger_id": ledger_id, "reason": refused.detail}
+        for each in self._writing(ledger, by, record):
+            await self.committer.submit(each)
+
+    def _changes_nothing(self, command: LedgerAct) -> bool:
+        info = self.store.ledger(command.ledger)
+        if info is not None and isinstance(command, SetLedger):
+            return command.ledger_id in (b"", info.id) and not self._record(command)
+        return info is not None and isinstance(command, CreateLedger)
+
+    def _record(self, command: LedgerAct) -> Record:
+        """Describe an act that `apply` will accept; empty if it changes nothing."""
+        if isinstance(command, CreateLedger):
+            protected = command.deletion_protection
+            return {"act": "create", "ledger_id": command.id.hex(), "deletion_protection": protected}
+        if isinstance(command, Import):
+            return {"act": "import", "ledger_id": parse_header(command.blocks[0].header).ledger}
+        state = self.store.machine.ledgers[command.ledger]
+        row = state.row
+        record: Record = {"ledger_id": row.id.hex(), "size": state.size}
+        if isinstance(command, DropLedger):
+            return record | {"act": "delete", "root": self.store.journal(state.name).root(state.size).hex()}
+        if isinstance(command, MoveLedger):
+            is_new = command.state != ("live" if row.move is None else row.move.state)
+            return (
+                record | {"act": "move", "state": command.state, "target": command.target} if is_new else {}
+            )
+        changed = {
+            name: value
+            for name in ("deletion_protection", "quota_size_bytes")
+            if (value := getattr(command, name)) not in (None, getattr(row, name))
+        }
+        return record | {"act": "change", **changed} if changed else {}
+
+    def _writing(self, ledger: str, by: str, record: Record) -> list[Command]:
+        """The commands that store a record. Its key says nothing, because more roles see keys."""
+        stamps, commands = self.stamps, list[Command]()
+        at_us = stamps.now_us()
+        if self.store.ledger(ACCESS_LEDGER) is None:
+            tx = stamps.transaction_id(at_us)
+            commands.append(CreateLedger(ACCESS_LEDGER, stamps.ledger_id(), tx, at_us, WRITTEN_BY, True))
+        if commands or self.store.view(ACCESS_LEDGER).table(LEDGERS_TABLE) is None:
+            tx = stamps.transaction_id(at_us)
+            commands.append(CreateTable(ACCESS_LEDGER, LEDGERS_TABLE, tx, at_us, WRITTEN_BY, stamps.salt()))
+        tx, document = (
+            stamps.transaction_id(at_us),
+            canonicalize({"ledger": ledger, "principal": by, **record}),
+        )
+        put = Operation("put", LEDGERS_TABLE, tx.hex(), document, stamps.salt())
+        return [*commands, Transact(ACCESS_LEDGER, tx, at_us, by, (put,))]
