@@ -460,6 +460,8 @@ class Laboratory:
         """Judges the trials, while the nodes still run."""
         for trial in self._trials:
             self._progress(f"judging {trial.name}")
+            if isinstance(trial, Lives):
+                trial.expects_records = self._plan.commit is None and self._plan.upgrade_to is None
             try:
                 async with asyncio.timeout(limits.TRIAL_JUDGED_WITHIN_S):
                     found = await trial.judge()

@@ -469,7 +469,7 @@ def _changed(
     for place, key in zip(unnamed, ask.new_keys, strict=False):
         lines[place] = lines[place].replace(writes[place].key.encode(), key.encode())
         writes[place] = replace(writes[place], key=key)
-    return Answer(b"".join(lines), writes, is_write=True)
+    return Answer(b"".join(lines), writes)
 
 
 def _numbers(read_pages: ReadPages, table: str, column: str, count: int) -> Sequence[int]:

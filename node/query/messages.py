@@ -176,9 +176,6 @@ class Answer(msgspec.Struct, frozen=True, tag=True):
     tag: str = ""
     """The command tag of a statement in PostgreSQL's dialect."""
 
-    is_write: bool = False
-    """Whether the statement writes documents, even if it has matched none."""
-
 
 class Refusal(msgspec.Struct, frozen=True, tag=True):
     kind: Literal["query-invalid", "query-too-large", "constraint-violation", "internal-error"]

@@ -44,13 +44,16 @@ from node.service.writer import (
 from stele.format.canonical import canonicalize
 from stele.format.names import table_name
 from stele.query.plan.past import Past
+from stele.query.postgres import tokens as postgres_tokens
 from stele.query.syntax.parser import parse
 from stele.query.syntax.schema import (
     Table,
 )
+from stele.query.syntax.tokens import may_change
 from stele.query.syntax.tree import Delete, Insert, Update
 from stele.rules.errors import RuleBroken
 from stele.rules.references import erased_key_taken
+from stele.wire.ledgers import copy_state
 from stele.wire.postgres import IN_TRANSACTION, Description, command_tag
 from storage.apply.moving import stopped_by
 from storage.errors import LedgerImporting
@@ -284,20 +287,20 @@ class Statements:
             await notes.flush()  # Before the changes, which a refusal could not undo.
         if reads.transaction is not None:
             _check_keys_free(reads.transaction, found.writes)
-            is_definition = found.schema_change is not None and reads.sender.import_id() is None
-            if is_definition or (found.is_write and not found.writes):
-                self._check_live(reads.transaction)
+            if not found.writes and reads.transaction.replayed_seq is None:
+                self._check_live(reads, ask)
         return found
 
-    def _check_live(self, transaction: Transaction) -> None:
-        """Refuse a statement in a moved or unfinished copy: `apply` never sees one that changes nothing."""
-        info = self.views.store.ledger(transaction.view.ledger)
-        if info is None or transaction.replayed_seq is not None:
+    def _check_live(self, reads: StatementReads, ask: StatementRequest) -> None:
+        """Refuse a write in a moved or unfinished copy: `apply` never sees one that changes nothing."""
+        state = self.views.store.machine.ledgers.get(reads.view.ledger)
+        if state is None or copy_state(state.row.importing, state.row.move) is None:
             return
-        if info.importing:
-            raise LedgerImporting(info.name)
-        if info.move is not None and info.move.state != "paused":
-            raise refusal(stopped_by(info.name, info.move))
+        if (may_change if ask.postgres is None else postgres_tokens.may_change)(ask.statement):
+            if state.row.move is not None:
+                raise refusal(stopped_by(state.name, state.row.move))
+            if reads.sender.import_id() != state.row.id:
+                raise LedgerImporting(state.name)
 
     async def _run(self, sender: Sender, transaction: Transaction, ask: StatementRequest) -> Answer:
         async def read() -> Answer:
