@@ -44,14 +44,20 @@ from node.service.writer import (
 from stele.format.canonical import canonicalize
 from stele.format.names import table_name
 from stele.query.plan.past import Past
+from stele.query.postgres import tokens as postgres_tokens
 from stele.query.syntax.parser import parse
 from stele.query.syntax.schema import (
     Table,
 )
+from stele.query.syntax.tokens import may_change
 from stele.query.syntax.tree import Delete, Insert, Update
 from stele.rules.errors import RuleBroken
 from stele.rules.references import erased_key_taken
+from stele.wire.ledgers import copy_state
 from stele.wire.postgres import IN_TRANSACTION, Description, command_tag
+from storage.apply.moving import stopped_by
+from storage.errors import LedgerImporting
+from storage.ledger_state import CATALOGUE_TABLE
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
 from storage.outcomes import Committed, Refused
 from storage.view import View
@@ -281,7 +287,20 @@ class Statements:
             await notes.flush()  # Before the changes, which a refusal could not undo.
         if reads.transaction is not None:
             _check_keys_free(reads.transaction, found.writes)
+            if not found.writes and reads.transaction.replayed_seq is None:
+                self._check_live(reads, ask)
         return found
+
+    def _check_live(self, reads: StatementReads, ask: StatementRequest) -> None:
+        """Refuse a write in a moved or unfinished copy: `apply` never sees one that changes nothing."""
+        state = self.views.store.machine.ledgers.get(reads.view.ledger)
+        if state is None or copy_state(state.row.importing, state.row.move) is None:
+            return
+        if (may_change if ask.postgres is None else postgres_tokens.may_change)(ask.statement):
+            if state.row.move is not None:
+                raise refusal(stopped_by(state.name, state.row.move))
+            if reads.sender.import_id() != state.row.id:
+                raise LedgerImporting(state.name)
 
     async def _run(self, sender: Sender, transaction: Transaction, ask: StatementRequest) -> Answer:
         async def read() -> Answer:
@@ -295,19 +314,20 @@ class Statements:
         if ask.postgres is not None:
             _check_write_once(transaction, found.writes)
             if transaction.replayed_seq is None:
-                self._check_moves(ask.ledger, found.writes)
+                self._check_moves(transaction, found.writes)
         with nullcontext() if ask.postgres is None else transaction.unless_full():
             for each in found.writes:
                 transaction.write(each.table, each.key, each.document)
             _record(transaction, ask, found)
         return found
 
-    def _check_moves(self, ledger: str, writes: Sequence[Write]) -> None:
+    def _check_moves(self, transaction: Transaction, writes: Sequence[Write]) -> None:
         """Raise Problem if a change of primary key (a delete, then a put) moves a row out of a hold."""
         moves = [(old, new) for old, new in pairwise(writes) if old.document is None and new.document]
         if not moves:
             return
-        table, store = moves[0][0].table, self.views.store
+        ledger, table, store = transaction.view.ledger, moves[0][0].table, self.views.store
+        transaction.remember_key(CATALOGUE_TABLE, table)  # A hold that is placed later fails the commit.
         for hold in store.table_rules(ledger, store.table_rules(ledger, table).table_id).holds:
             if any(hold.covers(old.key) and not hold.covers(new.key) for old, new in moves):
                 raise Problem(
