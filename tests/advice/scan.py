@@ -15,8 +15,9 @@ _ADVICE = re.compile(
     _CLAUSE + r"(?-i:(?=.[a-z]))"  # Not a keyword of SQL.
     r"(?:repeat|retry|re-?run|resend|resume|continue|go on|start over|skip|undo"
     r"|delete|remove|discard|wipe|drop|erase (?:it|them|the))(?:[ .,;]|$)"
-    r"|\b(?:again|anew|afresh|once more|aside|same command|begin with block|new (?:load|folder))\b"
-    r"|\bmove\b[^.]*\baway\b|--(?:skip|resume|continue|from \{)|\bgive `data`|(?-i:\brm )",
+    r"|\b(?:again|anew|afresh|once more|aside|same command|begin with block|new (?:load|folder|position))\b"
+    r"|\bmove\b[^.]*\baway\b|--(?:skip|resume|continue|from \{)"
+    r"|\bgive `data`|\bwait (?:until|for its)\b|(?-i:\brm )",
     re.IGNORECASE,
 )
 _HELP = {"help", "description", "epilog"}

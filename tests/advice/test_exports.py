@@ -184,3 +184,15 @@ def test_giving_up_the_copy_of_a_move_leaves_a_ledger_that_takes_writes(
     assert books.info().move is None
     books.put("t", "a", {})
     assert written(books) == [*ROWS, {}]
+
+
+@pytest.mark.parametrize("flag", ["--from", "--to"])
+def test_a_partial_export_is_made_again(stele, books, copy, target, flag):
+    succeeds(stele("policy", "make", books.name, "-o", "policy"))
+    export = "export", books.name, "-o", "e.ndjson", "--policy", "policy"
+    verify = "verify", "--file", "e.ndjson", "--policy", "policy"
+    succeeds(stele(*export, flag, 3))
+    assert flag in advised("again, without (.*)", stele(*verify).err)
+    for command in (export, verify, ("import", "e.ndjson", "--endpoints", target.url)):
+        succeeds(stele(*command))
+    assert written(copy) == ROWS

@@ -47,12 +47,6 @@ def test_standard_input_is_loaded_again(stele, books, monkeypatch, wrong):
     [
         pytest.param("Prices\n\nitem,price\ntea,2\njam,3\n", r"(--skip-lines \d+)", ROWS, id="title"),
         pytest.param(
-            "Prices,,\nx,1,1\n\nitem,price,n\ntea,2,1\njam,3,1\n",
-            r"(--skip-lines \d+)",
-            [each | {"n": 1} for each in ROWS],
-            id="two tables",
-        ),
-        pytest.param(
             "item,price\ntea,2\njam,3\nTotal,5\n",
             "(--keep-total)",
             [*ROWS, {"item": "Total", "price": 5}],
@@ -91,7 +85,14 @@ def test_the_lines_above_the_header_are_skipped(stele, books, title):
     Path("rows.csv").write_text(title + "a,b,c\nx,y,z\n")
     command = "bulk", books.name, "t", "rows.csv"
     refused = stele(*command)
-    print(refused.err)
     assert refused.code
     succeeds(stele(*command, *advised("(--skip-lines)", refused.err), 2))
     assert written(books) == [{"a": "x", "b": "y", "c": "z"}]
+
+
+def test_records_above_the_header_are_left_out(stele, books):
+    Path("rows.csv").write_text("item,a,b\nx,1,1\n\nitem,price,n\ntea,2,1\n")
+    command = "bulk", books.name, "t", "rows.csv", "--integer", "price"
+    refused = stele(*command)
+    succeeds(stele(*command, *advised(r"give (--skip-lines \d+)", refused.err)))
+    assert written(books) == [{"item": "tea", "price": 2, "n": 1}]

@@ -1,6 +1,7 @@
 """Advice about backups, and to consumers after a restore."""
 
 import json
+import shutil
 from pathlib import Path
 from unittest.mock import patch
 
@@ -114,3 +115,19 @@ def test_an_unfinished_restore_is_repeated(site):
     site.back_up()
     site.restore(before=leave_unfinished)
     assert written(site.books) == [{"key": "a"}]
+
+
+def test_an_audit_continues_in_a_new_folder(stele, books):
+    def audit(folder):
+        return stele("audit", books.name, folder, "--policy", "policy", "--once")
+
+    books.put("t", "a", {"n": 1})
+    succeeds(stele("policy", "make", books.name, "-o", "policy"))
+    succeeds(audit("old"))
+    whole = Path("old/journal.ndjson").read_bytes()
+    Path("old/journal.ndjson").write_bytes(whole[: len(whole) // 2])
+    (name,) = advised(r"copy its (\S+) into a new folder", audit("old").err)
+    Path("new").mkdir()
+    shutil.copy(Path("old", name), "new")
+    succeeds(audit("new"))
+    assert Path("new/journal.ndjson").read_bytes() == whole

@@ -102,7 +102,7 @@ def test_a_file_that_has_changed_is_attached_again(books, tmp_path, size_bytes):
         if changes:
             path.write_bytes(changes.pop())
 
-    with pytest.raises(SteleError, match="again"):
+    with pytest.raises(SteleError, match="no program writes"):
         books.attach("t", "e", path, data={}, progress=change)
     books.attach("t", "e", path, data={})
     assert downloaded(books, "e") == path.read_bytes()
@@ -150,13 +150,13 @@ def test_statements_that_undo_a_schema_file_are_removed(stele, books, files, nam
 
 
 def test_a_failed_schema_file_is_given_up(stele, books):
-    folder, applied = Path("schema"), "INSERT INTO t VALUE {'n': 2};\nCREATE TABLE u;\n"
-    failing = "DELETE FROM missing;"
+    folder, applied = Path("schema"), "INSERT INTO t VALUE {'n': 2};\n"
+    failing = "DELETE FROM nowhere;"
     folder.mkdir()
     (folder / "1_a.sql").write_text("INSERT INTO t VALUE {'n': 1};")
     (folder / "2_b.sql").write_text(applied + failing)
     command = "schema", "apply", books.name, folder
-    assert "missing" in stele(*command).err
+    assert "nowhere" in stele(*command).err
     (folder / "2_b.sql").unlink()
     (name,) = advised(r"lacks: (\S+)\. Restore.*delete only its unapplied", stele(*command).err)
     (folder / name).write_text(applied)
@@ -171,3 +171,24 @@ def test_the_files_of_a_reverted_document_are_attached_again(stele, books):
     books.download("t", "e", file_id, "scan")
     books.attach("t", "e", "scan")
     assert (books.get("t", "e").data, downloaded(books, "e")) == ({"n": 1}, b"content")
+
+
+class Stream(io.RawIOBase):
+    """It cannot seek. A piece that is None stands for a failed read."""
+
+    def __init__(self, *pieces):
+        self._pieces = iter(pieces)
+
+    def read(self, _=-1):
+        if (piece := next(self._pieces, b"")) is None:
+            raise OSError("the stream broke off")
+        return piece
+
+
+def test_a_stream_that_was_partly_read_is_opened_again(books):
+    stream = Stream(b"first", None, b"second")
+    for said in ("broke off", "open the stream again"):
+        with pytest.raises((SteleError, OSError), match=said):
+            books.attach("t", "e", stream, name="scan", data={})
+    books.attach("t", "e", Stream(b"first", b"second"), name="scan", data={})
+    assert (written(books), downloaded(books, "e")) == ([{}], b"firstsecond")
