@@ -119,7 +119,7 @@ def test_an_unfinished_restore_is_repeated(site):
 
 def test_an_audit_continues_in_a_new_folder(stele, books):
     def audit(folder):
-        return stele("audit", books.name, folder, "--policy", "policy", "--once")
+        return stele("audit", books.name, "--copy", folder, "--policy", "policy")
 
     books.put("t", "a", {"n": 1})
     succeeds(stele("policy", "make", books.name, "-o", "policy"))
