@@ -179,7 +179,9 @@ class Stream(io.RawIOBase):
     def __init__(self, *pieces):
         self._pieces = iter(pieces)
 
-    def read(self, _=-1):
+    def read(self, size=-1):
+        if size == 0:
+            return b""
         if (piece := next(self._pieces, b"")) is None:
             raise OSError("the stream broke off")
         return piece
