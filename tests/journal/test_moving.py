@@ -144,7 +144,7 @@ def test_a_copy_says_so_and_refuses_statements_that_match_nothing(pair, monkeypa
             assert node.ask("POST", f"{pair.path}/query", {"statement": text}).slug == slug
 
     def acts(client):
-        found = [each.data for each in client.ledger("$access").scan("ledgers", verify=False)]
+        found = client.ledger("$access").query("SELECT * FROM ledgers", verify=False)
         return [each.get("state", each["act"]) for each in found if each["ledger"] == pair.name]
 
     pair.old.put("t", "k", {"n": 1})
