@@ -171,6 +171,11 @@ class Metrics:
             "Membership changes that this node has seen since it started.",
             registry=self.registry,
         )
+        self.qldb_reruns = Counter(
+            "stele_qldb_suspected_reruns",
+            "Commits of QLDB's drivers that may repeat a commit whose response was lost.",
+            registry=self.registry,
+        )
         self.requests_in_flight = Gauge(
             "stele_http_requests_in_flight", "Requests being handled.", registry=self.registry
         )

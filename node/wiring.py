@@ -65,6 +65,7 @@ from node.qldb.front import Front
 from node.qldb.jobs.run import JobServices
 from node.qldb.jobs.runner import Jobs
 from node.qldb.jobs.table import JobTable
+from node.qldb.lost_commits import LostCommits
 from node.qldb.properties import LedgerProperties
 from node.qldb.routes import ROUTES as QLDB_ROUTES
 from node.qldb.session_api import SessionCommands
@@ -359,8 +360,9 @@ class Services:
         strands, conversions = Strands(self.store), Conversions(self.workers)
         properties, sessions = LedgerProperties(writer), DriverSessions(self.replica)
         statements = DriverStatements(self.views, writer, self.statements, strands, conversions)
+        lost = LostCommits(self.metrics.qldb_reruns.inc)
         self.qldb_sessions = SessionCommands(
-            front, self.reads, writer, self.sessions, sessions, statements, conversions, properties
+            front, self.reads, writer, self.sessions, sessions, statements, conversions, properties, lost
         )
         allowed, table = self.config.qldb_destinations, JobTable(writer)
         services = JobServices(

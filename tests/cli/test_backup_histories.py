@@ -168,7 +168,7 @@ def test_an_incomplete_backup_is_marked_and_neither_counted_nor_reused(bucket, a
     listed = alone("backup", "list", PLACE, "-o", "json").json
     assert [each["incomplete"] for each in listed] == [False, False, False, True]
     assert alone("backup", "list", PLACE, "-o", "csv").out.startswith(columns)
-    assert alone("backup", "verify", PLACE).code == 6
+    assert alone("backup", "verify", PLACE).code == (1 if lose is Bucket.archive else 6)
     assert bucket.repository.kept_files(broken) == []
     assert bucket.prune(code=6) == [10, 20, 30, 40]
     assert bucket.prune(keep=2) == [20, 30, 40]

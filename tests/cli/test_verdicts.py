@@ -5,6 +5,7 @@ import shutil
 import sqlite3
 
 import pytest
+from obstore.exceptions import GenericError
 
 from stele.common.system import lock_file
 from stele.common.temporary_database import file_errors
@@ -101,3 +102,13 @@ def test_the_deepest_document_with_an_escape_is_genuine(stele, ledger, policy, e
     assert stele("verify", "--file", export, "--policy", policy).code == 0
     change(export, '"data":{"a"', r'"d\\u0061ta":{},"data":{"a"')
     assert stele("verify", "--file", export, "--policy", policy).code == 6
+
+
+def test_an_archived_backup_is_not_damaged(stele, tmp_path, monkeypatch):
+    def archived(*_):
+        raise GenericError("<Code>BlobArchived</Code>")
+
+    assert stele("backup", "create", tmp_path / "place").code == 0
+    monkeypatch.setattr("stele.backup.repository.read_pieces", archived)
+    done = stele("backup", "verify", tmp_path / "place")
+    assert (done.code, "archived" in done.err) == (1, True)

@@ -211,7 +211,7 @@ class ChangeStreams:
         return Problem(
             "ledger-replaced",
             f"event {event} belongs to an earlier ledger with the name {ledger!r}, or this one was imported "
-            "without it: begin with block 0",
+            "without it: undo what you did because of its events, then begin with block 0",
             field=LAST_EVENT_ID.name,
         )
 

@@ -47,6 +47,7 @@ from stele.client import (
     Unavailable,
     VerificationFailed,
 )
+from stele.common.object_store import ARCHIVED
 from stele.encryption import Identities, Recipients
 from stele.format.wording import plural
 
@@ -77,6 +78,8 @@ def _opened(place: str, *, create: bool = False) -> Iterator[Repository]:
     except (RepositoryFailed, NotEmpty, NotWritten) as error:
         raise InputError(str(error)) from error
     except BackupInvalid as error:
+        if ARCHIVED in str(error):
+            raise InputError(str(error)) from error
         raise VerificationFailed(f"{place}: {error}") from error
 
 
@@ -374,15 +377,19 @@ def verify_backups(
         found = _some(repository, place) if backup is None else [repository.get(backup)]
         damaged = set(repository.unreadable) if backup is None else set()
         count = len(found) + len(damaged)
+        archived = {each for each in damaged if ARCHIVED in repository.unreadable[each]}
+        damaged -= archived
         files = SharedFiles(repository, found)
         with _bytes_of(files.size_bytes, f"Verifying {place}") as progress:
             for what, needed_by in files.damage(progress):
-                damaged |= needed_by
+                (archived if ARCHIVED in what else damaged).update(needed_by)
                 others = f" and {len(needed_by) - 1} others" if len(needed_by) > 1 else ""
                 complain(f"{what}; needed by {max(needed_by)}{others}")
-        _print_list(output, [each for each in found if each.id not in damaged])
+        _print_list(output, [each for each in found if each.id not in damaged | archived])
         if damaged:
             raise BackupInvalid(f"{len(damaged)} of {count} backups are damaged")
+        if archived:
+            raise InputError(f"{len(archived)} of {count} backups were not checked: retrieve their files")
 
 
 @backup_app.command(name="restore")

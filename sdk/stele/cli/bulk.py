@@ -13,7 +13,7 @@ from stele.cli.connection import SESSION, Flag, InputArgument, Output, Session
 from stele.cli.exits import Exit, complain
 from stele.cli.progress import progress_bar
 from stele.cli.signing_keys import AUTHOR, Author
-from stele.client import Acknowledgement, BulkReport, IdempotencyKeyReused, Ledger, OutcomeUnknown
+from stele.client import Acknowledgement, BulkReport, IdempotencyKeyReused, Ledger, SteleError
 from stele.client.bridge import blocking
 from stele.client.bulk.lines import Line
 from stele.client.session import idempotency_key_of
@@ -59,7 +59,14 @@ def bulk(
     idempotency_key
         Identifies this load, so that it can be finished later; by default random.
     """
-    records = Records(file, flags, warn=complain)
+    suggests_flags = False
+
+    def warn(notice: str) -> None:
+        nonlocal suggests_flags
+        suggests_flags |= " --" in notice
+        complain(notice)
+
+    records = Records(file, flags, warn=warn)
     if declare:
         sys.stdout.write(make_visible(create_table_text(table, records.propose(), False)) + "\n")
         return Exit.OK
@@ -102,10 +109,18 @@ def bulk(
                 "load with the flags --inferred that it printed at first"
             )
         # Lines may be committed before their acknowledgement arrives.
-        may_have_loaded = started or (is_sent and isinstance(error, InputError | OutcomeUnknown))
-        if may_have_loaded or isinstance(error, KeyboardInterrupt):
+        is_in_doubt = isinstance(error, SteleError) and error.may_have_happened
+        may_have_loaded = started or (is_sent and (is_in_doubt or isinstance(error, InputError)))
+        if isinstance(error, IdempotencyKeyReused):
+            complain("what was loaded stays, and a load with another key writes those records a second time")
+        elif may_have_loaded or isinstance(error, KeyboardInterrupt):
             complain(f"what was loaded stays; repeat with {_again(load_key, records)} to load the rest")
         raise
+    if suggests_flags and report.accepted and idempotency_key is None:
+        complain(
+            f"if you repeat this load with other flags, also give --idempotency-key {load_key}, or its "
+            "records are written twice. Flags that change loaded records need an empty table"
+        )
     return _print_report(report, records, session)
 
 

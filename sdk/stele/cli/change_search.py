@@ -13,7 +13,7 @@ from msgspec.structs import asdict
 from stele.cli.output import Item
 from stele.cli.queries import StreamedRows
 from stele.cli.query_progress import QueryProgress
-from stele.client import BlockingLedger, QueryWarning, SteleError
+from stele.client import BlockingLedger, SteleError
 from stele.client.queries.changes import COLUMNS, ChangeFilter, coverage
 from stele.rules.contexts import SOURCE_TABLE
 from stele.wire.acts import ONLY_READABLE
@@ -73,7 +73,7 @@ class ChangeSearch:
         """
         text, values = self._wanted.statement(("block",))
         try:
-            with warnings.catch_warnings(action="ignore", category=QueryWarning), QueryProgress():
+            with warnings.catch_warnings(action="ignore", category=UserWarning), QueryProgress():
                 found = [*self._ledger.query(text, *values, timeout_s=timeout_s).warnings]
         except SteleError as error:
             found = [f"the search for omitted changes failed: {error}"]

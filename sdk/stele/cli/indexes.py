@@ -79,7 +79,8 @@ def create_index(
             made = wait_until(f"building {made.name}", "documents", look, wait_s, late)
     session.printer().item(made)
     if made.state == "failed":
-        complain(f"index {made.name} cannot be built: {made.detail}; drop it, and create it again")
+        remedy = "correct the documents, drop it, and create it again"
+        complain(f"index {made.name} cannot be built: {made.detail}; {remedy}")
         return Exit.REFUSED
     return Exit.OK
 

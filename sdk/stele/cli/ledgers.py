@@ -10,7 +10,7 @@ from cyclopts import App, Parameter
 from stele.cli.connection import CONNECTION, SESSION, Connection, Session, Unverified
 from stele.cli.exits import complain
 from stele.cli.output import item_of
-from stele.client import BlockingClient, LedgerInfo, QueryWarning, TableInfo, local
+from stele.client import BlockingClient, LedgerInfo, QueryNotice, TableInfo, local
 
 LEDGER_COLUMNS = ("name", "size", "created_at", "deletion_protection", "id", "importing")
 TABLE_COLUMNS = ("name", "state", "created_seq", "id")
@@ -188,7 +188,7 @@ def declare_table(
     write_once
         Never update or delete a document after this. This cannot be undone.
     """
-    with session.open() as client, warnings.catch_warnings(action="ignore", category=QueryWarning):
+    with session.open() as client, warnings.catch_warnings(action="ignore", category=QueryNotice):
         declared = client.ledger(ledger).declare_table(table, field, closed=closed, write_once=write_once)
     session.printer().item(table_item(declared))
     for warning in declared.warnings or ():

@@ -42,7 +42,7 @@ from stele.report.findings import JournalReport, Period, Report, examine, now
 from stele.report.page import page
 from stele.report.timestamps import Coverage
 from stele.verify.corrections import Corrections
-from stele.verify.errors import Incomplete, Mismatch
+from stele.verify.errors import Incomplete, Mismatch, checking
 from stele.verify.note import VerifierKey, open_note
 from stele.verify.origin import Origin
 from stele.verify.withheld import LateErasure, WithheldPlaces
@@ -142,7 +142,7 @@ def create_report(
         if report.journal.withheld:
             complain(f"{except_withheld('verified', report.journal.withheld)}: see the report")
         return Exit.OK
-    complain("VERIFICATION FAILED: see the report for details")
+    complain(f"VERIFICATION FAILED: the cluster's records of {ledger!r} do not hold: see the report")
     return Exit.VERIFICATION_FAILED
 
 
@@ -161,7 +161,8 @@ def verify_report(path: str, /, *, key: str, session: Session = SESSION) -> None
     """
     text = _read(path)
     note = read_exact(str(Path(path).with_suffix(".note")), REPORT_SIZE_BYTES_MAX)
-    opened = open_note(note, [parse_key(key)])
+    with checking(f"the signature of the report {path}"):
+        opened = open_note(note, [parse_key(key)])
     found = f"{_SIGNED}\n{hashlib.sha256(text).hexdigest()}\n"
     if opened.text != found:
         raise Mismatch(

@@ -258,7 +258,7 @@ class BlockingLedger(Bridged):
         key = options.pop("idempotency_key", None)
         if options:
             raise TypeError(f"transact with a function takes no {', '.join(options)}")
-        with Runs(self._inner._session, None) as runs:
+        with Runs(self._inner._session, None, work) as runs:
             while True:
                 inner: Transaction = self._loop.call(self._inner._next_run(key))
                 try:
@@ -389,6 +389,7 @@ class BlockingClient(Bridged):
     server_version = blocking(Client.server_version)
     resume_expiry = blocking(Client.resume_expiry)
     compare_journals = blocking(Client.compare_journals)
+    report_job = blocking(Client.report_job)
     add_member = blocking(Client.add_member)
     promote_member = blocking(Client.promote_member)
     remove_member = blocking(Client.remove_member)

@@ -56,6 +56,7 @@ class _Message(msgspec.Struct):
     seq: int | None = None
     read_seq: int | None = None
     rows: list[Any] = []
+    conditions: list[Any] = []
     operations: list[_Message] = []
     transactions: list[_Message] = []
     revisions: list[_Message] = []
@@ -83,6 +84,7 @@ class OutsideWrite:
     places: set[Place]
     idempotency_key: str | None
     task: asyncio.Task[Any] | None
+    is_conditional: bool = False
     seq: int | None = None
 
     def note_failure(self, error: SteleError) -> None:
@@ -210,8 +212,8 @@ class OutsideWrites:
     def check_rerun(self, failure: SteleError) -> None:
         """Raise OwnWriteConflict if a write outside the transaction forbids a rerun after `failure`.
 
-        A write that may be deliberate, such as creating a missing document, allows further runs. These must
-        not repeat it. Nor may they write less, for then the function has mistaken its outside write for
+        A write that may be deliberate, such as a creation or a conditional write, allows further runs. These
+        must not repeat it. Nor may they write less, for then the function has mistaken its outside write for
         the finished work.
         """
         reads, begun_seq = self._transaction.reads, self._transaction.begun_seq
@@ -230,7 +232,8 @@ class OutsideWrites:
             key = write.idempotency_key
             has_own_key = key is not None and not _CLIENTS_KEY.fullmatch(key)
             is_direct = self._task in (None, write.task)
-            if is_direct and not has_own_key and any(reads.has_seen(each, failure) for each in places):
+            may_be_deliberate = has_own_key or write.is_conditional or not is_direct
+            if not may_be_deliberate and any(reads.has_seen(each, failure) for each in places):
                 raise error from failure
             self._guard.required_writes = self._transaction.state.writes
 
@@ -250,6 +253,7 @@ def note_request(session: Session, request: Request) -> OutsideWrite | None:
     if request.idempotency_key is None and not request.path.endswith(("/commit", "/batches")):
         return None
     write = OutsideWrite(session, _places_of(request), request.idempotency_key, asyncio.current_task())
+    write.is_conditional = _is_conditional(request)
     _record(write, [each for each in _running() if request.path != f"{each._transaction.path}/commit"])
     return write
 
@@ -273,6 +277,13 @@ def _places_of(request: Request) -> set[Place]:
         return {(in_path[1].lower(), None)}
     message = _decoded(request.body or b"")
     return (set() if message is None else message.places()) or {(None, None)}
+
+
+def _is_conditional(request: Request) -> bool:
+    if _TABLE_IN_PATH.match(request.path):
+        return not {"If-Match", "If-None-Match"}.isdisjoint(request.headers or ())
+    message = _decoded(request.body or b"")
+    return message is not None and all(each.conditions for each in message.transactions or [message])
 
 
 def _decoded(body: bytes) -> _Message | None:
