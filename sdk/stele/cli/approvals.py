@@ -14,7 +14,6 @@ from stele.cli.erasure_previews import announce_effects
 from stele.cli.erasures import AllVersions, parse_versions
 from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.key_hints import hinting_at_key
-from stele.cli.ledgers import warn_if_importing
 from stele.cli.reviews import is_confirmed
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.cli.transactions import show_transaction
@@ -49,7 +48,7 @@ def show_rules(
     with session.open() as client:
         reached = client.ledger(ledger)
         found = reached.approval_rules(table, verify=False if unverified else None)
-        warn_if_importing(reached.info())
+        reached.info()  # Warns of a copy, also if the node is too old to mark its answers.
         _show_rules(session, found)
 
 

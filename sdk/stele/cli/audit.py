@@ -13,6 +13,7 @@ from stele.cli.connection import SESSION, Flag, Output, Session
 from stele.cli.exits import InputError, complain
 from stele.cli.progress import progress_bar
 from stele.cli.root_counts import root_counts_item
+from stele.cli.series import naming_periods
 from stele.cli.verification import (
     except_withheld,
     warn_of_early_erasures,
@@ -58,7 +59,8 @@ def audit(
     """
     try:
         how = _How(interval_s if follow else None, from_start, replica)
-        asyncio.run(_audit(ledger, copy, how, session))
+        with naming_periods(session, ledger):
+            asyncio.run(_audit(ledger, copy, how, session))
     except CopyDamaged as error:
         raise InputError(str(error)) from error
 

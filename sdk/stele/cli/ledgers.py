@@ -32,16 +32,6 @@ def table_item(info: TableInfo) -> dict[str, Any]:
     return {name: value for name, value in item.items() if value is not None or name not in optional}
 
 
-def warn_if_importing(info: LedgerInfo) -> None:
-    """Warn that the rules of a ledger do not apply yet."""
-    if info.importing:
-        complain(
-            f"warning: the import of ledger {info.name!r} is unfinished, so no retention, hold or approval "
-            "rule prevents its deletion, and erasure and expiry wait for the end of the import: repeat the "
-            "import to finish it"
-        )
-
-
 def warn_of_single_import(target: BlockingClient, ledger: str) -> None:
     """Warn before the first block of a ledger is copied into a cluster."""
     if all(each.name != ledger for each in target.ledgers()):
