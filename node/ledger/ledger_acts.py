@@ -7,6 +7,8 @@ applied. The leader therefore knows whether it will be refused, and the last roo
 
 from __future__ import annotations
 
+from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass
 
 import structlog
@@ -17,6 +19,7 @@ from node.ledger.reads import Reads
 from node.stamps import Stamps
 from stele.format.block import parse_header
 from stele.format.canonical import canonicalize
+from storage.apply.imported import id_to_import
 from storage.apply.machine import LedgerAct
 from storage.commands import (
     Command,
@@ -29,6 +32,7 @@ from storage.commands import (
     SetLedger,
     Transact,
 )
+from storage.limits import LEDGERS_MAX
 from storage.outcomes import LedgerChanged, Outcome, Refused
 from storage.store import Store
 
@@ -46,6 +50,10 @@ class LedgerActs:
     stamps: Stamps
     reads: Reads
 
+    def __post_init__(self) -> None:
+        self._removed_ids: deque[str] = deque(maxlen=LEDGERS_MAX)
+        """Ledgers whose end has a record, which a concurrent step of their import must not repeat."""
+
     async def submit(self, command: LedgerAct, by: str) -> Outcome:
         """Commit an act; return its outcome, also if it was refused. Only a change leaves a record.
 
@@ -61,6 +69,8 @@ class LedgerActs:
         def recording(at_us: int) -> list[Command]:
             if self.store.machine.accepts(command, at_us):
                 record.update(self._record(command))
+                if isinstance(command, DropLedger):
+                    self._removed_ids.append(self.store.id_of(command.ledger).hex())
             return self._writing(command.ledger, by, record) if record else []
 
         outcome = await self.committer.submit_first(command, recording)
@@ -70,11 +80,26 @@ class LedgerActs:
                 _log.error("only this log records the change: the cluster has too many ledgers for $access")
         return outcome
 
-    async def record_removal(self, ledger: str, ledger_id: str, by: str, refused: Refused) -> None:
-        """Record that `apply` has removed an unfinished import whose state differed from its seal."""
-        record: Record = {"act": "discard", "ledger_id": ledger_id, "reason": refused.detail}
-        for each in self._writing(ledger, by, record):
-            await self.committer.submit(each)
+    async def submit_import(self, command: Import, by: str, check: Callable[[], None]) -> Outcome:
+        """Commit a step of an import, as Committer.commit_step does.
+
+        `apply` removes a copy that contradicts its own seal. That cannot be foreseen, so its record follows.
+        """
+        info, first_id = self.store.ledger(command.ledger), id_to_import(command)
+        ledger_id = None if info is None else info.id.hex()
+        if first_id is None:
+            outcome = await self.committer.commit_step(command, check=check)
+        else:
+            if self.store.machine.accepts(command, self.stamps.now_us()):
+                ledger_id = first_id
+            outcome = await self.submit(command, by)
+        is_gone = self.store.ledger(command.ledger) is None and ledger_id not in self._removed_ids
+        if ledger_id and is_gone and isinstance(outcome, Refused) and outcome.reason == "import-refused":
+            self._removed_ids.append(ledger_id)
+            record: Record = {"act": "discard", "ledger_id": ledger_id, "reason": outcome.detail}
+            for each in self._writing(command.ledger, by, record):
+                await self.committer.submit(each)
+        return outcome
 
     def _changes_nothing(self, command: LedgerAct) -> bool:
         info = self.store.ledger(command.ledger)

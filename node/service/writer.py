@@ -16,6 +16,7 @@ from msgspec.structs import astuple, replace
 
 from consensus.errors import ConsensusError
 from node.access.roles import NODE, Principal, require, require_for_condition
+from node.ledger.closed_periods import why_closed
 from node.ledger.committer import CommitError, Committer, CommitUnknown, Submit
 from node.ledger.ledger_acts import LedgerActs
 from node.ledger.reads import Reads
@@ -24,7 +25,6 @@ from node.ledger.sessions import Sessions
 from node.ledger.transaction import Key, Transaction
 from node.problems import Problem
 from node.service.authors import principal_in
-from node.service.closed_periods import quota_detail
 from node.service.constraint_validation import InvalidDocument, Validation
 from node.service.referencing import check_targets, concealed, resolved
 from node.stamps import Stamps
@@ -456,6 +456,8 @@ class Writer:
         return outcome
 
     def problem_of(self, command: Command, refused: Refused) -> Problem:
+        if refused.reason == "quota-exceeded" and (state := self.store.machine.ledgers.get(command.ledger)):
+            refused = replace(refused, detail=why_closed(state) or refused.detail)
         # A repeated refusal is recorded under the id of the first one, so name this id only if it is known.
         tx = command.tx if isinstance(command, Transact) else None
         known = tx is not None and self._is_recorded(command.ledger, tx)
@@ -595,7 +597,7 @@ def refusal(refused: Refused, tx: bytes | None = None) -> Problem:
         slug = "gone"
     problem = Problem(
         slug,
-        _KEY_FORGOTTEN if slug == "idempotency-key-expired" else quota_detail(refused.detail),
+        _KEY_FORGOTTEN if slug == "idempotency-key-expired" else refused.detail,
         tx=UNSET if tx is None else tx.hex(),
         condition=UNSET if refused.condition is None else refused.condition,
         current_version=UNSET if refused.current_version is None else refused.current_version,

@@ -52,8 +52,6 @@ from storage.ledger_state import CATALOGUE_TABLE, LedgerState, TableState, decod
 from storage.lifecycle import PERMITTED
 from storage.outcomes import Committed, Refused
 
-REMOVED_AGAIN = "the ledger was removed again"
-
 Begin = Callable[[Transition, str, rows.StoredBlock], LedgerState | Refused]
 Remove = Callable[[Transition, LedgerState, int], None]
 
@@ -97,7 +95,7 @@ def import_blocks(
             return Refused("overloaded", str(error))
         except _StateDiffers as error:
             remove(transition, state, index)  # type: ignore[arg-type]
-            return Refused("import-refused", f"{error}; {REMOVED_AGAIN}")
+            return Refused("import-refused", f"{error}; the ledger was removed again")
         except INVALID as error:
             return Refused("import-refused", str(error))
     if state is None:

@@ -175,8 +175,8 @@ def test_a_part_of_the_year(part: str, hosts: Hosts) -> None:
         assert client.poll() is None, client.communicate()[0]
     hosts.run("stele cluster status --wait")
     hosts.run("stele ledger delete scratch")
-    acts = hosts.run("stele changes '$access' --table ledgers --unverified -o json")
-    records = [json.loads(line)["after"] for line in acts.splitlines() if line.startswith("{")]
+    acts = hosts.run("stele changes '$access' --table ledgers --unverified -o json 2>/dev/null")
+    records = [each["after"] for each in json.loads(acts)]
     assert [each["act"] for each in records if each["ledger"] == "scratch"] == ["create", "delete"]
     look = "for node in ${STELE_ENDPOINTS//,/ }; do curl -K cluster/curl.conf -fsS $node/readyz; done"
     eventually(lambda: "alarms" not in hosts.run(look), "no node has an alarm", within_s=NOTICED_WITHIN_S)

@@ -26,7 +26,6 @@ from node.ledger.reads import NotCaughtUp
 from node.ledger.sessions import SessionExpired, SessionUnknown, TooManySessions
 from node.ledger.transaction import TransactionFull
 from node.problems import Problem
-from node.service.closed_periods import quota_detail
 from node.trust.checkpoints import LogKeyMissing
 from node.upkeep.clocks import ClockUntrusted
 from node.upkeep.disk_space import DiskReserveReached
@@ -91,7 +90,7 @@ def problem_of(error: Exception) -> Problem | None:
         return error
     slug = _SLUGS.get(type(error))
     if slug is not None:
-        return Problem(slug, quota_detail(str(error)))
+        return Problem(slug, str(error))
     if isinstance(error, NotLeader):
         return Problem("no-leader", str(error), leader=error.leader_id or UNSET)
     if isinstance(error, NotPast):

@@ -20,10 +20,8 @@ from node.upkeep.expiry_pause import ExpiryPause
 from stele.verify.chain import Chain
 from stele.verify.errors import VerificationError
 from stele.wire.ledgers import Imported
-from storage.apply.imported import REMOVED_AGAIN, id_to_import
 from storage.commands import Import, ImportedBlock, ImportedRevision
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
-from storage.outcomes import Refused
 
 ROUTES = Routes("ledgers", "/v1/ledgers")
 
@@ -112,12 +110,9 @@ async def import_blocks(
         await gate.check(call)
         nonce = writer.stamps.salt() if finish else b""
         command = Import(ledger, tuple(pending), finish, b"", nonce, index)
-        if id_to_import(command) is not None:
-            outcome = await writer.acts.submit(command, call.principal.name)
-        else:
-            outcome = await writer.committer.commit_step(command, check=lambda: gate.check_known(call))
-        if isinstance(outcome, Refused) and outcome.detail.endswith(REMOVED_AGAIN):
-            await writer.acts.record_removal(ledger, lines[0].header.ledger, call.principal.name, outcome)
+        outcome = await writer.acts.submit_import(
+            command, call.principal.name, lambda: gate.check_known(call)
+        )
         return committed(writer.accepted(command, outcome)).seq
 
     for number, line, parsed, header in lines:
