@@ -127,8 +127,7 @@ class Site:
             done = self.start().finish()
         assert done.code == 0, done.err
         self.judge(done)
-        assert [
-            *self.home.rglob(".stele-*.tmp"),
-            *self.home.rglob(".stele-*.d"),
-            *self.temporary.iterdir(),
-        ] == []
+        assert self.row.skips_repeats or self.leftovers() == []
+
+    def leftovers(self):
+        return [*self.home.rglob(".stele-*.tmp"), *self.home.rglob(".stele-*.d"), *self.temporary.iterdir()]

@@ -42,6 +42,8 @@ class Row:
     """The advice to begin in another folder, which such a command may give after an interruption."""
     renames_several: bool = False
     """A kill between two renames leaves files that do not match, until the command is repeated."""
+    skips_repeats: bool = False
+    """A repeat may write nothing, so that a killed run's draft stays until the next write."""
     is_quick: bool = False
 
 
@@ -292,7 +294,7 @@ ROWS = {
     "receipt": Row("stele receipt get", "{name} t k -o file", receipt, is_quick=True),
     "block-receipt": Row("stele receipt block", "{name} {seq} -o file", receipt),
     "query-receipt": Row("stele receipt query", f"{QUERY} --cosigned -o file", receipt),
-    "timestamp": Row("stele receipt timestamp", "{name} file", receipt, advance=to_stamp),
+    "timestamp": Row("stele receipt timestamp", "{name} file", receipt, advance=to_stamp, skips_repeats=True),
     "changes": Row("stele changes", "{name} --receipt file", receipt),
     "csv": Row(
         "stele verify",
@@ -357,6 +359,7 @@ ROWS = {
         "{name} --copy .",
         audit_copy,
         advance=running("receipt get {name} t k -o {home}/cosigned"),
+        skips_repeats=True,
     ),
     "delta": Row("stele sink delta", "{name} . --once", lake),
     "delta-bucket": Row("stele sink delta", "{name} s3://bucket --once", lake, (bucket,)),

@@ -62,7 +62,9 @@ def held_runs(site, **variables):
         run = site.start(step, **variables)
         if not run.is_held:
             assert step > 1, run.finish()
-            site.judge(run.finish())
+            done = run.finish()
+            site.judge(done)
+            assert done.code or site.leftovers() == []
             return
         yield run
         site.succeed()

@@ -28,12 +28,6 @@ def write_private(path: Path, content: bytes, *, owner_of: Path | None = None) -
     write_whole(path, content, mode=0o600, owner_of=owner_of)
 
 
-def open_private(path: Path) -> BinaryIO:
-    """Open a new file with mode 0600 for writing, in place of any existing one."""
-    path.unlink(missing_ok=True)
-    return open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600))
-
-
 def write_whole(path: Path, content: bytes, *, mode: int = 0o666, owner_of: Path | None = None) -> None:
     """Write or replace a file, as `replacing` does."""
     with replacing(path, mode=mode, owner_of=owner_of) as file:

@@ -87,8 +87,7 @@ class Archive:
     def tidy(self, deleted: Iterable[Period]) -> None:
         """Remove the temporary export folders left by periods that were exported and deleted."""
         folder = ExportFolder(self.folder)
-        if folder.path:
-            remove_abandoned(folder.path)
+        remove_abandoned(folder.path or Path(gettempdir()))
         names = set(folder.names())
         stems = {_stem(period) for period in deleted if period.deletion and period.deletion.export in names}
         for name in names:
