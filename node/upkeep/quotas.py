@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from node.ledger.closed_periods import why_closed
 from node.ledger.committer import CommitError, Overloaded
 from storage.capacity import counted, quota_refusal
 from storage.command_versions import LATEST_VERSION
@@ -74,7 +75,8 @@ class Quotas:
         state = self._store.machine.ledgers.get(ledger)
         if state is not None and 0 < state.row.quota_size_bytes < state.size_bytes + size_bytes:
             raise QuotaExceeded(
-                f"ledger {ledger!r} holds {state.size_bytes} bytes of contents and blocks, and the file's "
+                why_closed(state)
+                or f"ledger {ledger!r} holds {state.size_bytes} bytes of contents and blocks, and the file's "
                 f"{size_bytes} more in base64 would exceed its quota of {state.row.quota_size_bytes}: raise "
                 "the quota, or attach a smaller file"
             )
@@ -94,7 +96,7 @@ def _why_refused(command: Transact | _CHANGING_TABLES, state: LedgerState) -> st
         operations = counted(command, command.operations)
         if any(each.op != "delete" for each in operations):
             refused = quota_refusal(state, operations, command.information, legacy_at(LATEST_VERSION))
-            return None if refused is None else refused.detail
+            return None if refused is None else why_closed(state) or refused.detail
         if not command.information:
             return None  # Each document can be deleted only once.
         way_out = f"delete by key instead of with a statement, {way_out}"

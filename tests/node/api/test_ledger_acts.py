@@ -86,3 +86,11 @@ def test_other_roles_cannot_read_records_and_administrators_cannot_change_them(n
     assert node.send(node.auditor, "GET", "/v1/ledgers/$access/tables/tokens/documents").status == 403
     for path in ("tables/ledgers/documents", "erasures"):
         assert send(node, "POST", f"$access/{path}", {}).slug == "system-ledger"
+
+
+@pytest.mark.parametrize(("name", "is_period"), [("log-2026", True), ("small", False)])
+def test_a_closed_period_does_not_advise_a_larger_quota(node, name, is_period):
+    send(node, "PUT", name, {"quota_size_bytes": 1})
+    send(node, "PUT", f"{name}/tables/t")
+    refused = send(node, "POST", f"{name}/tables/t/documents", {})
+    assert (refused.slug, "raise the quota" in refused.json["detail"]) == ("quota-exceeded", not is_period)
