@@ -67,12 +67,19 @@ class Redeclare(msgspec.Struct, frozen=True, tag=True):
     after: Declaration | None
     tested: Declaration | None
     write_once: bool | None = None
+    follows_changes: bool = False
+    """Whether earlier steps are committed, and this one only marks unique indexes as constraints."""
 
     def applied(self, current: Declaration | None) -> Declaration | None:
         """Return the new declaration. Raises QueryInvalid if the table changed after planning."""
-        if current != self.before:
-            raise QueryInvalid(f"table {self.table!r} was altered meanwhile: repeat the statement")
-        return self.after
+        if current == self.before:
+            return self.after
+        if self.follows_changes:
+            raise QueryInvalid(
+                f"table {self.table!r} was altered meanwhile. Do not repeat the statement: its changes were "
+                "made, but any unique constraints that it adds are listed only as unique indexes"
+            )
+        raise QueryInvalid(f"table {self.table!r} was altered meanwhile: repeat the statement")
 
     def protecting(self) -> Redeclare:
         """Add a check that dropped columns are empty, for a table that is write-once or needs approvals."""

@@ -368,7 +368,7 @@ class TableDraft:
         noted = _noted(pruned(self.declared, ended), "unique", self._unique)
         if noted != self.declared:
             self._check(noted)
-            steps.append(Redeclare(name, self.declared, noted, noted))
+            steps.append(Redeclare(name, self.declared, noted, noted, follows_changes=bool(steps)))
         return steps
 
     def _check(self, declaration: Declaration) -> None:
