@@ -40,6 +40,7 @@ from node.upkeep.certificate_expiry import CertificateExpiry
 from stele.client import BlockingClient, Forbidden, Unauthenticated, Unavailable
 from stele.common.files import write_private
 from stele.key_files import reloaded
+from tests.advice.following import advised, written
 from tests.node.api.test_writes import outcomes, put
 from tests.node.guarded import Guarded
 from tests.ports import free_port
@@ -275,6 +276,23 @@ def test_a_follower_without_the_log_key_sends_certificate_clients_on(
         # A retry could repeat lines that the leader has committed.
         connection.request("POST", f"/v1/ledgers/{name}/bulk", b"{}\n")
         assert connection.getresponse().status == (503 if key == "missing" else 401)
+
+
+def test_a_write_is_repeated_once_the_leader_accepts_the_log_key(
+    cluster: list[Guarded], folder: Path
+) -> None:
+    follower = next(each for each in cluster if not each.node.services.replica.is_leader)
+    tls = trusting(folder, certificates.create_client(folder, "stele", "patient", days=1))
+    request = "POST", "/v1/ledgers/rotated/tables/t/documents", {"n": 1}
+    with client_of(cluster[0], trusting(folder), cluster[0].admin) as administrator:
+        administrator.create_ledger("rotated")
+        administrator.ledger("rotated").create_table("t")
+        administrator.add_grant("patient", "writer", ledger="rotated")
+        with patch.object(follower, "tls", tls):
+            with patch.object(NodeRequests, "principal", lambda *_: None):
+                advised("(repeat the request)", follower.ask(*request).json["detail"])
+            assert follower.ask(*request).status == 201
+        assert written(administrator.ledger("rotated")) == [{"n": 1}]
 
 
 def test_unread_answers_are_bounded_over_tls(
