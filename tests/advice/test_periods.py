@@ -6,10 +6,11 @@ from unittest.mock import patch
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from stele.client import Conflict, Unavailable
+from stele.client import BlockingLedger, Conflict, Unavailable
 from stele.format.note import SigningKey
 from stele.format.signed_write import ApprovalRule
-from tests.advice.following import advised, losing_responses, succeeds
+from stele.period.listing import Overtaken, SeriesList
+from tests.advice.following import advised, losing_responses, succeeds, written
 from tests.period.conftest import dated, log, stele
 
 __all__ = ["dated", "log", "stele"]
@@ -77,3 +78,21 @@ def test_a_hold_of_a_series_is_completed(stele, log):
         advised("(repeat the command)", stele(*command).err)
     succeeds(stele(*command))
     assert [len(each.retention("events").holds) for each in periods] == [1, 1]
+
+
+@pytest.mark.parametrize("cause", ["not closed and sealed", "other runs"])
+def test_a_rotation_that_has_not_settled_is_repeated(log, cause):
+    first = log.client.ledger(log.rotate())
+    stale = first.checkpoint()
+    first.put("events", "a", {"n": 1})
+    faults = {
+        "not closed and sealed": patch.object(BlockingLedger, "checkpoint", return_value=stale),
+        "other runs": patch.object(SeriesList, "confirm", side_effect=Overtaken),
+    }
+    with faults[cause], pytest.raises(Unavailable, match=f"{cause}.*repeat the command"):
+        log.rotate(1)
+    second = log.rotate()
+    assert log.ledgers() == [first.name, second]
+    with pytest.raises(Conflict):
+        first.put("events", "b", {})
+    assert written(first, "events") == [{"n": 1}]

@@ -53,9 +53,11 @@ def test_consumers_continue_after_two_restores(site):
         with pytest.raises(PositionLost) as lost:
             next(site.books.changes(after=seen[-1].position))
         first_seq = int(*advised(r"begin with block (\d+)", lost.value))
-        if seen is consumers[0] and "several recoveries, undo everything" in str(lost.value):
-            first_seq = 0
+        assert first_seq == lost.value.kept_seq + 1
         assert seen[:first_seq] + changes_of(site.books, first_seq) == changes_of(site.books)
+    later_seq = int(*advised(r"only the newest recovery, the blocks up to (\d+)", lost.value)) + 1
+    assert later_seq > first_seq
+    assert consumers[1][:later_seq] + changes_of(site.books, later_seq) == changes_of(site.books)
 
 
 def test_watch_resumes_where_it_says(stele, books):

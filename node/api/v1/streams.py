@@ -193,21 +193,19 @@ class ChangeStreams:
     def _lost(self, ledger: str, last: Position) -> Problem:
         """Why the ledger does not have the last block that a reader has seen."""
         event, store = f"{last.seq}-{last.tag}", self.views.store
-        times_us = recovery_times(store)
-        # A position does not show which recovery has lost it.
-        several = ". If you have missed several recoveries, undo everything and read the whole ledger again"
-        caveat = several if len(times_us) > 1 else ""
-        for at_us in times_us:
-            kept_seq = store.seq_at(ledger, at_us)
-            if kept_seq is not None and kept_seq < last.seq:
-                return Problem(
-                    "position-lost",
-                    f"event {event} is lost: the cluster was recovered, with the former blocks of "
-                    f"{ledger!r} up to {kept_seq} ({format_time(at_us)}). Undo what you did because of "
-                    f"later events, then begin with block {kept_seq + 1}{caveat}",
-                    field=LAST_EVENT_ID.name,
-                    kept_seq=kept_seq,
-                )
+        ends = ((store.seq_at(ledger, at_us), at_us) for at_us in recovery_times(store))
+        if kept := [(seq, at_us) for seq, at_us in ends if seq is not None and seq < last.seq]:
+            # A position does not show which recovery has lost it, so only the oldest one is safe.
+            (kept_seq, at_us), (newest_seq, _) = min(kept), max(kept)
+            hint = f". If you have missed only the newest recovery, the blocks up to {newest_seq} are kept"
+            return Problem(
+                "position-lost",
+                f"event {event} is lost: the cluster was recovered, with the former blocks of "
+                f"{ledger!r} up to {kept_seq} ({format_time(at_us)}). Undo what you did because of "
+                f"later events, then begin with block {kept_seq + 1}{hint if newest_seq > kept_seq else ''}",
+                field=LAST_EVENT_ID.name,
+                kept_seq=kept_seq,
+            )
         return Problem(
             "ledger-replaced",
             f"event {event} belongs to an earlier ledger with the name {ledger!r}, or this one was imported "

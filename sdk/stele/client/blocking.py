@@ -22,6 +22,7 @@ from stele.client.bridge import (
 )
 from stele.client.bulk.lines import Chunk, ChunkBuilder, Line
 from stele.client.bulk.load import BulkReport, Load, LoadEnded, OnAcknowledged, flush, with_left_out
+from stele.client.bulk.repeats import noting_consumption
 from stele.client.bulk.target import Following
 from stele.client.client import Client
 from stele.client.documents.open_transaction import Transaction
@@ -303,15 +304,16 @@ class BlockingLedger(Bridged):
         report: Future[BulkReport] = self._loop.start(load.run())
         flusher = self._loop.start(flush(load, take))
         try:
-            with contextlib.suppress(LoadEnded):  # The result has the reason.
-                for line in lines:
-                    with lock:
-                        is_full = builder.add(line)
-                    if is_full:
-                        self._loop.run(load.offer(take()))
-                self._loop.run(load.offer(take()))
-            self._loop.run(load.finish())
-            return with_left_out(self._loop.wait(report), lines)
+            with noting_consumption(lines):
+                with contextlib.suppress(LoadEnded):  # The result has the reason.
+                    for line in lines:
+                        with lock:
+                            is_full = builder.add(line)
+                        if is_full:
+                            self._loop.run(load.offer(take()))
+                    self._loop.run(load.offer(take()))
+                self._loop.run(load.finish())
+                return with_left_out(self._loop.wait(report), lines)
         except BaseException:
             report.cancel()
             raise

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import os
+import sys
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from itertools import islice
-from typing import Any
+from typing import Any, ClassVar
 
 import msgspec
 from msgspec.structs import replace
@@ -31,7 +32,7 @@ from stele.load.keys import KeyRule, RecordRefused, key_rule
 from stele.load.options import DEFAULTS, LoadOptions, format_of
 from stele.load.proposal import Proposal
 from stele.load.replacing import without_replacements
-from stele.load.sources import Source, opened, seekable
+from stele.load.sources import STANDARD_INPUT, Source, opened, seekable
 from stele.load.table_records import TableRecords, violation
 from stele.load.tables import EMPTY_ROW, listed
 from stele.rules.declaration import FIELDS_MAX, Declaration, folded
@@ -64,6 +65,8 @@ class Records:
     A file that does not fit the table is refused before its first line.
     """
 
+    _used_stdin: ClassVar[object] = None
+
     def __init__(
         self, path: str | os.PathLike[str], options: LoadOptions = DEFAULTS, *, warn: Warn = log_warning
     ) -> None:
@@ -83,6 +86,13 @@ class Records:
         self._keys: set[int] | None = set()
 
     def __iter__(self) -> Iterator[Line]:
+        if self._path == STANDARD_INPUT:
+            if Records._used_stdin is sys.stdin:
+                self._warn(
+                    "standard input was read before, so this load gets only the rest: to finish a failed "
+                    "load, run the program again with the whole input and the same idempotency key"
+                )
+            Records._used_stdin = sys.stdin
         with self.open() as source:
             yield from self.lines(source)
 

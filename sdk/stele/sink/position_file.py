@@ -100,7 +100,7 @@ class PositionFile:
             kept_seq = error.kept_seq
             error.kept_seq = min(kept_seq, seq_of(self._progress.position))
             error.args = (
-                f"the cluster was recovered without the blocks after {kept_seq}. Undo the effects of their "
+                f"the cluster was recovered and may lack blocks after {kept_seq}. Undo the effects of their "
                 f"events, then begin with block {error.kept_seq + 1}: delete the position file, and give "
                 f"--from {error.kept_seq + 1}. If the sink has missed several recoveries, undo all events "
                 "instead, and send the whole ledger again",

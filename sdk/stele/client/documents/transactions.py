@@ -13,6 +13,7 @@ import msgspec
 
 from stele.client.bulk.lines import Line
 from stele.client.bulk.load import BulkLoad, BulkReport, Load, OnAcknowledged, load
+from stele.client.bulk.repeats import noting_consumption
 from stele.client.bulk.signed_load import SignedLoad
 from stele.client.bulk.target import BulkTarget, Following, read_target
 from stele.client.documents.batches import write_batch
@@ -177,7 +178,8 @@ class Transactions:
         """
         if self._session.signer is not None:
             raise Invalid("write_many cannot sign: use write for each transaction")
-        found = await write_batch(self._session, [*writes])
+        with noting_consumption(writes):
+            found = await write_batch(self._session, [*writes])
         return [each if isinstance(each, SteleError) else self._noted(each) for each in found]
 
     async def write_json(self, body: bytes, *, idempotency_key: Key | None = None) -> Committed:
@@ -229,12 +231,14 @@ class Transactions:
         the default for lines without one. Refused lines do not stop the load; the report lists them. At the
         ledger's quota, the load ends with Conflict, which says how many documents were loaded.
         `on_acknowledged` gets every acknowledgement in order, in batches. To finish an interrupted load,
-        repeat it with the same lines and `idempotency_key`. With a signer, each line is signed.
+        repeat it with the same lines and `idempotency_key`. A failed load has consumed a part of an
+        iterator, so create a new one that begins with the first line. With a signer, each line is signed.
         """
         loading = self.bulk_load(table, idempotency_key, on_acknowledged)
         if isinstance(lines, Following):
             lines.follow(await self.bulk_target(table))
-        return await load(loading, lines)
+        with noting_consumption(lines):
+            return await load(loading, lines)
 
     async def bulk_target(self, table: str) -> BulkTarget:
         return await read_target(self._tables, self._documents, table)

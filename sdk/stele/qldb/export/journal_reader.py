@@ -78,7 +78,8 @@ def _find_redactions(place: ExportPlace, listing: Listing, searched: _Searched) 
         except InvalidIon as error:
             raise ExportUnreadable(
                 f"{file.item.path}: {error}. Other files have its blocks: copy it again, or remove it "
-                "from the export's folder. Keep it until the import has verified the other files"
+                "from the export's folder. Keep it until the import has verified the other files. "
+                "Without it, contents that only this file shows as redacted are imported: erase them"
             ) from error
     return found
 

@@ -62,7 +62,7 @@ def advising_new_folder() -> Iterator[None]:
     try:
         yield
     except PositionLost as error:
-        error.args = (f"the cluster was recovered without the blocks after {error.kept_seq}: {BEGIN_AGAIN}",)
+        error.args = (f"the cluster was recovered and may lack blocks after {error.kept_seq}: {BEGIN_AGAIN}",)
         raise
     except LedgerReplaced as error:
         error.args = (

@@ -1,0 +1,35 @@
+"""Keep a repeated call from silently writing only the rest of an input that a failed call has read."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator
+from contextlib import contextmanager
+from typing import Any
+from weakref import WeakValueDictionary
+
+from stele.common.observer import log_warning
+
+_CONSUMED = (
+    "a failed call may have consumed items of this iterator, and of any file behind it, without writing "
+    "them: repeat the call with a new one that begins with the first item, and keep the idempotency keys"
+)
+
+_consumed: WeakValueDictionary[int, Any] = WeakValueDictionary()
+"""The iterators of failed calls, by their ids."""
+
+
+@contextmanager
+def noting_consumption(items: object) -> Iterator[None]:
+    """Context manager: if `items` is an iterator, add advice to an exception, and log its later reuse."""
+    if id(items) in _consumed:
+        log_warning(_CONSUMED)
+    try:
+        yield
+    except BaseException as error:
+        if isinstance(items, Iterator | AsyncIterator):
+            error.add_note(_CONSUMED)
+            try:
+                _consumed[id(items)] = items
+            except TypeError:  # It has no weak references, so its reuse cannot be noticed.
+                log_warning(_CONSUMED)
+        raise
