@@ -158,7 +158,8 @@ def test_a_later_file_of_a_reverted_document_is_superseded(stele, books):
     assert (written(books)[-1], downloaded(books, "e")) == ({"n": 1}, b"right")
 
 
-def test_a_file_that_an_erased_one_may_have_replaced_is_attached_again(books, monkeypatch):
+def test_a_file_that_an_erased_one_may_have_replaced_is_attached_again(books, monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(StoredFiles, "superseded_by", lambda *_: None)  # As after an erasure by 0.2.0.
     books.attach("t", "e", b"kept", name="scan", data={})
     erased = books.attach("t", "e", b"secret", name="other")
