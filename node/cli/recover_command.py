@@ -110,7 +110,8 @@ def recover_cluster(
     if done.counters:
         sys.stderr.write(
             f"warning: these columns may repeat the numbers of lost writes: {', '.join(done.counters)}. "
-            "Advance each before clients write: ALTER TABLE t ALTER COLUMN c RESTART WITH n\n"
+            "Advance each before clients write: ALTER TABLE t ALTER COLUMN c RESTART WITH n, or for a "
+            "serial column ALTER SEQUENCE t_c_seq RESTART WITH n, both in the PostgreSQL dialect\n"
         )
     if done.loss:
         sys.stderr.write(

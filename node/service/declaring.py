@@ -206,7 +206,7 @@ def _explained(sender: Sender, ledger: str, table: str) -> Iterator[None]:
     except TooManyValues as error:
         detail = (
             f"{unchanged}: unique index {error.args[0]!r} would get other keys, which can be checked for "
-            f"up to {UNIQUE_VALUES_MAX} documents, or fewer with long keys. Drop the index, and create it "
-            "again afterwards"
+            f"up to {UNIQUE_VALUES_MAX} documents, or fewer with long keys. Stop the writes, which could "
+            "add duplicates meanwhile. Then drop the index, alter the table, and create the index again"
         )
         raise Problem("rule-refused", detail, limit=UNIQUE_VALUES_MAX) from error

@@ -592,6 +592,9 @@ def test_a_ledger_that_is_deleted_during_its_import(
     assert "was deleted while it was being imported" in broken.err
     assert stele("ledger", "show", journal.name).code == 3
     assert stele("import", "qldb", tmp_path).code == 0
+    with BlockingClient(os.environ["STELE_ENDPOINTS"]) as reader:
+        history = reader.ledger(journal.name).history("T", CAR)
+        assert [each.data for each in history] == [{"n": n} for n in (2, 1, 0)]
 
 
 def test_a_repeated_import_says_how_the_tables_differ(

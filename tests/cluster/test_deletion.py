@@ -76,6 +76,9 @@ def test_every_node_sees_the_end_of_signed_rules_before_their_ledger_is_deleted(
         members.start(absent)
         members.until_whole()
         client.delete_ledger("held")
+    eventually(lambda: members.ask(absent, "GET", "/v1/ledgers/held")[0] == 404, "it knows of the deletion")
+    members.until_whole()
+    assert members.ended(absent) is None
 
 
 def test_a_node_that_has_just_begun_to_hang_prevents_the_deletion(members: Members) -> None:

@@ -341,9 +341,13 @@ def test_a_uri_does_not_overwrite_a_private_key(softhsm: SoftHsm, tmp_path: Path
         restart(node, cosigner_key_file=Path(softhsm.import_key(softhsm.token(), "n0", path)))
         eventually(lambda: "cosigner-key-setting" in node.alarms())
         assert path.read_bytes() == content
-        path.unlink()
+        assert "move that file away" in node.alarms()["cosigner-key-setting"]
+        node.ledger("cars")
+        assert put(node, "a") == 201
+        path.rename(tmp_path / "away.pem")
         restart(node)
         eventually(lambda: is_ready(node) and not node.alarms())
+        check_proved(node, "a")
     finally:
         node.stop()
 
@@ -428,5 +432,30 @@ def test_a_waiting_cosigner_key_does_not_override_a_uri(
     write_private(path, encode_private_key(waiting))
     with pytest.raises(KeyRotationFailed, match="delete the file"):
         rotate_replica(node.config, ml_dsa=False, uri=new)
+    node.ledger("cars")
+    assert put(node, "a") == 201
     path.unlink()
-    assert rotate_replica(node.config, ml_dsa=False, uri=new)
+    [own] = rotate_replica(node.config, ml_dsa=False, uri=new)
+    assert own in json.dumps(node.ask("GET", "/v1/cluster/keys").json["replicas"])
+    check_proved(node, "a")
+
+
+@pytest.mark.parametrize("way", ["rotate-log first", "remove its entry, the last one"])
+def test_a_waiting_log_key_makes_way(softhsm: SoftHsm, label: str, node: ServedNode, way: str) -> None:
+    waiting, new = softhsm.uri(label, "waiting"), softhsm.uri(label, "new")
+    for each in (waiting, new):
+        HardwareKey.create(each)
+    node.ledger("cars")
+    assert put(node, "a") == 201
+    add_log_key(node.config, waiting)
+    with pytest.raises(KeyRotationFailed, match=way):
+        add_log_key(node.config, new)
+    if way == "rotate-log first":
+        rotate_log(node.config)
+    else:
+        path = node.config.log_key_path
+        write_private(path, b"".join(map(encode_private_key, load_log_keys(path)[:-1])))
+    assert add_log_key(node.config, new)
+    assert rotate_log(node.config) == node.ask("GET", "/v1/cluster/keys").json["log"]
+    assert (log_keys(node)[0], log_keys(node)[-1]) == ("log", "new")
+    check_proved(node, "a")

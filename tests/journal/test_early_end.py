@@ -186,6 +186,11 @@ def test_a_released_hold_protects_the_other_documents_again(pair, exported):
     with pytest.raises(Conflict, match="hold"):
         pair.new.erase("t", "a2", "all", reason="asked")
     pair.new.release_hold("t", again.id, [pair.new.sign_release("t", again, KEY)])
+    assert "place it again" in warnings[0]
+    pair.new.place_hold("t", key=later.key, reason=later.reason)
+    pair.new.put("t", "y", {})
+    with pytest.raises(Conflict, match="hold"):
+        pair.new.erase("t", "y", "all", reason="asked")
 
 
 @pytest.mark.parametrize(("quorum", "step"), [(0, 0), (1, 1), (1, 2)])

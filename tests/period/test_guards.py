@@ -145,3 +145,7 @@ def test_an_older_node_that_cannot_copy_a_table_is_explained(log, monkeypatch):
     monkeypatch.setattr("node.api.v1.tables.require", refuse)
     with pytest.raises(Conflict, match=r"'acts'.*original statement"):
         log.rotate(1)
+    first, second = map(log.client.ledger, log.ledgers())
+    assert log.node.ask("POST", f"/v1/ledgers/{second.name}/query", body).status == 200
+    assert log.rotate() == second.name
+    assert second.table("acts").declaration == first.table("acts").declaration

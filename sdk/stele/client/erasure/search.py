@@ -226,7 +226,8 @@ class Survey:
         if unsearched:
             self.warnings.append(
                 f"{len(unsearched)} unfinished uploads have no document that the condition could test, and "
-                f"stay for up to a day; erase the subject's by prefix: {', '.join(unsearched[:_NAMED_MAX])}"
+                "stay for up to a day; erase the subject's by prefix, unless that plan also lists longer "
+                f"keys of other subjects: {', '.join(unsearched[:_NAMED_MAX])}"
             )
         return found
 
