@@ -75,7 +75,10 @@ _CLOCK_POLL_S = 0.01
 SWEEP_S = 0.1
 """How often expired commands are looked for."""
 
-SERIES_INTERRUPTED = "nothing was written, because the write before this one failed: repeat both in order"
+SERIES_INTERRUPTED = (
+    "this write was not committed, because the write before it failed: repeat both in order. If the outcome "
+    "of that write is unknown, first find out whether it was committed, and if so repeat only this one"
+)
 
 
 Submit = Callable[[Command], asyncio.Future[Outcome]]

@@ -380,7 +380,11 @@ class Writer:
         if outcome.reason in ("table-exists", "write-once"):
             taken = self.store.view(ledger).table(table)
             is_for_good = outcome.reason == "write-once" or (taken is not None and taken.write_once_seq)
-            advice = "it is write-once, so use another ledger" if is_for_good else "drop that table"
+            advice = (
+                "it is write-once, so use another ledger"
+                if is_for_good
+                else "copy its documents to another table, then drop it. UNDROP cannot bring it back later"
+            )
             raise Problem("rule-refused", f"a user's table has the reserved name {table!r}: {advice}")
         raise refusal(outcome)
 

@@ -145,6 +145,7 @@ def test_a_series_is_repeated_in_order(node, post, books, is_committed):
         first, second = (each["body"] for each in lines_of(post("writes", series(*writes))))
     advised("(repeat both in order)", second["detail"])
     if is_committed:
+        advised("(if so repeat only this one)", second["detail"])
         found = node.ask("GET", f"/v1/ledgers/{books.name}/transactions/{first['tx']}")
         assert found.json["status"] == "committed"
         del writes[0]

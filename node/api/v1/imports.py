@@ -22,6 +22,7 @@ from stele.verify.errors import VerificationError
 from stele.wire.ledgers import Imported
 from storage.commands import Import, ImportedBlock, ImportedRevision
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
+from storage.outcomes import Refused
 
 ROUTES = Routes("ledgers", "/v1/ledgers")
 
@@ -113,6 +114,10 @@ async def import_blocks(
         outcome = await writer.acts.submit_import(
             command, call.principal.name, lambda: gate.check_known(call)
         )
+        if finish and isinstance(outcome, Refused) and _lacks_contents(writer, ledger):
+            # A repeated import skips the blocks that exist, so it cannot add their contents.
+            cure = "and import the new file into another cluster, because this copy cannot be finished"
+            raise Problem("import-refused", f"{outcome.detail}, {cure}")
         return committed(writer.accepted(command, outcome)).seq
 
     for number, line, parsed, header in lines:
@@ -178,6 +183,12 @@ def _verify(ledger: str, lines: list[_Parsed]) -> None:
             chain.append(each.text)
         except VerificationError as error:
             raise Problem("import-refused", f"line {each.number}: {error}") from error
+
+
+def _lacks_contents(writer: Writer, ledger: str) -> bool:
+    """Whether an unfinished import lacks contents, although it has all the erasures that they name."""
+    state = writer.store.machine.ledgers.get(ledger)
+    return state is not None and state.row.awaited > 0 and state.row.awaits < state.size
 
 
 async def _check_id(writer: Writer, ledger: str, ledger_id: str) -> None:
