@@ -556,7 +556,7 @@ def test_a_mistyped_url_is_no_directory(
 def test_backups_and_exports_are_private(stele: Stele, ledger: str, tmp_path: Path) -> None:
     place = tmp_path / "shared"
     place.mkdir()
-    (place / "export.part").touch()
+    (place / "export").touch()
     assert stele("backup", "create", place).code == 0
     assert stele("export", ledger, "-o", place / "export").code == 0
     assert {each.stat().st_mode & 0o077 for each in place.rglob("*")} == {0}

@@ -297,6 +297,7 @@ def test_an_export_during_an_erasure_can_be_imported(
 
     with monkeypatch.context() as patch:
         patch.setattr(os, "replace", replace_as_on_windows)
+        patch.setattr("stele.common.drafts.IS_UNIX", False)
         patch.setattr(BlockingLedger, "export", overtaken)
         exported = stele("export", ledger, "-o", file, "--policy", policy)
     assert (exported.code, "warning" in exported.err) == (0, False)
@@ -333,6 +334,7 @@ def test_an_export_that_lacks_an_erasure_fails(
 
     with monkeypatch.context() as patch:
         patch.setattr(os, "replace", replace_as_on_windows)
+        patch.setattr("stele.common.drafts.IS_UNIX", False)
         patch.setattr(BlockingLedger, "export", overtaken)
         exported = stele("export", ledger, *options.split())
     assert (exported.code, "repeat it" in exported.err) == (5, True)
