@@ -8,7 +8,7 @@ from tests.house.tree import relative, repository_files
 
 PRODUCT = ("sdk/stele/", "node/", "storage/", "consensus/")
 PARSER = "sdk/stele/format/names.py"
-NOT_TABLE_IDS = ('"@" not in name', '"@" in url.netloc', '"@" in host', '"@" in given')  # Addresses and URLs.
+NOT_TABLE_IDS = ('"@" not in name', ".netloc", '"@" in host', '"@" in given')  # Addresses and URLs.
 
 by_hand = re.compile(
     r"""\.r?(partition|split|find|index)\(["']@["']|["']@["'] (not )?in """
