@@ -6,6 +6,7 @@ Such a driver aborts directly after the commit, and then reruns the transaction,
 from __future__ import annotations
 
 import asyncio
+import re
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -17,6 +18,9 @@ from node.qldb.sessions import Fingerprint, Session
 
 REMEMBERED_S = 30.0
 REMEMBERED_MAX = 3_000
+
+_POOLS_WITH_ABORTS = re.compile(r"Driver for (Python v[0-2]|(Java|Node\.js) v[01]|\.NET v0)\.")
+"""These drivers also abort whenever they take a session from their pool, to test the session."""
 
 _log = structlog.get_logger("node.qldb")
 
@@ -36,8 +40,8 @@ class LostCommits:
         self._count_rerun = count_rerun
         self._lost: deque[_Lost] = deque(maxlen=REMEMBERED_MAX)
 
-    def note_abort(self, session: Session) -> None:
-        if session.last_write is not None:
+    def note_abort(self, session: Session, user_agent: str) -> None:
+        if session.last_write is not None and not _POOLS_WITH_ABORTS.search(user_agent):
             self._lost.append(_Lost(session, session.last_write, asyncio.get_running_loop().time()))
             session.last_write = None
 

@@ -143,7 +143,7 @@ class SessionCommands:
             if request.end_session is not None:
                 self.sessions.end(session)
                 return "EndSession", {}
-            self.lost_commits.note_abort(session)
+            self.lost_commits.note_abort(session, call.header("User-Agent") or "")
             return "AbortTransaction", {}
 
     async def _start_session(self, call: Call, ledger: str) -> _Members:

@@ -19,7 +19,7 @@ _LOADER = create_loader()
 """Shared, because reading the descriptions of services takes most of a client's creation."""
 
 
-def client(service: str, url: str, key_id: str = ANY, secret: str = ANY) -> Any:
+def client(service: str, url: str, key_id: str = ANY, secret: str = ANY, agent: str = "") -> Any:
     """Amazon's client of a service, without retries."""
     session = get_session()
     session.register_component("data_loader", _LOADER)
@@ -29,7 +29,7 @@ def client(service: str, url: str, key_id: str = ANY, secret: str = ANY) -> Any:
         endpoint_url=url,
         aws_access_key_id=key_id,
         aws_secret_access_key=secret,
-        config=Config(retries={"total_max_attempts": 1}, read_timeout=60),
+        config=Config(retries={"total_max_attempts": 1}, read_timeout=60, user_agent_extra=agent),
     )
 
 

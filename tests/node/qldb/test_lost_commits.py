@@ -43,8 +43,18 @@ def test_deliberate_repetitions_commit(node, monkeypatch):
     assert (len(driver.run("SELECT * FROM cars")), reruns(node)) == (3, before)
 
 
+@pytest.mark.parametrize("agent", ["Python v2.0.2", "Java v1.1.0", "Node.js v1.0.0"])
+def test_the_abort_with_which_a_pool_tests_a_session_is_no_lost_response(node, agent):
+    driver = Driver(node.url, node.ledger(agent[:4].lower()), agent=f"QLDB Driver for {agent}")
+    before = reruns(node)
+    for document in ("{n: 1}", "{n: 1}", "{n: 2}"):
+        commit_unnoticed(driver, INSERT, document)
+    assert (len(driver.run("SELECT * FROM cars")), reruns(node)) == (3, before)
+
+
 def test_each_repetition_is_refused_in_that_ledger(node):
-    driver, before = Driver(node.url, node.ledger("refused")), reruns(node)
+    driver = Driver(node.url, node.ledger("refused"), agent="QLDB Driver for Python v3.2.4")
+    before = reruns(node)
     first = commit_unnoticed(driver, INSERT, "{n: 1}")
     for each in (Driver(node.url, "refused"), driver):
         with pytest.raises(ClientError, match=f"BadRequestException.*{first}"):
