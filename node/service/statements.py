@@ -49,7 +49,7 @@ from stele.query.syntax.parser import parse
 from stele.query.syntax.schema import (
     Table,
 )
-from stele.query.syntax.tokens import may_change
+from stele.query.syntax.tokens import first_word, may_change
 from stele.query.syntax.tree import Delete, Insert, Update
 from stele.rules.errors import RuleBroken
 from stele.rules.references import erased_key_taken
@@ -296,6 +296,8 @@ class Statements:
         state = self.views.store.machine.ledgers.get(reads.view.ledger)
         if state is None or copy_state(state.row.importing, state.row.move) is None:
             return
+        if first_word(ask.statement) == "CREATE":
+            return  # Readers start with IF NOT EXISTS. `apply` refuses what would be new.
         if (may_change if ask.postgres is None else postgres_tokens.may_change)(ask.statement):
             if state.row.move is not None:
                 raise refusal(stopped_by(state.name, state.row.move))

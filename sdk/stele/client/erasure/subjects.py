@@ -64,7 +64,7 @@ from stele.rules.system import ATTACHMENTS_TABLE, CONTEXTS_TABLE
 from stele.verify.checkpoint import Trust, policy_of
 from stele.verify.erasure_list import Erased, Kept, Ranges
 from stele.wire.inventory import Inventory, StoredTable
-from stele.wire.ledgers import LedgerInfo
+from stele.wire.ledgers import LedgerInfo, copy_state
 from stele.wire.retention import ErasureReplica
 
 APPROVALS_VALID = timedelta(days=7)
@@ -469,7 +469,7 @@ def _check_reason(reason: str) -> None:
 
 def check_not_moved(info: LedgerInfo) -> None:
     """Raise LedgerReadOnly if a search in this copy says nothing about the live ledger."""
-    if info.move is not None and info.move.state != "paused":
+    if info.move is not None and copy_state(info.importing, info.move) == "moved":
         raise LedgerReadOnly(
             f"nothing was erased: ledger {info.name!r} has moved to cluster {info.move.target}; erase there"
         )
