@@ -72,3 +72,17 @@ def test_a_generation_of_google_is_not_taken_for_versioning(tmp_path, monkeypatc
     assert repository.keeps_versions(Mock())
     repository.store = Mock(spec=GCSStore)
     assert not repository.keeps_versions(Mock())
+
+
+def test_a_lock_that_its_holder_has_just_deleted_is_taken_anew(tmp_path, monkeypatch):
+    def late(*arguments):
+        monkeypatch.undo()
+        with one_writer(tmp_path / "a"):
+            pass
+        fcntl.flock(*arguments)
+
+    monkeypatch.setattr(fcntl, "flock", late)
+    with one_writer(tmp_path / "a"):
+        monkeypatch.setattr(drafts, "_LOCK_WAIT_S", drafts._LOCK_PAUSE_S)
+        with pytest.raises(TimeoutError), one_writer(tmp_path / "a"):
+            pass

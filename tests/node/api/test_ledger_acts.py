@@ -94,3 +94,8 @@ def test_a_closed_period_does_not_advise_a_larger_quota(node, name, is_period):
     send(node, "PUT", f"{name}/tables/t")
     refused = send(node, "POST", f"{name}/tables/t/documents", {})
     assert (refused.slug, "raise the quota" in refused.json["detail"]) == ("quota-exceeded", not is_period)
+
+
+def test_roles_on_one_ledger_do_not_show_the_acts_on_others(node):
+    send(node, "PUT", "own")
+    assert node.send(node.token("tenant", "admin", "auditor", ledger="own"), "GET", RECORDS).status == 403

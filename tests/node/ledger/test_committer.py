@@ -31,6 +31,7 @@ class HeldProposer:
 
     def __init__(self) -> None:
         self.is_leader = True
+        self.is_new_leader = False
         self.leader_id: str | None = "n0"
         self.error: Exception | None = None
         self.proposed: list[tuple[list[str], asyncio.Future[object]]] = []
@@ -470,3 +471,17 @@ async def test_a_series_ends_with_a_write_that_expires() -> None:
         with pytest.raises(StreamInterrupted):
             await later
     assert len(proposer.proposed) == 1
+
+
+async def test_an_act_waits_for_the_entry_in_flight_although_many_bytes_follow() -> None:
+    proposer = HeldProposer()
+    committer = Committer(proposer, entries_in_flight_max=2)
+    earlier = committer.submit(command("a"))
+    await asyncio.sleep(0)
+    committer.submit(large(committing.GROUP_AHEAD_SIZE_BYTES_MIN))
+    committer.submit_first(command("act"), lambda _: [command("record")])
+    await asyncio.sleep(0)
+    assert len(proposer.proposed) == 1
+    proposer.answer(0)
+    await earlier
+    assert proposer.proposed[1][0] == ["act", "record", "big"]
