@@ -133,3 +133,41 @@ def test_an_audit_continues_in_a_new_folder(stele, books):
     shutil.copy(Path("old", name), "new")
     succeeds(audit("new"))
     assert Path("new/journal.ndjson").read_bytes() == whole
+
+
+def test_an_audit_begins_anew_after_a_recovery(site):
+    def audit(folder):
+        return site.stele("audit", "books", "--copy", folder, "--verifier-key", key)
+
+    key = site.books.info().verifier_key
+    site.back_up()
+    site.put(*"abcdef")
+    succeeds(audit("old"))
+    site.restore()
+    refused = audit("old")
+    assert (refused.code, "checkpoint forget" in refused.err) == (6, False)
+    advised("(audit into a new folder)", refused.err)
+    succeeds(audit("new"))
+
+
+def test_a_verifying_delta_sink_begins_anew_after_a_recovery(site):
+    def sink(folder):
+        return site.stele("sink", "delta", "books", folder, "--once", *trust)
+
+    trust = "--verifier-key", site.books.info().verifier_key
+    site.back_up()
+    site.put(*"abcdef")
+    succeeds(sink("old"))
+    site.restore()
+    succeeds(site.stele(*advised("`stele (checkpoint forget) LEDGER", sink("old").err), "books", *trust))
+    succeeds(sink("new"))
+
+
+def test_changes_of_an_unknown_ledger_point_to_the_acts(stele):
+    refused = stele("changes", "absent")
+    assert (refused.code, "--table ledgers" in refused.err) == (3, True)
+
+
+def test_acts_on_ledgers_name_their_roles(stele):
+    with patch("stele.cli.changes.has_role", return_value=False):
+        assert "auditor or admin" in stele("changes", "$access", "--table", "ledgers").err

@@ -309,7 +309,8 @@ def test_a_new_backup_relies_on_nothing_that_is_gone(stele: Stele, backups: Path
     made = stele("backup", "create", backups, "-o", "json").json
     assert stele("backup", "verify", backups, "--backup", made["id"]).code == 0
     largest.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))
-    assert stele("backup", "verify", backups, "--backup", newest.id).code == 6
+    damaged = stele("backup", "verify", backups, "--backup", newest.id)
+    assert (damaged.code, "create --whole" in damaged.err) == (6, True)
     assert stele("backup", "create", backups, "--node", newest.node, "--whole").code == 0
     whole = Repository(str(backups)).get(None)
     is_repaired = largest in [

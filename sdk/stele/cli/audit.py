@@ -65,6 +65,10 @@ def audit(
         raise InputError(str(error)) from error
 
 
+class _AuditMemory(CheckpointFile):
+    _reset_advice = "keep this folder as evidence, and audit into a new folder that is empty"
+
+
 class _How(NamedTuple):
     interval_s: float | None
     from_start: bool
@@ -72,7 +76,7 @@ class _How(NamedTuple):
 
 
 async def _audit(name: str, directory: Path, how: _How, session: Session) -> None:
-    memory = CheckpointFile(directory / "checkpoints.json")
+    memory = _AuditMemory(directory / "checkpoints.json")
     trust = session.trust(first_use=True)
     if how.replica:
         client = session.open_one(session.endpoints.partition(",")[0], trust=trust, memory=memory)

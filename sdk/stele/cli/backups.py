@@ -387,7 +387,10 @@ def verify_backups(
                 complain(f"{what}; needed by {max(needed_by)}{others}")
         _print_list(output, [each for each in found if each.id not in damaged | archived])
         if damaged:
-            raise BackupInvalid(f"{len(damaged)} of {count} backups are damaged")
+            raise BackupInvalid(
+                f"{len(damaged)} of {count} backups are damaged. Later backups can share a damaged file, "
+                "so make the next one with `stele backup create --whole`"
+            )
         if archived:
             raise InputError(f"{len(archived)} of {count} backups were not checked: retrieve their files")
 

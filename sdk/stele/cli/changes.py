@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 import sys
 import warnings
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from itertools import groupby
 from pathlib import Path
 from typing import Annotated
@@ -25,7 +26,7 @@ from stele.cli.queries import (
 )
 from stele.cli.query_progress import QueryProgress
 from stele.cli.series import naming_periods
-from stele.client import BlockingLedger
+from stele.client import BlockingLedger, NotFound
 from stele.client.journal.blocks import has_role
 from stele.client.queries.changes import ACT_COLUMNS, COLUMNS, ChangeFilter, bound_of, quoted
 from stele.common.cells import cell_text
@@ -91,9 +92,16 @@ def changes(
     elif session.trusts and not unverified:
         raise UsageError("a policy or key asks for proofs: give --cosigned, or --unverified to do without")
     start, end = bound_of(since), bound_of(until, is_end=True)
-    with session.open() as client, showing_warnings(), naming_periods(session, ledger):
+    with (
+        session.open() as client,
+        showing_warnings(),
+        naming_periods(session, ledger),
+        _naming_acts_on_ledgers(),
+    ):
         warnings.filterwarnings("ignore", re.escape(ONLY_READABLE))
         found, who = client.ledger(ledger), client.whoami()
+        if (ledger, table) == ("$access", "ledgers") and not has_role(who, ("admin", "auditor"), ledger):
+            complain("acts on whole ledgers need the role auditor or admin, on the cluster or on $access")
         name = None
         if table is not None:
             # Signatures cover no keys of unreadable tables, so they would confirm an empty list.
@@ -126,6 +134,16 @@ def changes(
             complain("for grants, tokens and acts on whole ledgers, see `stele changes '$access'`")
         if name is not None and key is not None and (hint := key_hint(client, ledger, name, key)):
             complain(hint)
+
+
+@contextmanager
+def _naming_acts_on_ledgers() -> Iterator[None]:
+    try:
+        yield
+    except NotFound as error:
+        if error.slug == "ledger-unknown":
+            complain("if the ledger was deleted, see `stele changes '$access' --table ledgers`")
+        raise
 
 
 def _readable_name(ledger: BlockingLedger, table: str, *, sees_keys: bool) -> str:

@@ -37,6 +37,10 @@ gateway_app = App(name="gateway", help="Serve clients of PostgreSQL, or receive 
 _Fields = Annotated[list[str] | None, Parameter(negative=(), env_var_split=lambda _, name: [name])]
 
 
+class _GatewayMemory(InProcessMemory):
+    _reset_advice = "restart the gateway with the current policy or key"
+
+
 @gateway_app.command
 def postgres(
     *,
@@ -104,7 +108,7 @@ def postgres(
     )
     trust, cluster_tls = connection.trust(first_use=True), connection.tls()
     # A key that is trusted on first use must not outlive its ledger.
-    memory = InProcessMemory() if connection.trusts else None
+    memory = _GatewayMemory() if connection.trusts else None
 
     def client_of(token: str | None, headers: Mapping[str, str]) -> Client:
         return Client(

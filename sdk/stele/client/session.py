@@ -269,7 +269,7 @@ class LedgerSession:
         if known is not None or self.name in self.written:
             raise Rollback(
                 f"the server denies ledger {self.name!r}, which it has shown or written to before. "
-                + forget_hint(self.name, verifier_key),
+                + forget_hint(self.name, verifier_key, self.memory),
                 remembered=None if known is None else known.note,
             )
 
@@ -485,7 +485,7 @@ class LedgerSession:
         if self.memory.carried(str(guard.given)) is not None:
             error.args = (
                 f"{error}. This client remembers later keys than those of its policy. "
-                + forget_hint(self.name, guard.verifier_key),
+                + forget_hint(self.name, guard.verifier_key, self.memory),
             )
 
     def table_path(self, table: str) -> str:
@@ -519,7 +519,7 @@ class LedgerSession:
             self.note_ledger(error.ledger_id)
             if isinstance(error, LedgerReplaced) and self.trust is not None:
                 key = None if self._known_guard is None else self._known_guard.verifier_key
-                error.args = (f"{error}. {forget_hint(self.name, key)}",)
+                error.args = (f"{error}. {forget_hint(self.name, key, self.memory)}",)
             raise
         if outside is not None:
             outside.note_response(request, answer.body)

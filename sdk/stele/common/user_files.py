@@ -40,27 +40,52 @@ def check_unchanged(file: IO[bytes]) -> None:
 
 
 class _Unchanged(io.FileIO):
+    """Hashes the file up to the furthest byte read, to tell a touched file from a rewritten one."""
+
     def __init__(self, file: str | int, name: str) -> None:
         super().__init__(file, closefd=not isinstance(file, int))
-        self._name, self._first_state = name, self._state()
-
-    def _state(self) -> tuple[int, int] | None:
-        status = os.fstat(self.fileno())
-        return (status.st_size, status.st_mtime_ns) if stat.S_ISREG(status.st_mode) else None
+        self._name, self._status = name, os.fstat(self.fileno())
+        self._is_regular = stat.S_ISREG(self._status.st_mode)
+        self._digest, self._hashed_bytes = hashlib.sha256(), 0
 
     def check(self) -> None:
-        if self._state() != self._first_state:
+        if not self._is_regular:
+            return
+        status = os.fstat(self.fileno())
+        if status.st_size != self._status.st_size:
             raise FileChanged(self._name)
+        if status.st_mtime_ns != self._status.st_mtime_ns:
+            present = hashlib.sha256()
+            self._hash_range(present, 0, self._hashed_bytes)
+            if present.digest() != self._digest.digest():
+                raise FileChanged(self._name)
+            self._status = status
 
     def readinto(self, buffer: Any, /) -> int:
         size_bytes = super().readinto(buffer)
-        self.check()
+        self._check_read(memoryview(buffer)[:size_bytes])
         return size_bytes
 
     def readall(self) -> bytes:
         content = super().readall()
-        self.check()
+        self._check_read(content)
         return content
+
+    def _check_read(self, content: bytes | memoryview) -> None:
+        if self._is_regular and content and (end := self.tell()) > self._hashed_bytes:
+            start = end - len(content)
+            if start > self._hashed_bytes:
+                self._hash_range(self._digest, self._hashed_bytes, start)
+            self._digest.update(content[max(0, self._hashed_bytes - start) :])
+            self._hashed_bytes = end
+        self.check()
+
+    def _hash_range(self, digest: hashlib._Hash, start: int, end: int) -> None:
+        position = self.tell()
+        self.seek(start)
+        while piece := self.read(min(_PIECE_SIZE_BYTES, end - self.tell())):
+            digest.update(piece)
+        self.seek(position)
 
 
 class _Spool:
@@ -139,7 +164,9 @@ class UserFile:
         self.size_bytes = self._present_size_bytes()
         if self.size_bytes > size_bytes_max:
             raise InputError(f"{self._name} has more than the {size_bytes_max} bytes of a file: split it")
-        if self._start and not self.size_bytes:
+        if self._spool is not None and not self.size_bytes:
+            log_warning(f"{self._name} is read as empty: the stream has no content, or was already read")
+        elif self._start and not self.size_bytes:
             log_warning(f"{self._name} is read as empty, because the open file is at its end: seek(0) first")
         self.sha256 = self._present_sha256()
 

@@ -229,7 +229,7 @@ class ProvedReads:
             _logger.info("cannot read which ledger %r the server shows: %r", self._session.name, error)
         else:
             guard.check_origin(note)
-        advice = forget_hint(self._session.name, guard.verifier_key)
+        advice = forget_hint(self._session.name, guard.verifier_key, self._session.memory)
         if self._session.name in self._session.written:
             advice += ", and open a new client, because this one also remembers its own writes"
         newest = guard.newest()

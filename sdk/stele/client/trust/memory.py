@@ -70,6 +70,9 @@ class _Contents(msgspec.Struct):
 class CheckpointMemory(ABC):
     """Storage for checkpoints and pinned keys."""
 
+    _reset_advice: str | None = None
+    """What errors advise if `stele checkpoint forget` does not reach this memory."""
+
     @abstractmethod
     def _read(self) -> _Contents: ...
 

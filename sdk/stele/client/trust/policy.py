@@ -164,11 +164,13 @@ def parse_key(text: str) -> VerifierKey:
         raise NotTrusted(f"not a verifier key: {error}") from error
 
 
-def forget_hint(ledger: str, verifier_key: str | None) -> str:
+def forget_hint(ledger: str, verifier_key: str | None, memory: CheckpointMemory | None = None) -> str:
     """Advice for a ledger that was deleted on purpose, restored or recovered.
 
     With the verifier key, under which checkpoints are remembered, the command needs no other option.
     """
+    if advice := getattr(memory, "_reset_advice", None):
+        return f"If that was meant, as after a restore or steled recover, {advice}"
     command = ["stele", "checkpoint", "forget", ledger]
     command += [] if verifier_key is None else ["--verifier-key", verifier_key]
     return (
@@ -297,7 +299,7 @@ class Guard:
             raise VerificationFailed(
                 f"the checkpoint is of {shown}, and this client trusts {self.origin}: it is of another "
                 "folder, or the folder was deleted and created again. "
-                f"{forget_hint(found.ledger, self.verifier_key)}, and make its policy again",
+                f"{forget_hint(found.ledger, self.verifier_key, self._memory)}, and make its policy again",
                 remembered=None if (newest := self.newest()) is None else newest.note,
                 seen=note,
             )
@@ -309,7 +311,7 @@ class Guard:
         raise VerificationFailed(
             f"ledger {found.ledger!r} was deleted and created again: the server shows {shown}, id "
             f"{found.ledger_id or 'not stated'}, and this client trusts {trusted}. "
-            f"{forget_hint(found.ledger, self.verifier_key)}, and trust the key that "
+            f"{forget_hint(found.ledger, self.verifier_key, self._memory)}, and trust the key that "
             f"`stele ledger show {found.ledger} --unverified` prints. "
             "If not, the server hides the ledger that you know: keep the checkpoints as evidence.",
             remembered=None if known is None else known.note,
@@ -349,7 +351,7 @@ class Guard:
         if floor is not None and seen.size < self._open(floor).size:
             raise Rollback(
                 "the server answers from before a checkpoint it has already shown. "
-                + forget_hint(Origin.parse(self.origin).ledger, self.verifier_key),
+                + forget_hint(Origin.parse(self.origin).ledger, self.verifier_key, self._memory),
                 remembered=floor.note,
                 seen=note,
             )
@@ -432,7 +434,8 @@ class Guard:
         return (
             "This may be an attack that rewrote the journal: keep both checkpoints as evidence. "
             "A recovery that lost acknowledged blocks has the same effect: ask the operators whether they "
-            "ran `steled recover`. " + forget_hint(Origin.parse(self.origin).ledger, self.verifier_key)
+            "ran `steled recover`. "
+            + forget_hint(Origin.parse(self.origin).ledger, self.verifier_key, self._memory)
         )
 
     async def _covered(self, remembered: Remembered, known: Checkpoint, note: str, seen: Checkpoint) -> bool:

@@ -62,7 +62,11 @@ def advising_new_folder() -> Iterator[None]:
     try:
         yield
     except PositionLost as error:
-        error.args = (f"the cluster was recovered and may lack blocks after {error.kept_seq}: {BEGIN_AGAIN}",)
+        error.args = (
+            f"the cluster was recovered and may lack blocks after {error.kept_seq}: {BEGIN_AGAIN}. "
+            "If the sink has a policy or key, have the operators confirm the recovery, and first run "
+            "`stele checkpoint forget LEDGER` with that policy or key",
+        )
         raise
     except LedgerReplaced as error:
         error.args = (
