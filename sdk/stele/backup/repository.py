@@ -80,6 +80,10 @@ class BackupInvalid(Exception):
     """A file of a backup is missing or has changed since the backup was made."""
 
 
+class BackupArchived(BackupInvalid):
+    """A file of a backup is in an archive tier, so it cannot be read. That is no evidence of damage."""
+
+
 class Ciphertext(msgspec.Struct, frozen=True):
     """An encrypted file as it is stored. Each encryption differs, so a random `tag` gives it its own path."""
 
@@ -280,6 +284,8 @@ class Repository:
         self.place = place
         self.unreadable: dict[str, str] = {}
         """The backups whose manifest `backups` could not decode, and why, by id."""
+        self.archived: set[str] = set()
+        """The ids in `unreadable` whose manifest is only archived."""
         self._unreadable_paths: list[str] = []
         self._is_local = "://" not in place
         if not place or place.startswith("memory:"):
@@ -351,7 +357,7 @@ class Repository:
 
     def backups(self) -> list[Backup]:
         """All readable backups, sorted by cluster, and then with the most complete backup last."""
-        found, unreadable, unreadable_paths = [], {}, []
+        found, unreadable, unreadable_paths, archived = [], {}, [], set()
         try:
             paths = [each["path"] for page in obstore.list(self.store, _BACKUPS) for each in page]
             # Other files, such as .DS_Store, come from programs that showed or copied the folder.
@@ -365,6 +371,7 @@ class Repository:
                         raise
                     # The manifest is not damaged, so `remove_unreadable` must leave it.
                     unreadable[manifest[1]] = str(self.failure(error, manifest[0]))
+                    archived.add(manifest[1])
                     continue
                 if content == _NOTICE:
                     continue
@@ -375,7 +382,7 @@ class Repository:
                     unreadable_paths.append(manifest[0])
         except (BaseError, OSError) as error:
             raise self.failure(error) from error
-        self.unreadable, self._unreadable_paths = unreadable, unreadable_paths
+        self.unreadable, self._unreadable_paths, self.archived = unreadable, unreadable_paths, archived
         return sorted(found, key=_by_content)
 
     def _all_backups(self) -> list[Backup]:
@@ -405,7 +412,8 @@ class Repository:
         backups = self.backups()
         wanted = backup_id or max([*self.unreadable, *(each.id for each in backups[-1:])], default="")
         if wanted in self.unreadable:
-            raise BackupInvalid(f"{self.unreadable[wanted]}; choose another backup with --backup")
+            kind = BackupArchived if wanted in self.archived else BackupInvalid
+            raise kind(f"{self.unreadable[wanted]}; choose another backup with --backup")
         if not backups:
             raise RepositoryFailed(f"{self.place} holds no backup")
         if backup_id is None:
@@ -591,7 +599,7 @@ class Repository:
             raise BackupInvalid(f"{path} is missing") from error
         except (BaseError, OSError) as error:
             if is_archived(error):
-                raise BackupInvalid(f"{path}: {explain(error).text}") from error
+                raise BackupArchived(f"{path}: {explain(error).text}") from error
             raise self.failure(error, path) from error
         if size_bytes != stored.size_bytes or hashed.hexdigest() != stored.sha256:
             raise BackupInvalid(

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from stele.backup.directory import new_file, open_folder
 from stele.backup.mark import RESTORE_MARK
-from stele.backup.repository import Backup, BackupFile, BackupInvalid, Repository
+from stele.backup.repository import Backup, BackupArchived, BackupFile, BackupInvalid, Repository
 from stele.common.files import owned_by_other
 from stele.encryption import DecryptionFailed, Identities, IdentityNeeded
 from stele.encryption.streams import decrypted
@@ -41,6 +41,8 @@ class SharedFiles:
             for file in backup.files:
                 self._users.setdefault((backup.path_of(file), file), []).append(backup)
         self.size_bytes = sum(file.stored.size_bytes for _, file in self._users)
+        self.damaged: set[str] = set()
+        """The ids of the backups in which `damage` has found a file missing or changed, not only archived."""
 
     def damage(self, progress: Callable[[int], None]) -> Iterator[tuple[str, set[str]]]:
         """Read all files and check their hashes.
@@ -56,6 +58,8 @@ class SharedFiles:
                 # Some may have been pruned since the start, with the file.
                 present = {each.id for each in self._repository.backups()}
                 needed_by = present.intersection(each.id for each in users)
+                if not isinstance(error, BackupArchived):
+                    self.damaged |= needed_by
                 if needed_by:
                     yield str(error), needed_by
 

@@ -20,6 +20,7 @@ from stele.backup.create import Copying
 from stele.backup.histories import History, compared, histories_of, record_divergence, to_keep
 from stele.backup.repository import (
     Backup,
+    BackupArchived,
     BackupInvalid,
     Lineage,
     Origin,
@@ -47,7 +48,6 @@ from stele.client import (
     Unavailable,
     VerificationFailed,
 )
-from stele.common.object_store import ARCHIVED
 from stele.encryption import Identities, Recipients
 from stele.format.wording import plural
 
@@ -75,11 +75,9 @@ def _opened(place: str, *, create: bool = False) -> Iterator[Repository]:
                 complain(why)
     except RepositoryUnreachable as error:
         raise Unavailable(str(error)) from error
-    except (RepositoryFailed, NotEmpty, NotWritten) as error:
+    except (RepositoryFailed, NotEmpty, NotWritten, BackupArchived) as error:
         raise InputError(str(error)) from error
     except BackupInvalid as error:
-        if ARCHIVED in str(error):
-            raise InputError(str(error)) from error
         raise VerificationFailed(f"{place}: {error}") from error
 
 
@@ -375,24 +373,24 @@ def verify_backups(
     """
     with _opened(place) as repository:
         found = _some(repository, place) if backup is None else [repository.get(backup)]
-        damaged = set(repository.unreadable) if backup is None else set()
-        count = len(found) + len(damaged)
-        archived = {each for each in damaged if ARCHIVED in repository.unreadable[each]}
-        damaged -= archived
+        failed = set(repository.unreadable) if backup is None else set()
+        count = len(found) + len(failed)
+        damaged = failed - repository.archived
         files = SharedFiles(repository, found)
         with _bytes_of(files.size_bytes, f"Verifying {place}") as progress:
             for what, needed_by in files.damage(progress):
-                (archived if ARCHIVED in what else damaged).update(needed_by)
+                failed |= needed_by
                 others = f" and {len(needed_by) - 1} others" if len(needed_by) > 1 else ""
                 complain(f"{what}; needed by {max(needed_by)}{others}")
-        _print_list(output, [each for each in found if each.id not in damaged | archived])
+        _print_list(output, [each for each in found if each.id not in failed])
+        damaged |= files.damaged
         if damaged:
             raise BackupInvalid(
                 f"{len(damaged)} of {count} backups are damaged. Later backups can share a damaged file, "
                 "so make the next one with `stele backup create --whole`"
             )
-        if archived:
-            raise InputError(f"{len(archived)} of {count} backups were not checked: retrieve their files")
+        if failed:
+            raise InputError(f"{len(failed)} of {count} backups were not checked: retrieve their files")
 
 
 @backup_app.command(name="restore")

@@ -23,8 +23,6 @@ A download may take any time, as long as data arrives. READ_TIMEOUT also limits 
 because the answer comes after it.
 """
 
-ARCHIVED = "the object is archived: retrieve it from the archive tier"
-
 _PIECE_SIZE_BYTES = 1 << 20
 _PART_SIZE_BYTES = 5 << 20
 """Large files are uploaded in parts of this size, the smallest that S3 accepts."""
@@ -101,7 +99,7 @@ def is_unsupported(error: Exception) -> bool:
 def explain(error: Exception) -> Failure:
     """What to print for an error of a store. obstore appends a dump of its data structures."""
     if is_archived(error):
-        return Failure(ARCHIVED, is_unreachable=False)
+        return Failure("the object is archived: retrieve it from the archive tier", is_unreachable=False)
     summary, _, details = str(error).partition("\n\nDebug source:")
     summary = re.sub(r"<\?xml .*<Message>(.*?)</Message>.*", r"\1", summary, flags=re.DOTALL)
     text = " ".join(summary.split())
