@@ -23,12 +23,14 @@ from node.console.contents import Changes, compare_briefly
 from node.console.csv_files import CSV, header_line
 from node.console.own_api import OwnApi, Refused
 from node.console.pages import HTML, ROOT, download_headers, page, show_of_ledger
+from node.console.schema_files import Progress, progress_of
 from node.console.statements import explained
 from node.problems import Problem
 from stele.client.errors import Invalid
 from stele.client.queries.changes import ACT_COLUMNS, ChangeFilter, bound_of
 from stele.common.cells import csv_line
 from stele.wire.acts import Act
+from stele.wire.schema_claims import RECORDS
 
 CONSOLE_SEARCH_S = 3.0
 """After this time, a page shows how far its search has come."""
@@ -81,6 +83,15 @@ class _Change(Commit):
         """The differences; None if content is erased, because an update would look like an insert."""
         return None if self.erased else compare_briefly(_content(self.before), _content(self.after))
 
+    def progress(self) -> Progress | None:
+        """The state of a schema file, if this change is a step of its deployment."""
+        if self.table_name != RECORDS or self.erased or self.context_text:
+            return None
+        return progress_of(self.before, self.after)
+
+
+_Shown = tuple[_Change | Act, Changes | None, Progress | None]
+
 
 class _WholeChange(_Change):
     ordinal: int
@@ -111,9 +122,7 @@ async def show_activity(call: Call, query: ActivityQuery, api: OwnApi) -> web.Re
     if len(charted) > 1 and query.last is UNSET:
         chart = await on_thread(lambda: chart_of([each.time for each in charted]))
         show = partial(show, chart=chart, charted=charted, is_whole=is_whole)
-    rows = await on_thread(
-        lambda: [(each, None if isinstance(each, Act) else each.compared()) for each in found]
-    )
+    rows = await on_thread(partial(_rows, found, folds=search.wanted.table is None))
     following = {"last": search.left.start, "skip": search.skip} if search.left else None
     sees_blocks = (await api.principal(call)).may("audit", call.names[0])
     return await show(rows=rows, next=following, search=search, notes=search.notes, sees_blocks=sees_blocks)
@@ -163,6 +172,22 @@ async def _search(call: Call, api: OwnApi, query: ActivityQuery, kind: type[_Row
     )
     described = await api.get(call, "ledgers", call.names[0])
     return Search(call, api, kind, wanted, described["size"] - 1, query.skip)
+
+
+def _rows(found: Sequence[_Change | Act], *, folds: bool) -> list[_Shown]:
+    """The page's entries. With `folds`, a writer's consecutive steps in a schema file become one entry."""
+    rows: list[_Shown] = []
+    steps: set[tuple[str, str, int]] = set()
+    for each in found:
+        if isinstance(each, Act):
+            rows.append((each, None, None))
+        elif folds and (progress := each.progress()):
+            steps.add((each.key, each.principal, each.version))
+            if progress.sha256 or (each.key, each.principal, each.version + 1) not in steps:
+                rows.append((each, None, progress))
+        else:
+            rows.append((each, each.compared(), None))
+    return rows
 
 
 def _lines(found: Sequence[_WholeChange | Act]) -> bytes:

@@ -7,6 +7,7 @@ permissions of its own.
 from __future__ import annotations
 
 import asyncio
+import os
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import asynccontextmanager
@@ -29,6 +30,7 @@ from node.console.cookies import stored_token
 from node.problems import TYPE_PREFIX, Problem
 from node.upkeep.open_files import connections_max
 from stele.client.transport.route import is_downgrade
+from stele.local.folder import open_folder, socket_path
 from stele.wire import errors
 from stele.wire.access import Whoami
 from stele.wire.query_time import extra_wait_s
@@ -77,7 +79,7 @@ class OwnApi:
         self._waiting = 0
         self._loading: Counter[str] = Counter()
         self._session = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=0),
+            connector=_connector(config),
             timeout=aiohttp.ClientTimeout(total=CONSOLE_ANSWER_TIMEOUT_S),
             cookie_jar=aiohttp.DummyCookieJar(),
             # The API takes aiohttp's own name for a released client, and omits keys and references.
@@ -233,6 +235,16 @@ class OwnApi:
                 read_certificate(self._config.http_certificate_file).fingerprint(SHA256())
             )
         return self._tls.client_context()
+
+
+def _connector(config: Config) -> aiohttp.BaseConnector:
+    if not config.is_local:
+        return aiohttp.TCPConnector(limit=0)
+    folder = open_folder(config.data_dir)
+    try:
+        return aiohttp.UnixConnector(str(socket_path(folder)), limit=0)
+    finally:
+        os.close(folder)
 
 
 def address(*path: str, **query: object) -> str:

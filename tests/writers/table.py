@@ -419,7 +419,7 @@ NOT_RUN = {
 """Commands that write, and why they have no row."""
 
 WRITE_NO_FILE = {
-    "stele": "bulk import query top transact usage watch whoami",
+    "stele": "bulk console import query top transact usage watch whoami",
     "stele approval": "delete erase list put refuse require rules show sign unrequire withdraw",
     "stele attachment": "list uncertain",
     "stele backup": "list verify",

@@ -281,3 +281,6 @@ keepFresh();
 showTrust();
 checkBadges();
 keepDraft();
+
+// `stele console` serves the pages below a secret path, and does not serve the API.
+if (!location.pathname.startsWith("/console")) document.querySelector('header a[href="/docs"]').remove();

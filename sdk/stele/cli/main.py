@@ -71,6 +71,10 @@ COMMANDS = {
     "top": ("top:top", "Show nodes by zone, their throughput and their alarms, until q or Ctrl-C."),
     "usage": ("usage:usage", "Show the storage used by each ledger, or by each table of one."),
     "shell": ("shell.command:shell", "Run PartiQL statements interactively or from a script."),
+    "console": (
+        "console:console",
+        "Serve a folder's web console until Ctrl-C, or print the address of a cluster's.",
+    ),
     "backup": ("backups:backup_app", "Back up the cluster, and restore backups."),
 }
 """Maps each command to its `module:attribute` and its help summary.
@@ -83,7 +87,7 @@ GROUPS = {
     "Read and write": ("document", "attachment", "query", "shell", "transact", "transaction", "gateway"),
     "Load, export and stream": ("bulk", "import", "export", "watch", "sink", "source"),
     "Verify": ("verify", "receipt", "audit", "report", "policy", "witness", "drill"),
-    "Inspect the journal": ("changes", "block", "checkpoint", "proof"),
+    "Inspect the journal": ("console", "changes", "block", "checkpoint", "proof"),
     "Retain and erase": ("retention", "hold", "erasure", "period"),
     "Control access": ("whoami", "token", "grant", "approval"),
     "Operate a cluster": ("cluster", "top", "usage", "backup"),
