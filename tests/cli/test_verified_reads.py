@@ -14,8 +14,8 @@ import msgspec
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from stele.cli import policies
-from stele.client import BlockingClient
+from stele.client.transport.response import Answer
+from stele.client.trust import making
 from stele.format.cosignature import Cosigner
 from stele.wire.cluster import ClusterKeys
 from tests.cli.conftest import Stele
@@ -162,17 +162,20 @@ def test_answers_to_queries_are_verified_unless_that_is_declined(
 def test_a_policy_waits_for_the_key_of_a_new_voter(
     stele: Stele, ledger: str, policy: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    keys, asked = BlockingClient.keys, []
+    decode, asked = Answer.decode, []
 
-    def recorded_late(client: BlockingClient, of: str) -> ClusterKeys:
-        asked.append(client)
-        return msgspec.structs.replace(keys(client), replicas=[]) if len(asked) < 3 else keys(client)
+    def recorded_late(answer: Answer, kind: type) -> object:
+        found = decode(answer, kind)
+        if kind is not ClusterKeys:
+            return found
+        asked.append(answer)
+        return msgspec.structs.replace(found, replicas=[]) if len(asked) < 3 else found
 
-    monkeypatch.setattr(BlockingClient, "keys", recorded_late)
-    monkeypatch.setattr(policies, "FOLLOW_KEYS_PAUSE_S", 0.0)
+    monkeypatch.setattr(Answer, "decode", recorded_late)
+    monkeypatch.setattr(making, "FOLLOW_KEYS_PAUSE_S", 0.0)
     made = stele("policy", "make", ledger)
     assert (made.code, made.out) == (0, policy.read_text())
-    monkeypatch.setattr(policies, "FOLLOW_KEYS_TIMEOUT_S", 0.0)
+    monkeypatch.setattr(making, "FOLLOW_KEYS_TIMEOUT_S", 0.0)
     asked.clear()
     late = stele("policy", "make", ledger)
     assert (late.code, "n0: no key is recorded" in late.err) == (5, True)
@@ -202,3 +205,20 @@ def test_what_a_policy_has_seen_elsewhere_can_be_forgotten(
     key = policy.read_text().split()[1]
     monkeypatch.setenv("STELE_POLICY", str(policy))
     assert stele("checkpoint", "forget", ledger, *elsewhere, "--verifier-key", key).code == 0
+
+
+def test_readable_output_names_what_was_trusted(
+    stele: Stele, ledger: str, policy: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stele("document", "put", ledger, "t", "a", "{}")
+    get = ("document", "get", ledger, "t", "a")
+    for read in get, ("document", "history", ledger, "t", "a"), ("query", ledger, "SELECT * FROM t"):
+        plain, verified = stele(*read), stele(*read, "--policy", policy)
+        assert "verified" not in plain.err + verified.out
+        assert f"verified against the policy {policy}" in verified.err
+    assert stele(*get, "--policy", policy, "-o", "json").err == ""
+    piped = stele(*get, "--proof")
+    assert ("first use" in piped.err, "policy" in piped.err, "proof" in piped.out) == (True, False, True)
+    monkeypatch.setattr("stele.cli.output.Printer.is_narrow", True)
+    assert "proof" not in stele(*get, "--proof").out
+    assert stele("policy", "make", ledger, "--required", "9").code == 2

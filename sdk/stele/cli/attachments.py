@@ -18,6 +18,7 @@ from stele.cli.exits import UsageError, complain
 from stele.cli.key_hints import hinting_at_key
 from stele.cli.progress import progress_bar
 from stele.cli.uncertain_files import list_uncertain
+from stele.cli.verdicts import report_verified
 from stele.client import BlockingLedger, Forbidden, NotFound
 from stele.client import File as AttachedFile
 from stele.client.files.attachments import OnProgress
@@ -182,6 +183,8 @@ def list_attachments(
         )
     marks = ["superseded"] * superseded + ["uncertain"] * any(each.uncertain for each in found)
     session.printer().items(found, (*COLUMNS, *marks))
+    if session.trusts and found:
+        report_verified(session, session.format, ", but files may be missing")
 
 
 @attachment_app.command(name="receipt")

@@ -20,6 +20,7 @@ from stele.cli.queries import report_erased_count, showing_warnings, value_of
 from stele.cli.reverts import revert
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.cli.source_time import NOW, SourceMoment
+from stele.cli.verdicts import at_checkpoint, report_verified
 from stele.client import Revision
 from stele.client.queries.changes import quoted
 from stele.load.sources import STANDARD_INPUT, read_whole
@@ -191,7 +192,8 @@ def get(
     version
         This version, counted from 0.
     proof
-        Verify the answer, and show the proof. Without a key, trust the server's key on first use.
+        Verify the answer. Without a key, trust the server's key on first use. The output includes the proof,
+        except as a table on a terminal.
     """
     with session.open(first_use=proof) as client, hinting_at_key(client, ledger, table, key):
         if proof:
@@ -201,9 +203,12 @@ def get(
             past = moment.resolved(found, [quoted(table)]).options()
         document = found.get(table, key, version=version, verify=True if proof else None, **past)
     item = item_of(document)
-    if not proof:
+    printer = session.printer()
+    if not proof or printer.is_narrow:
         item.pop("proof", None)
-    session.printer().item(item)
+    printer.item(item)
+    if proof or session.trusts:
+        report_verified(session, session.format, at_checkpoint(document))
 
 
 @document_app.command
@@ -257,6 +262,8 @@ def history(
     """
     with session.open() as client, hinting_at_key(client, ledger, table, key):
         print_history(session.printer(), client.ledger(ledger).history(table, key, limit=limit))
+    if session.trusts and (limit is None or limit > 0):
+        report_verified(session, session.format)
 
 
 def print_history(printer: Printer, revisions: Iterable[Revision]) -> None:

@@ -6,22 +6,20 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from stele.client import BlockingClient, Gone, Invalid, NotFound, SteleError
-from stele.client.tables.key_values import meant_keys
-from stele.format.errors import InvalidName
+from stele.client.tables.key_hints import add_hint, declared_hint, general_hint, is_invalid_name
 from stele.format.names import table_name
-from stele.rules.keys import key_fields
 
 
 @contextmanager
 def hinting_at_key(client: BlockingClient, ledger: str, table: str, key: str) -> Iterator[None]:
-    """Add a `key_hint` to the error for a key that is invalid or unknown."""
+    """Give the error for an invalid or unknown key a `key_hint`, instead of the client's general hint."""
     try:
         yield
     except (NotFound, Invalid) as error:
         is_unknown = isinstance(error, NotFound) and not isinstance(error, Gone)
-        is_invalid = isinstance(error.__cause__, InvalidName)
-        if (is_unknown or is_invalid) and (hint := key_hint(client, ledger, table, key)):
-            error.args = (f"{error}; {hint}",)
+        if is_unknown or is_invalid_name(error):
+            error.args = (str(error).removesuffix(f"; {general_hint(key)}"),)
+            add_hint(error, key_hint(client, ledger, table, key))
         raise
 
 
@@ -34,7 +32,5 @@ def key_hint(client: BlockingClient, ledger: str, table: str, text: str, *, is_p
         found = client.ledger(ledger).table(table_name(table))
     except SteleError:
         return ""  # The command's own answer matters more.
-    fields = key_fields(found.declaration) if table in (found.name, found.id) else []
-    others = [repr(each) for each in meant_keys(fields, text, is_prefix=is_prefix) if each != text]
-    noun = "prefix" if is_prefix else "key"
-    return f"for {text!r}, the primary key gives the {noun} {' or '.join(others)}" if others else ""
+    declaration = found.declaration if table in (found.name, found.id) else None
+    return declared_hint(declaration, text, is_prefix=is_prefix)

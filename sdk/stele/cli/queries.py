@@ -21,6 +21,7 @@ from stele.cli.query_progress import QueryProgress
 from stele.cli.series import OfSeries, hinting_at_series
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.cli.source_time import NOW, SourceMoment, tables_in
+from stele.cli.verdicts import report_verified
 from stele.client import BlockingLedger, QueryNotice, QueryWarning, Rows
 from stele.client.results.table import ResultTable
 from stele.format.wording import plural
@@ -111,7 +112,10 @@ def query(
                     client.ledger(period), text, values, view, proves=proves, cosigned=cosigned
                 )
 
-            return print_rows(client, ledger, text, rows_of, Printer(output), columns_of(text), proves=proves)
+            code = print_rows(client, ledger, text, rows_of, Printer(output), columns_of(text), proves=proves)
+            if code == Exit.OK and (proves or cosigned):
+                report_verified(session, output)
+            return code
     signer = author.key() if may_change(text) else None
     with (
         session.open(first_use=verify, typed=output == "parquet") as client,
@@ -139,6 +143,7 @@ def query(
             else:
                 Printer(output).rows(answer, columns_of(text))
             if cosigned:
+                report_verified(session, output)
                 report_cosigned(answer)
             return Exit.OK
         if verify:
@@ -162,6 +167,7 @@ def query(
                 rows = VerifiedRows(parts) if proves else StreamedRows(parts)
                 Printer(output).rows(rows, () if output == "json" else columns_of(text))
             if proves:
+                report_verified(session, output)
                 report_completeness(rows.last)
             report_erased(rows.last)
     return Exit.OK

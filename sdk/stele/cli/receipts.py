@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 
 from cyclopts import App
@@ -10,7 +9,7 @@ from msgspec import UNSET
 
 from stele.cli.connection import CONNECTION, Connection, File, Flag, InputArgument
 from stele.cli.exits import Exit, UsageError, complain
-from stele.cli.key_hints import hinting_at_key, key_hint
+from stele.cli.key_hints import hinting_at_key
 from stele.cli.offline.checks import OF_EARLIER_VERSION
 from stele.cli.offline.inputs import read_authorities
 from stele.cli.queries import (
@@ -79,9 +78,8 @@ def get_receipt(
             as_of=past.as_of,
             history=history,
             data=not without_data,
+            warn=lambda notice: complain(f"warning: {notice}"),
         )
-        if json.loads(text)["kind"] == "absence" and (hint := key_hint(client, ledger, table, key)):
-            complain(f"warning: the receipt proves that there is no document {key!r}; {hint}")
     with destination(file) as out:
         out.write(text)
 

@@ -13,7 +13,6 @@ import dataclasses
 import enum
 import math
 import operator
-import warnings
 from collections import UserString
 from collections.abc import Iterable, Mapping, Sequence
 from copy import copy
@@ -26,6 +25,7 @@ from uuid import UUID
 
 import msgspec
 
+from stele.client.callers import warn_caller
 from stele.client.errors import Invalid
 from stele.client.limits import DOCUMENT_DEPTH_MAX
 
@@ -309,10 +309,9 @@ def _compare_with_pydantic(value: Any, fields: dict[str, Any]) -> None:
     except (Invalid, TypeError, ValueError):
         pass  # The dump has no JSON, so it differs.
     name = type(value).__name__
-    warnings.warn(
+    warn_caller(
         f"the dataclass {name} is written with all its fields, ignoring pydantic's aliases, exclusions and "
-        f"serializers: use a BaseModel, or pass TypeAdapter({name}).dump_python(value, by_alias=True)",
-        stacklevel=1,
+        f"serializers: use a BaseModel, or pass TypeAdapter({name}).dump_python(value, by_alias=True)"
     )
 
 
@@ -406,6 +405,8 @@ def _from_numbers(value: Any, path: str) -> Any:
         if number != value and math.isfinite(number):
             raise _refused(path, value, "a double does not hold it exactly; send str(value)")
         return _finite(number, path)
+    if hasattr(kind, "__fields__") and hasattr(kind, "dict"):
+        raise _refused(path, value, "for a model of pydantic 1, send value.dict(by_alias=True)")
     if isinstance(value, Iterable):
         raise _refused(path, value, "send list(value)")
     raise _refused(path, value, "JSON has no such type; send text, or an object of its members")

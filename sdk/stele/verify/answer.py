@@ -6,7 +6,7 @@ The verifier evaluates nothing. docs/reference/formats.md describes the receipt.
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from hashlib import sha256
 from typing import Any, Literal
 
@@ -109,7 +109,7 @@ class CosignedAnswer:
     `tables` is None if the receipt does not record the tables that were read.
     """
 
-    receipt: AnswerReceipt
+    receipt: AnswerReceipt = field(repr=False)
     checkpoint: Checkpoint
     signers: tuple[str, ...]
     replicas: int

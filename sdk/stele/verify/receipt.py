@@ -102,9 +102,9 @@ class ReceiptReport:
     `policy` is the policy that the checkpoint met. `keys_replaced_at` is set if that has former keys.
     """
 
-    receipt: Receipt
+    receipt: Receipt = field(repr=False)
     checkpoint: Checkpoint
-    note: str
+    note: str = field(repr=False)
     proven: Proven | None
     block: ShownBlock | None
     existed_at: datetime | None = None

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-import msgspec
+from stele.wire.results import HidesProof
 
 PROBLEM_PREFIX = "urn:stele:problem:"
 
 
-class Problem(msgspec.Struct, frozen=True, omit_defaults=True):
+class Problem(HidesProof, frozen=True, omit_defaults=True):
     """A problem+json body (RFC 9457) as the server sends it."""
 
     type: str

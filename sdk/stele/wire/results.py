@@ -9,7 +9,17 @@ from typing import Any, ClassVar
 import msgspec
 
 
-class Result(msgspec.Struct, frozen=True):
+class HidesProof(msgspec.Struct, frozen=True):
+    # A proof has thousands of characters. A docstring here could reach the JSON schemas of subclasses.
+    def __rich_repr__(self) -> list[tuple[str, Any]]:
+        return [(name, getattr(self, name)) for name in self.__struct_fields__ if name != "proof"]
+
+    def __repr__(self) -> str:
+        members = ", ".join(f"{name}={value!r}" for name, value in self.__rich_repr__())
+        return f"{type(self).__name__}({members})"
+
+
+class Result(HidesProof, frozen=True):
     ndim: ClassVar[int] = 0
     """Makes pandas treat a result as a scalar. It would otherwise treat any iterable as a list."""
 

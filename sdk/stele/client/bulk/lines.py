@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Literal, NamedTuple
 
 import msgspec
 
+from stele.client.callers import warn_caller
 from stele.client.encoding import append_json
 from stele.client.errors import Invalid
 from stele.client.limits import BULK_CHUNK_LINES_MAX, BULK_CHUNK_SIZE_BYTES_MAX
@@ -70,7 +70,7 @@ class ChunkBuilder:
             buffer += line
         else:
             if self._end == 1 and _is_bare_document(line):
-                warnings.warn("bulk refuses bare documents: pass BulkLine(key, document)", stacklevel=1)
+                warn_caller("bulk refuses bare documents: pass BulkLine(key, document)")
             try:
                 append_json(line, buffer)
             except Invalid as error:

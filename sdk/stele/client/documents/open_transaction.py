@@ -65,6 +65,7 @@ from stele.client.results.rows import (
     warn_of_wrapped_parameter,
 )
 from stele.client.session import document_path, table_path
+from stele.client.tables.key_hints import hint_at_key
 from stele.client.transport.http import Request
 from stele.client.transport.response import Answer
 from stele.format.deprecation import moved
@@ -94,16 +95,18 @@ _READ_SEQ = "Stele-Read-Seq"
 class _Call:
     """Context manager that registers one read or write call with the TransactionState."""
 
-    __slots__ = ("_state", "_writes")
+    __slots__ = ("_key", "_state", "_writes")
 
-    def __init__(self, state: TransactionState, *, writes: bool) -> None:
-        self._state, self._writes = state, writes
+    def __init__(self, state: TransactionState, *, writes: bool, key: Key | None = None) -> None:
+        self._state, self._writes, self._key = state, writes, key
 
     def __enter__(self) -> None:
         self._state.begin_call()
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         self._state.end_call(error, writes=self._writes)
+        if error is not None:
+            hint_at_key(error, self._key)
 
 
 class ProvedLookup(NamedTuple):
@@ -326,7 +329,7 @@ class Transaction:
 
     async def get(self, table: str, key: Key) -> TransactionDocument:
         """A document. Raises NotFound, also for a deleted one."""
-        with _Call(self.state, writes=False):
+        with _Call(self.state, writes=False, key=key):
             return await self._get(table, key_text(key), typed=self._typed)
 
     async def _get(self, table: str, key: str, *, typed: bool) -> TransactionDocument:
@@ -342,7 +345,7 @@ class Transaction:
 
     async def put(self, table: str, key: Key, data: Json) -> None:
         """Write a document."""
-        with _Call(self.state, writes=True):
+        with _Call(self.state, writes=True, key=key):
             body = encode_json(data, "data")  # The caller may change `data` during the wait.
             async with self._turn:
                 await self._put(table, key_text(key), data, body)
@@ -446,7 +449,7 @@ class Transaction:
     ) -> TransactionDocument:
         """Change some fields as Ledger.update, and return the new document. This reads the document, too."""
         key = key_text(key)
-        with _Call(self.state, writes=True):
+        with _Call(self.state, writes=True, key=key):
             if self._sign is not None:
                 raise unsignable()
             suffix, body = document_path("", table, key), change_body(add, set, remove)
@@ -458,7 +461,7 @@ class Transaction:
 
     async def delete(self, table: str, key: Key) -> None:
         """Delete a document. Raises NotFound when it does not exist."""
-        with _Call(self.state, writes=True):
+        with _Call(self.state, writes=True, key=key):
             async with self._turn:
                 await self._delete(table, key_text(key))
 

@@ -6,11 +6,11 @@ is recorded here, for as long as the result exists.
 
 from __future__ import annotations
 
-import warnings
 import weakref
 from collections.abc import Sequence
 from typing import Any, TypeVar
 
+from stele.client.callers import warn_caller
 from stele.client.errors import NotFound
 from stele.client.models import Condition, Document, Read, Revision, Unchanged, VersionIs
 from stele.client.transport.write_order import DocumentName
@@ -85,4 +85,4 @@ def warn_of_unchecked_reads() -> None:
         "only the objects that get, scan and history of this ledger have returned. Pass `conditions`, such "
         "as Unchanged(table, key), or pass the results in a list"
     )
-    warnings.warn(message, UncheckedReadWarning, stacklevel=1)
+    warn_caller(message, UncheckedReadWarning)

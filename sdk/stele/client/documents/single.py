@@ -34,6 +34,7 @@ from stele.client.models import (
 from stele.client.proofs.reads import UNPROVED, Floor, ProvedReads, Question
 from stele.client.results.rows import revision_types_in, typed_document, types_in
 from stele.client.session import LedgerSession, idempotency_key_of, name_and_id
+from stele.client.tables.key_hints import checked_path, hint_at_key
 from stele.client.times import moment_of
 from stele.client.transport.http import Request
 from stele.client.transport.write_order import DocumentName
@@ -105,13 +106,17 @@ class Documents:
             raise unsignable()
         request = Request(
             "PATCH",
-            self._session.document_path(table, key),
+            checked_path(self._session, table, key),
             body=change_body(add, set, remove),
             headers=_precondition(if_version, False),
             idempotency_key=idempotency_key_of(idempotency_key),
             documents=[(self._session.name, table, key)],
         )
-        updated = await self._session.fetch(request, Updated)
+        try:
+            updated = await self._session.fetch(request, Updated)
+        except NotFound as error:
+            hint_at_key(error, key)
+            raise
         self._session.note_written(updated.seq)
         return typed_revision(updated) if self._session.typed else updated
 
@@ -119,13 +124,17 @@ class Documents:
         self, table: str, key: Key, *, if_version: int | None = None, idempotency_key: Key | None = None
     ) -> Written:
         """Write a revision without data. The document is then Gone; its history stays."""
-        return await self._write(Delete(table, key), if_version, False, idempotency_key)
+        try:
+            return await self._write(Delete(table, key), if_version, False, idempotency_key)
+        except NotFound as error:
+            hint_at_key(error, key)
+            raise
 
     async def _write(
         self, operation: Put | Delete, if_version: int | None, if_absent: bool, repeat_key: Key | None
     ) -> Written:
         key = key_text(operation.key)
-        path = self._session.document_path(operation.table, key)
+        path = checked_path(self._session, operation.table, key)
         documents = [(self._session.name, operation.table, key)]
         if self._session.signer is not None:
             operation = with_encoded_data(operation)
@@ -184,7 +193,7 @@ class Documents:
         query = view_query(asked.moment, consistency, min_seq)
         if version is not None:
             query["version"] = str(version)
-        path = self._session.document_path(table, key)
+        path = checked_path(self._session, table, key)
         document = self._session.name, table, key
         try:
             if self._session.should_verify(verify):
@@ -194,6 +203,8 @@ class Documents:
         except NotFound as error:
             if error.slug in ("not-found", "gone", "erased"):
                 read_from(error, document)
+            if not self._session.should_verify(verify):  # A proof has given the exact hint.
+                hint_at_key(error, key)
             raise
         types = types_in(answer) if self._session.typed else None
         return read_from(typed_document(answer.decode(Document), types), document)
@@ -211,9 +222,19 @@ class Documents:
 
         Raises Gone when another table takes the name of a dropped one between two pages.
         """
-        key = key_text(key)
+        try:
+            async with aclosing(self._history(table, key_text(key), limit, verify)) as revisions:
+                async for revision in revisions:
+                    yield revision
+        except NotFound as error:
+            hint_at_key(error, key)
+            raise
+
+    async def _history(
+        self, table: str, key: str, limit: int | None, verify: bool | None
+    ) -> AsyncGenerator[Revision, None]:
         name, table_query = name_and_id(table)
-        path = self._session.document_path(name, key) + "/history"
+        path = checked_path(self._session, name, key) + "/history"
         document = self._session.name, name, key
         if self._session.should_verify(verify):
             if table_query:

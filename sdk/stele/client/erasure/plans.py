@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Literal
 
 import msgspec
@@ -195,7 +195,7 @@ class SubjectErasure:
     erased: list[Erased]
     kept: list[Kept]
     rules: list[str | None]
-    proof: bytes
+    proof: bytes = field(repr=False)
     warnings: tuple[str, ...] = ()
 
     @property

@@ -25,6 +25,7 @@ from stele.client.models import Document, Revision, RevisionPage
 from stele.client.proofs.authors import with_proved_authors
 from stele.client.results.rows import typed_document
 from stele.client.session import LedgerSession
+from stele.client.tables.key_hints import add_hint, impossible_key_hint
 from stele.client.transport.http import Request
 from stele.client.transport.response import Answer
 from stele.client.trust.memory import Remembered
@@ -110,6 +111,8 @@ class ProvedReads:
         """
         document, table = await self._get_with_table(path, query, asked, floor)
         if isinstance(document, NotFound):
+            if document.slug == "not-found":
+                add_hint(document, impossible_key_hint(table.declaration, asked.key))
             raise document
         if not self._session.typed:
             return document

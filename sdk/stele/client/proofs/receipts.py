@@ -24,10 +24,11 @@ from stele.client.proofs.reads import (
     withhold,
 )
 from stele.client.session import LedgerSession
+from stele.client.tables.key_hints import checked_path, declared_hint
 from stele.client.times import moment_of
 from stele.client.transport.http import Request
 from stele.client.transport.response import Answer
-from stele.common.observer import log_warning
+from stele.common.observer import Warn, log_warning
 from stele.verify.disclosure import hold_warnings
 from stele.verify.document import with_data
 from stele.verify.entry import Moment
@@ -56,6 +57,7 @@ class Receipts:
         as_of: datetime | str | None = None,
         history: bool = False,
         data: bool = True,
+        warn: Warn = log_warning,
     ) -> bytes:
         """A verified receipt of a document, as JSON text.
 
@@ -64,7 +66,7 @@ class Receipts:
         erased it.
 
         Without `data`, the receipt of the current document withholds the content. The role auditor can only
-        get such receipts.
+        get such receipts. `warn` is told if an absent `key`, taken as primary key values, gives another key.
 
         The receipt holds for everyone with the same trust policy. If that names no cosigners, the call waits
         a few seconds for a majority of the replicas, and logs a warning if they do not cosign.
@@ -77,10 +79,10 @@ class Receipts:
         if not data:
             if version is not None or moment is not None or history:
                 raise Invalid("only the receipt of the current document can be had without its data")
-            return await self._issued(lambda: self._receipt_without_data(table, key))
+            return await self._issued(lambda: self._receipt_without_data(table, key, warn))
         if sum([version is not None, moment is not None, history]) > 1:
             raise Invalid("version, as_of_seq, as_of and history exclude each other")
-        path = self._session.document_path(table, key)
+        path = checked_path(self._session, table, key)
         members: dict[str, Any] = {"table": table, "key": key}
         query: dict[str, str] = {}
         kind = "current"
@@ -99,7 +101,8 @@ class Receipts:
         async def read() -> bytes:
             found, proof = await self._proof(path, query, Question(table, key, version, moment), floor)
             shown = "absence" if kind == "current" and not found else kind
-            text, _ = await self.checked_receipt(shown, members, proof, floor)
+            text, report = await self.checked_receipt(shown, members, proof, floor)
+            _warn_of_other_key(report, key, warn)
             return text
 
         return await self._issued(read)
@@ -187,7 +190,7 @@ class Receipts:
             )
         return first
 
-    async def _receipt_without_data(self, table: str, key: str) -> bytes:
+    async def _receipt_without_data(self, table: str, key: str, warn: Warn) -> bytes:
         floor = await self._reads.floor(strong=True)
         guard = await self._session.guard()
         members = {"table": table, "key": key}
@@ -199,7 +202,8 @@ class Receipts:
             raise
         proof = answer.decode(dict[str, Any]).get("proof")
         kind = "current" if withhold(proof) else "absence"
-        text, _ = await self.checked_receipt(kind, members, proof, floor, data=False)
+        text, report = await self.checked_receipt(kind, members, proof, floor, data=False)
+        _warn_of_other_key(report, key, warn)
         return text
 
     async def block_receipt(self, seq: int) -> bytes:
@@ -293,3 +297,9 @@ def _history_proof(members: dict[str, Any], answer: Answer) -> dict[str, Any]:
     if not isinstance(proof, dict):
         raise VerificationFailed("the server sent no proof")
     return with_contents(proof, answer)
+
+
+def _warn_of_other_key(report: ReceiptReport, key: str, warn: Warn) -> None:
+    proven = report.proven
+    if proven is not None and proven.revision is None and (hint := declared_hint(proven.declaration, key)):
+        warn(f"the receipt proves that there is no document {key!r}; {hint}")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -32,7 +32,7 @@ class QueryReceiptReport:
     parameters: list[Any]
     rows: Rows
     sealed_at: str
-    proofs: ReceiptReport | CosignedAnswer
+    proofs: ReceiptReport | CosignedAnswer = field(repr=False)
 
     @property
     def caveat(self) -> str | None:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import re
-import warnings
 from collections.abc import Iterable, Sequence
 from typing import Annotated, Any, TypeVar
 
 import msgspec
 from msgspec import UNSET
 
+from stele.client.callers import warn_caller
 from stele.client.models import Document, QueryRows, Revision, TransactionDocument
 from stele.client.transport.response import Answer
 from stele.rules.value_types import Types, with_types
@@ -93,11 +93,11 @@ def rows_with(rows: Iterable[Any], texts: Iterable[str]) -> Rows:
 
 def warn(texts: Iterable[str]) -> None:
     for text in texts:
-        warnings.warn(text, QueryNotice if is_notice(text) else QueryWarning, stacklevel=1)
+        warn_caller(text, QueryNotice if is_notice(text) else QueryWarning)
 
 
 def notify(text: str) -> None:
-    warnings.warn(text, QueryNotice, stacklevel=1)
+    warn_caller(text, QueryNotice)
 
 
 def warn_of_wrapped_parameter(statement: str, parameters: Sequence[object]) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Awaitable, Callable
 from copy import copy
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import lru_cache, partial
 from typing import Final
 
@@ -201,7 +201,7 @@ class SignedCheckpoint:
     `verified` says whether a trusted key signed it.
     """
 
-    note: str
+    note: str = field(repr=False)
     origin: str
     size: int
     root: bytes
