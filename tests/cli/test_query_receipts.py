@@ -138,6 +138,13 @@ def test_an_endless_statement_is_stopped(single, books):
         verify_query_receipt(text, parse_key(single.verifier_key), timeout_s=0.5)
 
 
+def test_a_frozen_program_gives_no_verdict(single, books, monkeypatch):
+    receipt = books.query_receipt(PAGE, "ada")
+    monkeypatch.setattr(sys, "frozen", True, raising=False)
+    with pytest.raises(NotChecked, match="frozen"):
+        verify_query_receipt(receipt, parse_key(single.verifier_key))
+
+
 def test_a_lack_of_memory_is_no_verdict(stele, single, books, tmp_path, monkeypatch):
     (file := tmp_path / "receipt.json").write_bytes(books.query_receipt(PAGE, "ada"))
     monkeypatch.setattr(checking, "module_command", lambda _: [sys.executable, "-c", "raise MemoryError"])

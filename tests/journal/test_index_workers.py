@@ -81,6 +81,9 @@ def test_small_journals_start_no_process(tmp_path, children, monkeypatch):
 def test_a_program_without_python_does_the_work_itself(tmp_path, children, monkeypatch, name, value):
     path = export(tmp_path / "export", forged_at=(6,))
     monkeypatch.setattr(sys, name, str(tmp_path / value) if value == "missing" else value, raising=False)
+    if name == "executable":
+        monkeypatch.setattr(sys, "prefix", str(tmp_path))
+        monkeypatch.setattr(sys, "base_exec_prefix", str(tmp_path))
     assert verdict(path, 2) == verdict(path, 1)
     assert not children
 

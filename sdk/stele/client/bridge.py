@@ -8,18 +8,19 @@ from __future__ import annotations
 
 import asyncio
 import atexit
+import concurrent.futures.thread
 import contextlib
 import math
-import os
 import threading
 import time
 import weakref
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterator
-from concurrent.futures import CancelledError, Future
+from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
 from functools import wraps
 from typing import Any, Concatenate, Generic, NoReturn, ParamSpec, TypeVar, cast
 
 from stele.client.errors import OutcomeUnknown, SteleError
+from stele.client.forks import notice_fork, watch_forks
 from stele.client.limits import (
     BRIDGE_BATCH_ITEMS_MAX,
     BRIDGE_BATCH_S_MAX,
@@ -36,6 +37,20 @@ End = Callable[[], Coroutine[Any, Any, None]]
 _CLOSED = "the client was closed during the call"
 
 
+class _Helpers(ThreadPoolExecutor):
+    """A loop's threads for name lookups and files. Python does not join them at exit.
+
+    After a fork without Python's hooks, the child would wait forever for its parent's threads.
+    """
+
+    def submit(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+        future = super().submit(work, *args, **kwargs)
+        # There is no public way to opt out.
+        for thread in getattr(self, "_threads", ()):
+            getattr(concurrent.futures.thread, "_threads_queues", {}).pop(thread, None)
+        return future
+
+
 class _Running:
     """An event loop and the daemon thread that runs it, for one process."""
 
@@ -46,6 +61,7 @@ class _Running:
         """Tasks that close the generators of blocking iterators. The loop references them only weakly."""
         self._is_ending = False
         self.loop = asyncio.new_event_loop()
+        self.loop.set_default_executor(_Helpers(thread_name_prefix="asyncio"))
         self.thread = threading.Thread(target=_run, args=(self.loop,), name="stele client", daemon=True)
         self.thread.start()
         if self.loop.is_closed():  # Green threads share one real thread, which can run only one loop.
@@ -128,12 +144,14 @@ class LoopThread:
         self._running: _Running | None = None
         self._collected: weakref.finalize[[End], LoopThread] | None = None
         _threads.add(self)
+        watch_forks(self)
 
     def __reduce__(self) -> NoReturn:
         raise TypeError("a client or ledger cannot be pickled: open one in each worker process")
 
     def running(self) -> _Running:
         """The loop of this process. Raises SteleError when the client is closed."""
+        notice_fork()
         running = self._running
         if running is None:
             with self._lock:
@@ -206,10 +224,12 @@ class LoopThread:
 
     def is_running(self, running: _Running) -> bool:
         """Whether this loop is still in use. False after close(), and in a forked child."""
+        notice_fork()
         return self._running is running
 
     def close(self) -> None:
         """Cancel running calls, close all connections, and end the thread."""
+        notice_fork()
         with self._lock:
             self._closed = True
             running, self._running = self._running, None
@@ -221,7 +241,7 @@ class LoopThread:
         if running.thread is not threading.current_thread():
             running.thread.join(CLOSE_TIMEOUT_S + BRIDGE_GRACE_S)
 
-    def after_fork(self) -> None:
+    def _after_fork(self) -> None:
         """Drop the loop and the lock in a forked child.
 
         The parent's other threads do not exist here.
@@ -246,19 +266,12 @@ def _cut_off(reason: str) -> OutcomeUnknown:
 _threads: weakref.WeakSet[LoopThread] = weakref.WeakSet()
 
 
-def _after_fork() -> None:
-    for thread in list(_threads):
-        thread.after_fork()
-
-
 def _close_all() -> None:
     """Close all clients still open at exit, without warnings."""
     for thread in list(_threads):
         thread.close()
 
 
-if hasattr(os, "register_at_fork"):  # not on Windows, which has no fork
-    os.register_at_fork(after_in_child=_after_fork)
 atexit.register(_close_all)
 
 

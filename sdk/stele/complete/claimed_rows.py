@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from stele.common.child_process import module_command, module_environment
+from stele.common.child_process import NoInterpreter, module_command, module_environment
 from stele.complete import recomputing
 from stele.complete.parts import Part, entries_of
 from stele.complete.recomputing import Case, Outcome
@@ -108,6 +108,8 @@ def _in_process(case: Case, timeout_s: float) -> Outcome:
             env=module_environment(),
             check=False,
         )
+    except NoInterpreter as error:  # Only a process can bound the time and memory of a stranger's statement.
+        raise NotChecked(str(error)) from None
     except subprocess.TimeoutExpired:
         raise NotChecked(
             f"its statement takes more than {timeout_s:g} seconds; try a faster or idle machine"

@@ -15,7 +15,7 @@ from types import TracebackType
 
 import msgspec
 
-from stele.common.child_process import module_command, module_environment
+from stele.common.child_process import find_interpreter, module_command, module_environment
 from stele.common.temporary_database import TemporaryFileFailed
 from stele.journal.spilled_rows import SpilledRows
 from stele.verify.errors import Mismatch
@@ -78,9 +78,7 @@ class IndexWorkers:
 
     def __init__(self, cores: int) -> None:
         """Plan the worker processes: one core stays for the verifier, and an index uses at most one."""
-        # The executable of a frozen program is that program, not Python.
-        has_python = bool(sys.executable) and not getattr(sys, "frozen", False)
-        self._workers = [_Worker() for _ in range(min(cores - 1, WORKERS_MAX) if has_python else 0)]
+        self._workers = [_Worker() for _ in range(min(cores - 1, WORKERS_MAX) if find_interpreter() else 0)]
         self._trees, self._tasks = count(), count()
         self._unused: list[int] = []
         """Trees that the verifier has dropped."""

@@ -11,6 +11,7 @@ from itertools import islice, repeat
 from typing import Any, NamedTuple, Self
 
 from stele.client import BlockingClient
+from stele.client.forks import notice_fork, watch_forks
 from stele.client.limits import TIMEOUT_S_DEFAULT
 from stele.client.results.column_types import of_one_class
 from stele.client.results.table import ResultTable
@@ -90,6 +91,13 @@ class Connection:
         self.ledger = client.ledger(ledger)
         self.query_timeout_s = query_timeout_s
         self.closed = False
+        watch_forks(self)
+
+    def _after_fork(self) -> None:
+        """Leave a reading transaction to the parent, or all workers would write in that one transaction."""
+        self._lock = threading.RLock()
+        if self._transaction is not None and not self._transaction.has_writes:
+            self._transaction = None
 
     def __enter__(self) -> Self:
         return self
@@ -120,6 +128,7 @@ class Connection:
 
         A second call right after an error raises that error again, or settles an unknown outcome.
         """
+        notice_fork()
         with self._lock, translated():
             self._transaction = self._transaction or self._failed
             if (transaction := self._take_transaction()) is not None:
@@ -128,6 +137,7 @@ class Connection:
                 self._failed = None
 
     def rollback(self) -> None:
+        notice_fork()
         with self._lock, translated():
             if (transaction := self._take_transaction()) is not None:
                 transaction.abort()
@@ -148,6 +158,7 @@ class Connection:
     @contextmanager
     def _executing(self, statement: str) -> Iterator[None]:
         """Context manager: any failure of a statement that was meant to write prevents the commit."""
+        notice_fork()
         self._failed = None
         if self._autocommit:
             yield

@@ -78,6 +78,15 @@ def check(
     return journal.report()
 
 
+def test_a_frozen_program_checks_a_large_export_itself(
+    journal: synthetic.Journal, blocks: list[Block], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(checking, "_ALONE_SIZE_BYTES", 0)
+    monkeypatch.setattr("sys.frozen", True, raising=False)
+    write_export(tmp_path / "export", journal, blocks)
+    assert check(tmp_path / "export", []).blocks == 7
+
+
 @pytest.mark.parametrize("output_format", ["ION_TEXT", "ION_BINARY"])
 def test_an_export_holds_and_reaches_the_digests_that_were_kept(
     journal: synthetic.Journal,

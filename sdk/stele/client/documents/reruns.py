@@ -60,7 +60,8 @@ class Reruns:
         """
         longest_s = min(RERUN_WAIT_MAX_S, RERUN_WAIT_INITIAL_S * 2.0 ** min(self._count, _DOUBLINGS_MAX))
         self._count += 1
-        return None if time.monotonic() + longest_s > self._until_s else random.uniform(0, longest_s)
+        pause_s = random.SystemRandom().uniform(0, longest_s)  # Forked workers may share a seed.
+        return None if time.monotonic() + longest_s > self._until_s else pause_s
 
 
 class Runs:

@@ -1,7 +1,7 @@
 """The HTTP session of a client, for one event loop and one process.
 
 A fork copies file descriptors. Two processes writing to one connection would mix their requests, so a
-child closes its copies at once and opens its own connections.
+child closes its copies and opens its own connections.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from aiohttp.connector import Connection
 
 from stele import __version__
 from stele.client.errors import SteleError
+from stele.client.forks import notice_fork, watch_forks
 from stele.client.limits import CONNECT_TIMEOUT_S, CONNECTIONS_MAX, HANDSHAKE_TIMEOUT_S
 from stele.client.transport.local import FolderConnector
 from stele.client.transport.proxies import proxy_to_cluster
@@ -101,13 +102,14 @@ class Connections:
         self._session: aiohttp.ClientSession | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
-        _open_connections.add(self)
+        watch_forks(self)
 
     def session(self) -> aiohttp.ClientSession:
         """The session of the running event loop.
 
         Raises SteleError while another loop uses the client.
         """
+        notice_fork()
         loop = asyncio.get_running_loop()
         if self._session is not None and self._loop is not loop:
             if self._loop is not None and not self._loop.is_closed():
@@ -141,6 +143,7 @@ class Connections:
 
     async def close(self) -> None:
         """Close all connections. Those of an event loop that has ended are dropped."""
+        notice_fork()
         if self._folder is not None:
             self._folder.close()
         session = self._session
@@ -168,7 +171,7 @@ class Connections:
             self._session.detach()
         self._session = self._loop = None
 
-    def after_fork(self) -> None:
+    def _after_fork(self) -> None:
         """Drop the session and its connections in a forked child.
 
         They belong to the parent.
@@ -193,15 +196,3 @@ def _close_later(loop: asyncio.AbstractEventLoop, session: aiohttp.ClientSession
     task = loop.create_task(session.close(), name="stele client close")
     _closing.add(task)
     task.add_done_callback(_closing.discard)
-
-
-_open_connections: weakref.WeakSet[Connections] = weakref.WeakSet()
-
-
-def _after_fork() -> None:
-    for connections in list(_open_connections):
-        connections.after_fork()
-
-
-if hasattr(os, "register_at_fork"):  # not on Windows, which has no fork
-    os.register_at_fork(after_in_child=_after_fork)

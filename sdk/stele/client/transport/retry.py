@@ -63,7 +63,8 @@ def wait_s(error: BaseException | None, failures: int) -> float:
         return error.after_s
     # Limit the exponent: a larger power would overflow a float, and RETRY_WAIT_MAX_S applies long before.
     grown_s = RETRY_WAIT_INITIAL_S * 2.0 ** min(failures - 1, 60)
-    return min(RETRY_WAIT_MAX_S, grown_s + random.uniform(0, RETRY_WAIT_JITTER_S))
+    # Workers that a host has forked may all have the same state of `random`.
+    return min(RETRY_WAIT_MAX_S, grown_s + random.SystemRandom().uniform(0, RETRY_WAIT_JITTER_S))
 
 
 def _wait_s(state: RetryCallState) -> float:

@@ -17,7 +17,7 @@ from typing import BinaryIO, NamedTuple, cast
 
 import msgspec
 
-from stele.common.child_process import module_command, module_environment
+from stele.common.child_process import find_interpreter, module_command, module_environment
 from stele.qldb.export.block import Block
 from stele.qldb.export.errors import ExportUnreadable
 from stele.qldb.export.listing import DataFile
@@ -63,7 +63,7 @@ def checked(pieces: Iterable[FilePiece], wanted: Wanted) -> Iterator[tuple[DataF
     Raises ExportUnreadable when a process dies.
     """
     pieces, size_bytes = iter(pieces), 0
-    while size_bytes < _ALONE_SIZE_BYTES:
+    while size_bytes < _ALONE_SIZE_BYTES or find_interpreter() is None:
         piece = next(pieces, None)
         if piece is None:
             return
