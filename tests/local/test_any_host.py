@@ -93,7 +93,7 @@ def test_the_interpreter_is_found(tmp_path, monkeypatch, executable, is_embedded
 )
 def test_a_frozen_program_starts_nothing(books, monkeypatch, mark):
     monkeypatch.setattr(*mark, raising=False)
-    monkeypatch.delattr(subprocess, "Popen")
+    monkeypatch.setattr(subprocess, "Popen", lambda *_, **__: pytest.fail("a process was started"))
     with pytest.raises(FolderUnusable, match="is frozen"):
         stele.open(books)
 
