@@ -1,12 +1,11 @@
 # Stele. `make run` starts a three-node cluster, `make test` runs the tests; both set up what they need.
-# Nothing but Python 3.11 or later, make and a package index is required.
+# They need Python 3.11 to 3.14, make and a package index; docs/reference/platforms.md says where also a compiler.
 
 # A Python linked to a shared libpython handles a tenth fewer writes, so a statically linked one is preferred.
-# `make PYTHON=...` chooses another.
-SUITED := import sys, ensurepip, venv; \
-	sys.exit(sys.version_info < (3, 11) or "libpython" in open("/proc/self/maps").read())
-PYTHON ?= $(shell for each in python3 /usr/bin/python3; do \
-	$$each -c '$(SUITED)' 2>/dev/null && echo $$each && exit; done; echo python3)
+# 3.14 is last, because it must compile a package. `make PYTHON=...` chooses another.
+PYTHONS := python3 /usr/bin/python3 python3.13 python3.12 python3.11 python3.14
+PYTHON ?= $(shell for linking in static any; do for each in $(PYTHONS); do \
+	$$each .ci/check-python $$linking 2>/dev/null && echo $$each && exit; done; done; echo python3)
 VENV   := .venv
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.setup-stamp
@@ -47,7 +46,7 @@ INSTALL := $(BIN)/python -m pip install -qq --disable-pip-version-check --no-dep
 
 # From scratch, because another Python's leftovers break it.
 $(DEMO_STAMP): demo.lock requirements.lock pyproject.toml sdk/pyproject.toml
-	@$(PYTHON) -c 'import sys; v = sys.version_info[:2]; sys.exit(v < (3, 11) and "Stele needs Python 3.11 or later, and this is %d.%d; run make PYTHON=/path/to/python3" % v)'
+	@$(PYTHON) .ci/check-python
 	@echo "Setting up $(VENV) with $(PYTHON) (only the first time)"
 	@$(PYTHON) -m venv --clear $(VENV)
 	@$(INSTALL) --require-hashes -r demo.lock
