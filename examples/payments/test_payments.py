@@ -27,9 +27,8 @@ SCHEMA = Path(__file__).with_name("schema")
 
 
 @pytest.fixture(autouse=True)
-def tables(stele_endpoint, stele_ledger_name):
-    command = ["schema", "apply", stele_ledger_name, SCHEMA, "--endpoints", stele_endpoint]
-    subprocess.run([sys.executable, "-m", "stele.cli", *command], check=True)
+def tables(stele_blocking_ledger):
+    stele_blocking_ledger.apply_schema(SCHEMA)
 
 
 @pytest_asyncio.fixture

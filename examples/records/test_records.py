@@ -43,10 +43,7 @@ def cluster(stele_start, provider):
     started = stele_start(3, **provider.settings, read_log_tables=["clinic/*"], read_log_file="reads.jsonl")
     with BlockingClient(started.endpoints, token=started.token) as admin:
         admin.create_ledger("clinic")
-        with pytest.MonkeyPatch.context() as environment:
-            environment.setenv("STELE_TOKEN", started.token)
-            applied = stele("schema", "apply", "clinic", SCHEMA, "--endpoints", ",".join(started.endpoints))
-        assert applied.returncode == 0, applied.stderr
+        admin.ledger("clinic").apply_schema(SCHEMA)
         for group, roles in ROLES.items():
             for role in roles:
                 admin.add_grant(f"group:{group}", role, ledger="clinic")

@@ -56,8 +56,7 @@ def ledger(cluster, policy_file, tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path))
     with BlockingClient(cluster.endpoints) as client:
         client.create_ledger(name)
-    applied = stele("schema", "apply", name, SCHEMA)
-    assert applied.returncode == 0, applied.stderr
+        client.ledger(name).apply_schema(SCHEMA)
     made = stele("policy", "make", name, "-o", policy_file)
     assert made.returncode == 0, made.stderr
     with BlockingClient(cluster.endpoints, trust=TrustPolicy.parse(policy_file.read_text())) as client:

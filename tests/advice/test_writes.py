@@ -158,6 +158,7 @@ def test_a_failed_schema_file_is_given_up(stele, books):
     command = "schema", "apply", books.name, folder
     assert "nowhere" in stele(*command).err
     (folder / "2_b.sql").unlink()
+    (folder / "3_c.sql").write_text("CREATE TABLE u;")
     (name,) = advised(r"lacks: (\S+)\. Restore.*delete only its unapplied", stele(*command).err)
     (folder / name).write_text(applied)
     succeeds(stele(*command))

@@ -10,9 +10,9 @@ from random import Random
 
 import pytest
 
-from stele.cli.schema import deployment
-from stele.cli.schema.files import read_folder
 from stele.client import BlockingClient, Client, Put
+from stele.client.schema import deployment
+from stele.client.schema.files import read_folder
 from stele.client.session import LedgerSession
 from tests.client.conftest import url_of
 from tests.query.generated_tables import generated_table

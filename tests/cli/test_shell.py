@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from stele.cli.shell.script import is_complete, steps_of
+from stele.client.queries.script import is_complete, steps_of
 from tests.cli.conftest import Stele, start
 from tests.cli.terminal import Terminal
 from tests.client.conftest import url_of

@@ -74,6 +74,7 @@ from stele.client.models import (
 )
 from stele.client.queries.receipts import QueryReceiptReport, verify_query_receipt
 from stele.client.results.rows import QueryNotice, QueryWarning, Rows
+from stele.client.schema.report import SchemaReport
 from stele.client.trust.memory import CheckpointFile, CheckpointMemory, InProcessMemory
 from stele.client.trust.policy import SignedCheckpoint, TrustPolicy
 from stele.format.lazy import export_lazily
@@ -120,6 +121,7 @@ __all__ = [
     "Acknowledgement",
     "Read",
     "Rows",
+    "SchemaReport",
     "QueryReceiptReport",
     "verify_query_receipt",
     "QueryNotice",

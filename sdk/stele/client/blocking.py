@@ -160,6 +160,7 @@ class BlockingLedger(Bridged):
     refuse = blocking(Ledger.refuse)
     withdraw = blocking(Ledger.withdraw)
     drop_table = blocking(Ledger.drop_table)
+    apply_schema = blocking(Ledger.apply_schema, stepwise=True)
 
     create_index = blocking(Ledger.create_index)
     index = blocking(Ledger.index)

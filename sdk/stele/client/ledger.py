@@ -6,6 +6,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from copy import copy
 from functools import cached_property, wraps
 from inspect import iscoroutinefunction
+from os import PathLike
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar, overload
 
 from stele.client.documents.approvals import Approvals
@@ -22,11 +24,12 @@ from stele.client.erasure.versions import Erasures
 from stele.client.files.attachments import Attachments
 from stele.client.journal.blocks import Journal
 from stele.client.journal.change_stream import Changes
-from stele.client.models import Key, Members, Operation
+from stele.client.models import Key, Members, Operation, QueryRows
 from stele.client.proofs.index_ranges import IndexProofs
 from stele.client.proofs.reads import ProvedReads
 from stele.client.proofs.receipts import Receipts
 from stele.client.queries.statements import Queries
+from stele.client.schema.report import SchemaReport
 from stele.client.session import LedgerSession
 from stele.client.tables.definitions import Tables
 from stele.client.tables.retention import Retentions
@@ -265,6 +268,32 @@ class Ledger:
         other._session = self._session.with_context(context)
         vars(other).pop("_parts", None)  # They use the former session.
         return other
+
+    async def apply_schema(
+        self, folder: str | PathLike[str], *, preview: bool = False, continue_fill: bool = False
+    ) -> SchemaReport:
+        """Run a folder's numbered SQL files in order, each once, as `stele schema apply` does.
+
+        Several programs may call it at once, and a repeated call resumes after any error. The statements have
+        no signature and no context. `preview`: only list the pending files. `continue_fill`: accept a
+        correction of a half-done UPDATE or DELETE, and apply it to the remaining rows only.
+
+        Raises Invalid for an unreadable or empty folder or a syntax error, and Conflict if the files differ
+        from those that were applied. A failed statement raises its own error, with the file and line.
+        """
+        # Importing both dialects' parsers would slow the start of every program.
+        from stele.client.schema.deployment import apply_folder
+
+        plain = self.with_context(None)
+        plain._session.signer = None
+        return await apply_folder(plain, Path(folder), preview=preview, continue_fill=continue_fill)
+
+    async def _run_definition(self, statement: str) -> QueryRows:
+        """Run CREATE, ALTER or DROP without issuing its warnings, which a filter could turn into errors."""
+        request = self._parts["Queries"].query_request(statement, (), {}, strict=False)
+        found = (await self._session.call(request)).decode_exactly(QueryRows)
+        self._session.note_written(found.read_seq)
+        return found
 
     def postgres(self) -> PostgresStatements:
         """The calls for statements in PostgreSQL's dialect, which `stele gateway postgres` uses."""

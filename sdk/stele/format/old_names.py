@@ -34,6 +34,11 @@ MOVED: dict[str, dict[str, str]] = {
         "client.limits": "LINE_SIZE_BYTES_MAX",
         "load.keys": "KeyRule RecordRefused key_rule",
     },
+    "cli.schema.deployment": {"client.schema.deployment": "*", "client.schema.records": "*"},
+    "cli.schema.effects": {"client.schema.effects": "*"},
+    "cli.schema.files": {"client.schema.files": "*"},
+    "cli.schema.fills": {"client.schema.fills": "*"},
+    "cli.shell.script": {"client.queries.script": "*"},
     "cli.sources": {
         "load.sources": "DOCUMENT_SIZE_BYTES_MAX STANDARD_INPUT Source opened read_whole",
         "cli.documents": "read_data",

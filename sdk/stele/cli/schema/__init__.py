@@ -11,10 +11,10 @@ from cyclopts import App
 from stele.cli.connection import CONNECTION, Connection, Unverified
 from stele.cli.exits import Exit, complain
 from stele.cli.failures import describe, exit_of
-from stele.cli.schema.deployment import Deployment
-from stele.cli.schema.files import read_folder
 from stele.cli.schema.printing import omissions, script_of
 from stele.client import SteleError
+from stele.client.schema.deployment import Deployment
+from stele.client.schema.files import read_folder
 from stele.wire.schema_claims import RECORDS
 
 schema_app = App(name="schema", help="Show a ledger's definitions as a script, or apply scripts.")
@@ -38,31 +38,49 @@ def show_schema(
 
 @schema_app.command(name="apply")
 def apply_schema(
-    ledger: str, folder: Path, /, *, continue_fill: bool = False, connection: Connection = CONNECTION
+    ledger: str,
+    folder: Path,
+    /,
+    *,
+    preview: bool = False,
+    continue_fill: bool = False,
+    connection: Connection = CONNECTION,
 ) -> int:
     """Run a folder's numbered SQL files in order, each once. Repeat the command to resume.
 
-    Exit code 4: the files differ from those that were applied.
+    Exit code 4: the files differ from those that were applied. A folder that only lacks later files gets a
+    warning.
 
     Parameters
     ----------
     folder
         It has files such as 001_accounts.sql.
+    preview
+        List the pending files, and write nothing.
     continue_fill
         Accept a correction of a half-done UPDATE or DELETE, and apply it to the remaining rows only.
     """
-    scripts = read_folder(folder)
+
+    def warn(text: str) -> None:
+        complain(f"warning: {text}")
+
+    scripts = read_folder(folder, warn)
 
     async def apply() -> int:
         async with connection.open_async(connection.trust(), connection.memory()) as client:
-            deployment = Deployment(client.ledger(ledger), continues_fill=continue_fill)
+            deployment = Deployment(client.ledger(ledger), continue_fill, warn, complain)
             try:
-                async for name in deployment.apply(scripts):
-                    sys.stdout.write(f"applied {name}\n")
+                if not preview:
+                    async for name in deployment.apply(scripts):
+                        sys.stdout.write(f"applied {name}\n")
+                elif pending := await deployment.preview(scripts):
+                    sys.stdout.writelines(f"pending {name}\n" for name in pending)
+                    return Exit.OK
             except SteleError as error:
-                complain(f"{deployment.place or folder}: {describe(error, takes_key=False)}")
+                complain(f"{folder}: {describe(error, takes_key=False)}")
                 return exit_of(error)
-        sys.stdout.write(f"ledger {ledger} is at {scripts[-1].name}\n")
+        state = "ahead of" if deployment.report.later else "at"
+        sys.stdout.write(f"ledger {ledger} is {state} {scripts[-1].name}\n")
         return Exit.OK
 
     return asyncio.run(apply())

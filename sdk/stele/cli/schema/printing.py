@@ -7,13 +7,14 @@ from itertools import groupby
 
 from msgspec.structs import replace
 
-from stele.client import BlockingLedger, Forbidden, IndexInfo, TableInfo, Whoami
+from stele.client import BlockingLedger, Forbidden, TableInfo, Whoami
+from stele.client.schema.effects import index_text
 from stele.query.postgres.identity import MAXIMA, Identity, has_identity, identity_of
 from stele.query.postgres.key_names import ACTIONS, key_name, noted_actions, noted_names
 from stele.query.postgres.quoting import quote_ident
 from stele.query.postgres.types import of_field
 from stele.query.syntax.declarations import definitions_of, reference_text
-from stele.query.syntax.schema import CreateIndex, path_of, quoted, quoted_path
+from stele.query.syntax.schema import path_of, quoted
 from stele.rules.declaration import Declaration, Field, Reference, field_text
 
 _Text = tuple[bool, str]
@@ -60,13 +61,6 @@ def script_of(tables: Sequence[TableInfo]) -> Iterator[str]:
                     yield f"\\dialect {'postgres' if is_postgres else 'partiql'}\n"
                 was_postgres = is_postgres
                 yield f"{text};\n"
-
-
-def index_text(table: str, index: IndexInfo | CreateIndex) -> str:
-    kind = "UNIQUE " * index.unique + "PROVABLE " * index.provable
-    fields = ", ".join(map(quoted_path, index.fields))
-    summed = "" if index.sum is None else f" SUM ({quoted_path(index.sum)})"
-    return f"CREATE {kind}INDEX {quoted(index.name)} ON {quoted(table)} ({fields}){summed}"
 
 
 def _alter(table: TableInfo, is_postgres: bool, action: str) -> _Text:

@@ -18,8 +18,8 @@ from prompt_toolkit.lexers import Lexer
 from prompt_toolkit.styles import Style
 
 from stele.cli.exits import complain
-from stele.cli.shell.script import is_complete
 from stele.cli.shell.shell import Shell
+from stele.client.queries.script import is_complete
 from stele.client.trust.memory import state_path
 from stele.common.files import write_private
 from stele.query.syntax.expressions import AGGREGATES, WINDOW_FUNCTIONS

@@ -29,8 +29,8 @@ from stele.cli.queries import (
 )
 from stele.cli.query_progress import QueryProgress
 from stele.cli.shell.pager import paged
-from stele.cli.shell.script import Step, check_alone
 from stele.client import BlockingClient, BlockingLedger, BlockingTransaction, NotFound
+from stele.client.queries.script import Step, check_alone
 from stele.client.times import time_text
 from stele.format.wording import plural
 from stele.query.syntax.tokens import first_word

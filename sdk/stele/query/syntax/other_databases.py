@@ -1,5 +1,7 @@
 """Hints for statements and functions of other databases that Stele does not have."""
 
+# ruff: noqa: S608
+
 from __future__ import annotations
 
 import re
@@ -15,6 +17,8 @@ HINTED_LENGTH_MAX = 1_000
 """Longer statements, in characters, get no hint."""
 
 UPSERT = "write INSERT INTO t VALUE {…} AT 'key' ON CONFLICT DO NOTHING, REPLACE EXCLUDED or UPDATE EXCLUDED"
+IN_PARTS = " LIMIT 1000, until its answer is empty"
+"""The part of a hint that does not apply to schema files, whose large statements run in batches."""
 _NAME = r'("[^"]+"|[\w$]+)'
 _RENAME = rf"ALTER TABLE {_NAME} RENAME (?:COLUMN )?{_NAME} TO {_NAME}$"
 
@@ -24,7 +28,7 @@ _HINTS: Mapping[str, str] = {
         "ledger.transact in Python"
     ),
     # Changes of documents.
-    r"TRUNCATE \S": "write DELETE FROM t LIMIT 1000, until its answer is empty",
+    r"TRUNCATE \S": f"write DELETE FROM t{IN_PARTS}",
     r"DELETE (?!FROM )\S+ WHERE ": "write DELETE FROM t WHERE …",
     r"DELETE \S+ FROM .* JOIN ": "write DELETE FROM t USING u WHERE …",
     r"UPDATE \S+( AS)?( (?!SET )\w+)?( INNER JOIN | JOIN | ?,)": (
@@ -40,12 +44,11 @@ _HINTS: Mapping[str, str] = {
     r"ALTER TABLE \S+ ADD INDEX( \S+)? ?\(": "write CREATE INDEX ON t (a, b)",
     r"ALTER TABLE \S+ ADD (CONSTRAINT \S+ )?UNIQUE ?\(": "write CREATE UNIQUE INDEX ON t (a, b)",
     r"ALTER TABLE \S+ ADD .* DEFAULT ": (
-        "write UPDATE t SET a = … WHERE a IS MISSING LIMIT 1000, until its answer is empty, and declare the "
-        "field without DEFAULT"
+        f"write UPDATE t SET a = … WHERE a IS MISSING{IN_PARTS}, and declare the field without DEFAULT"
     ),
     _RENAME: (
-        "write UPDATE t SET b = a REMOVE a WHERE a IS NOT MISSING LIMIT 1000, until its answer is empty; but "
-        "first give the new field the type, checks and indexes of the old one"
+        f"write UPDATE t SET b = a REMOVE a WHERE a IS NOT MISSING{IN_PARTS}; but "
+        "first give the new field the type, checks and indexes of the old one, and drop the old NOT NULL"
     ),
     r"ALTER TABLE \S+ RENAME TO ": "a table keeps its name",
     r"CREATE PROVABLE UNIQUE INDEX\b": "write CREATE UNIQUE PROVABLE INDEX",

@@ -8,27 +8,32 @@ record. The leader executes the DDL only while the record has that version (stel
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+import logging
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass
-from typing import Any
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Protocol
 
 import msgspec
 from msgspec.structs import replace
 
-from stele.cli.exits import complain
-from stele.cli.queries import showing_warnings
-from stele.cli.schema.effects import Effect, Tables, effects_of, has_happened
-from stele.cli.schema.files import Script
-from stele.cli.schema.fills import Fill
-from stele.cli.schema.printing import index_text
-from stele.cli.shell.script import Step
-from stele.client import Conflict, Document, Gone, Ledger, NotFound, SteleError, Transaction, VersionMismatch
-from stele.client.queries.postgres import Statement
+from stele.client.documents.open_transaction import Transaction
+from stele.client.errors import Conflict, Gone, Invalid, NotFound, SteleError, VersionMismatch
+from stele.client.models import Document, QueryRows
+from stele.client.queries.postgres import PostgresStatements, Statement
+from stele.client.queries.script import Step
+from stele.client.schema.effects import Effect, Tables, effects_of, has_happened, index_text
+from stele.client.schema.files import Script, placed, read_folder
+from stele.client.schema.fills import Fill
+from stele.client.schema.records import Begun, Record, check_unchanged, compare, record_of
+from stele.client.schema.report import SchemaReport
+from stele.common.errors import InputError
 from stele.query.postgres.key_names import noted_names
 from stele.query.postgres.schema_steps import Redeclare
 from stele.query.syntax.schema import CreateIndex, DropIndex, DropTable, quoted
 from stele.query.syntax.tokens import DEFINING, first_word
+from stele.wire.ledgers import IndexInfo, TableInfo
 from stele.wire.postgres import TextRows
 from stele.wire.schema_claims import RECORDS, with_claim
 
@@ -40,98 +45,151 @@ Safety does not depend on the time.
 """
 INDEX_POLL_S = 0.1
 
+_logger = logging.getLogger("stele.client")
+
 _CREATE_RECORDS = f"CREATE TABLE IF NOT EXISTS {RECORDS}"
 _TOO_MUCH = ("query-too-large", "transaction-too-large", "condition-failed")
 
 
-class Begun(msgspec.Struct, frozen=True):
-    """An unfinished statement that began at block `seq`.
+class Target(Protocol):
+    """The calls of Ledger that a deployment uses."""
 
-    It is DDL with the expected `effects`, or a batched UPDATE or DELETE of `table_id`.
-    """
-
-    hash: str
-    seq: int
-    effects: str = "[]"
-    """The expected schema changes.
-
-    As JSON text, because declarations may nest more deeply than documents.
-    """
-    table_id: str = ""
-    after_key: str | None = None
-    later_hash: str = ""
-    """The hash of the statements that follow a batched UPDATE or DELETE.
-
-    If they are unchanged, an edit of the batched statement counts as a correction.
-    """
+    async def tables(self) -> Sequence[TableInfo]: ...
+    async def index(self, table: str, name: str, /) -> IndexInfo: ...
+    async def get(self, table: str, key: str, /, *, as_of_seq: int = ..., verify: bool = ...) -> Document: ...
+    def scan(self, table: str, /, *, after: str | None = None) -> AsyncGenerator[Document, None]: ...
+    async def transact(self, work: Callable[[Transaction], Awaitable[Transaction]], /) -> Transaction: ...
+    def postgres(self) -> PostgresStatements: ...
+    async def _run_definition(self, statement: str) -> QueryRows: ...
 
 
-class Record(msgspec.Struct, frozen=True):
-    """The progress of one SQL file, as stored in the ledger.
-
-    `sha256` is set once the file is applied. `turn` is a counter that makes each revision differ.
-    """
-
-    file: str
-    turn: int = 0
-    sha256: str = ""
-    done: int = 0
-    done_hash: str = ""
-    begun: Begun | None = None
+async def apply_folder(ledger: Target, folder: Path, *, preview: bool, continue_fill: bool) -> SchemaReport:
+    """Read a folder and apply it. See Ledger.apply_schema."""
+    deployment = Deployment(ledger, continue_fill)
+    try:
+        scripts = await asyncio.to_thread(read_folder, folder, deployment.warn)
+    except (InputError, OSError) as error:
+        raise Invalid(str(error)) from error
+    if preview:
+        deployment.report.pending = await deployment.preview(scripts)
+    else:
+        deployment.report.applied = [name async for name in deployment.apply(scripts)]
+    return deployment.report
 
 
 @dataclass
 class Deployment:
-    """One run of `stele schema apply`. `place` names the present file and line."""
+    """One run over a folder's scripts."""
 
-    ledger: Ledger
+    ledger: Target
     continues_fill: bool = False
-    place: str = ""
+    on_warning: Callable[[str], None] = _logger.warning
+    on_progress: Callable[[str], None] = _logger.info
+    report: SchemaReport = field(default_factory=SchemaReport)
+
+    def warn(self, text: str) -> None:
+        if text not in self.report.warnings:
+            self.report.warnings.append(text)
+            self.on_warning(text)
+
+    async def preview(self, scripts: Sequence[Script]) -> list[str]:
+        """The names of the pending files. Writes nothing. Raises SteleError."""
+        pending = await self._pending(scripts) if await self._has_records() else scripts
+        return [each.name for each in pending]
 
     async def apply(self, scripts: Sequence[Script]) -> AsyncIterator[str]:
         """Yield the name of each new file when it is applied. Raises SteleError."""
-        records = next((each for each in await self.ledger.tables() if each.name == RECORDS), None)
-        if records is None:
-            await self.ledger.query(_CREATE_RECORDS)
-        elif records.state == "dropped":
-            raise Conflict(f"the record of applied files was dropped: run UNDROP TABLE {RECORDS}")
+        if not await self._has_records():
+            await self.ledger._run_definition(_CREATE_RECORDS)
+        await self._resolve_doubts(scripts)
         for script in await self._pending(scripts):
-            run = _FileRun(self, script)
-            await run.finish()
+            run = _FileRun(self, script, [each.key for each in scripts if int(each.key) < int(script.key)])
+            try:
+                await run.finish()
+            except SteleError as error:
+                error.args = (run.placed(str(error)),)
+                raise
             yield script.name
 
+    async def _has_records(self) -> bool:
+        table = next((each for each in await self.ledger.tables() if each.name == RECORDS), None)
+        if table is not None and table.state == "dropped":
+            raise Conflict(f"the record of applied files was dropped: run UNDROP TABLE {RECORDS}")
+        return table is not None
+
+    async def _resolve_doubts(self, scripts: Sequence[Script]) -> None:
+        """Withdraw the failed first definition of a file before another file runs.
+
+        Otherwise the definition could still arrive, or be credited with the other file's changes.
+        """
+        records = await _records(self.ledger)
+        pending, _ = compare(scripts, {key: each for key, each in records.items() if each.has_progress})
+        for key, record in records.items():
+            if record.is_in_doubt and pending and key != pending[0].key:
+                await _FileRun(self, Script(key, record.file, "", [], [])).resolve_doubt()
+
     async def _pending(self, scripts: Sequence[Script]) -> list[Script]:
-        records = {each.key: _record_of(each.data) async for each in self.ledger.scan(RECORDS)}
-        if missing := records.keys() - {each.key for each in scripts}:
-            names = ", ".join(sorted(records[key].file for key in missing))
-            raise Conflict(
-                f"the ledger has run files that the folder lacks: {names}. Restore them; "
-                "to give up a failed file, delete only its unapplied statements"
-            )
-        last = max(map(int, records), default=0)
-        for script in scripts:
-            if script.key in records:
-                _check_unchanged(script, records[script.key])
-            elif int(script.key) < last:
-                raise Conflict(f"{script.name} is new, but file {last} has run: give it a higher number")
-        return [each for each in scripts if each.key not in records or not records[each.key].sha256]
+        records = await _records(self.ledger)
+        tables, _ = await _tables(self.ledger)
+        ran = {
+            key: each
+            for key, each in records.items()
+            if each.has_progress or (each.begun and each.begun.is_shown_by(tables))
+        }
+        pending, later = compare(scripts, ran)
+        self.report.later = [each.file for each in later]
+        if later:
+            names = ", ".join(each.file if each.sha256 else f"{each.file} (partly)" for each in later)
+            self.warn(f"the ledger has run later files that the folder lacks: {names}. Their changes stay")
+        return pending
+
+
+async def _records(source: Target | Transaction) -> dict[str, Record]:
+    return {each.key: record_of(each.data) async for each in source.scan(RECORDS)}
+
+
+async def _tables(ledger: Target) -> tuple[Tables, int]:
+    """Fetch the active tables, and the block as of which they were read."""
+    found = await ledger.tables()
+    return {each.name: each for each in found if each.state == "active"}, found[-1].read_seq
 
 
 class _FileRun:
     """Applies one file. VersionMismatch means that another run has changed its record."""
 
-    def __init__(self, deployment: Deployment, script: Script) -> None:
+    def __init__(self, deployment: Deployment, script: Script, earlier_keys: Sequence[str] = ()) -> None:
         self._deployment, self._ledger, self._script = deployment, deployment.ledger, script
+        self._earlier_keys = set(earlier_keys)
         self._record = Record(script.name)
         self._version = 0
+        self._step: Step | None = None
+
+    def placed(self, message: str) -> str:
+        """Begin a message with the present file and line."""
+        name = self._script.name
+        return f"{name}: {message}" if self._step is None else f"{name}, {placed(message, self._step)}"
+
+    def _warn(self, *warnings: str) -> None:
+        for each in warnings:
+            self._deployment.warn(self.placed(each))
+
+    async def resolve_doubt(self) -> None:
+        """Make the record blank if the file's first definition has had no effect."""
+        self._record = await self._read(self._ledger)
+        while self._record.is_in_doubt and (begun := self._record.begun):
+            try:
+                await self._take_over(begun)
+            except VersionMismatch:
+                await self._follow()
+            else:
+                return
 
     async def finish(self) -> None:
-        self._deployment.place = self._script.name
         self._record = await self._read(self._ledger)
         if self._record.begun is not None:
             await self._follow()
         while True:
-            _check_unchanged(self._script, self._record)
+            check_unchanged(self._script, self._record)
             if self._record.sha256:
                 return
             try:
@@ -139,7 +197,7 @@ class _FileRun:
             except VersionMismatch:
                 if await self._read(self._ledger) == self._record:
                     raise
-                complain(f"another run is applying {self._script.name}; waiting for it")
+                self._deployment.on_progress(f"another run is applying {self._script.name}; waiting for it")
                 await self._follow()
 
     async def _follow(self) -> None:
@@ -149,9 +207,9 @@ class _FileRun:
             await asyncio.sleep(QUIET_S)
             before, self._record = self._record, await self._read(self._ledger)
 
-    async def _read(self, source: Ledger | Transaction) -> Record:
+    async def _read(self, source: Target | Transaction) -> Record:
         try:
-            return _record_of((await source.get(RECORDS, self._script.key)).data)
+            return record_of((await source.get(RECORDS, self._script.key)).data)
         except Gone:
             raise  # The file of an erased record must not run again.
         except NotFound:
@@ -160,19 +218,25 @@ class _FileRun:
     async def _commit(self, record: Record, steps: Sequence[Step] = ()) -> None:
         """Run statements and replace the file's progress record, in one transaction."""
         record = replace(record, turn=self._record.turn + 1)
+        if self._record.is_blank:  # The record may be left from a failed file with the same number.
+            record = replace(record, file=self._script.name)
 
         async def work(transaction: Transaction) -> Transaction:
             if await self._read(transaction) != self._record:
                 raise VersionMismatch("another run has changed the file's record")
+            if self._record.is_blank:
+                await self._check_is_next(transaction)
             await transaction.put(RECORDS, self._script.key, msgspec.to_builtins(record))
             for step in steps:
-                self._at(step)
+                self._step = step
                 if step.is_postgres:
-                    _warn(
-                        (await transaction.run_statement(Statement(step.text).members(), TextRows)).warnings
-                    )
+                    rows = await transaction.run_statement(Statement(step.text).members(), TextRows)
+                    self._warn(*rows.warnings)
                 else:
-                    await transaction.query(step.text)
+                    found = (await transaction.send_statement({"statement": step.text})).decode_exactly(
+                        QueryRows
+                    )
+                    self._warn(*found.warnings, *found.notices)
             return transaction
 
         committed = (await self._ledger.transact(work)).committed
@@ -180,8 +244,15 @@ class _FileRun:
         if committed is not None and not steps:
             self._version = committed.revisions[0].version
 
-    def _at(self, step: Step) -> None:
-        self._deployment.place = f"{self._script.name}, line {step.line}"
+    async def _check_is_next(self, transaction: Transaction) -> None:
+        """Raise Conflict if a run has begun other files, which may include this one under another number."""
+        records = await _records(transaction)
+        if others := [
+            each.file for key, each in records.items() if not each.is_blank and key not in self._earlier_keys
+        ]:
+            raise Conflict(
+                f"a run with another folder has begun {', '.join(others)}: repeat this run after it has ended"
+            )
 
     async def _advance(self) -> None:
         """Apply the next statement or BEGIN … COMMIT group, or mark the file as applied."""
@@ -199,16 +270,15 @@ class _FileRun:
             await self._commit(replace(self._record, sha256=script.sha256, begun=None))
             return
         step, *enclosed = script.units[done]
-        self._at(step)
-        with showing_warnings(f"{self._deployment.place}: "):
-            if is_filling:
-                await self._fill(step, following, begun)
-            elif first_word(step.text) in DEFINING:
-                await self._define(step, following)
-            elif first_word(step.text) in ("BEGIN", "START"):
-                await self._commit(following, enclosed)
-            elif not await self._commit_if_small(following, step):
-                await self._fill(step, following, None)
+        self._step = step
+        if is_filling:
+            await self._fill(step, following, begun)
+        elif first_word(step.text) in DEFINING:
+            await self._define(step, following)
+        elif first_word(step.text) in ("BEGIN", "START"):
+            await self._commit(following, enclosed)
+        elif not await self._commit_if_small(following, step):
+            await self._fill(step, following, None)
 
     def _check_correction(self, begun: Begun, *, is_removed: bool) -> None:
         """Raise Conflict unless an edited statement may resume a half-done UPDATE or DELETE.
@@ -230,11 +300,6 @@ class _FileRun:
                 "remaining rows only"
             )
 
-    async def _tables(self) -> tuple[Tables, int]:
-        """Fetch the active tables, and the block as of which they were read."""
-        found = await self._ledger.tables()
-        return {each.name: each for each in found if each.state == "active"}, found[-1].read_seq
-
     # Writes.
 
     async def _commit_if_small(self, record: Record, step: Step) -> bool:
@@ -248,7 +313,7 @@ class _FileRun:
 
     async def _fill(self, step: Step, following: Record, begun: Begun | None) -> None:
         """Run a statement in batches, on the documents that existed when it began."""
-        tables, seq = await self._tables()
+        tables, seq = await _tables(self._ledger)
         fill = Fill(step, tables)
         later_hash = self._script.hash_after(following.done)
         begun = begun or Begun(following.done_hash, seq, table_id=fill.table.id, later_hash=later_hash)
@@ -257,7 +322,9 @@ class _FileRun:
         if begun.later_hash != later_hash:  # The next batch may fail again, and record nothing.
             await self._commit(replace(self._record, begun=replace(begun, later_hash=later_hash)))
         begun = replace(begun, hash=following.done_hash, later_hash=later_hash)
-        complain(f"{self._deployment.place}: changing {fill.table.name} in batches, each of which commits")
+        self._deployment.on_progress(
+            self.placed(f"changing {fill.table.name} in batches, each of which commits")
+        )
         size = BATCH_DOCUMENTS_MAX
         while batch := await self._next_batch(fill.table.name, begun, size):
             advanced = replace(begun, after_key=batch[-1].key)
@@ -294,7 +361,7 @@ class _FileRun:
     # Definitions.
 
     async def _define(self, step: Step, following: Record) -> None:
-        tables, seq = await self._tables()
+        tables, seq = await _tables(self._ledger)
         effects = effects_of(step, tables, seq)
         begun = Begun(following.done_hash, seq, msgspec.json.encode(effects).decode())
         await self._commit(replace(self._record, begun=begun))
@@ -307,36 +374,42 @@ class _FileRun:
         try:
             if is_postgres:
                 async for part in self._ledger.postgres().run(Statement(text)):
-                    _warn(part.warnings)
+                    self._warn(*part.warnings)
             else:
-                await self._ledger.query(text)
+                found = await self._ledger._run_definition(text)
+                self._warn(*found.warnings, *found.notices)
         except SteleError as error:
             if error.slug != "index-building":  # The caller waits for the index.
                 raise
 
-    async def _recover(self, begun: Begun, next_hash: str) -> bool:
-        """Complete a DDL statement that another run began. Returns False if it has had no effect."""
+    async def _take_over(self, begun: Begun) -> bool:
+        """Whether another run's DDL statement has had an effect. If not, withdraw it from the record."""
         await self._commit(self._record)  # This ends the other run's claim.
         await self._send(_CREATE_RECORDS)  # The leader answers after any claimed definition in progress.
-        tables, _ = await self._tables()
-        effects = msgspec.json.decode(begun.effects, type=list[Effect])
-        if not effects or not has_happened(effects[0], tables, begun.seq):
+        if begun.is_shown_by((await _tables(self._ledger))[0]):
+            first = begun.expected()[0]
+            if not isinstance(first, CreateIndex) or (await self._built(first)).state != "failed":
+                return True
+        await self._commit(replace(self._record, begun=None))
+        return False
+
+    async def _recover(self, begun: Begun, next_hash: str) -> bool:
+        """Complete a DDL statement that another run began. Returns False if it has had no effect."""
+        if not await self._take_over(begun):
             return False
         if begun.hash != next_hash:
             raise Conflict(f"statement {self._record.done + 1} has changed since it was applied: restore it")
-        await self._complete(effects, begun.seq)
+        await self._complete(begun.expected(), begun.seq)
         return True
 
     async def _complete(self, effects: Sequence[Effect], seq: int) -> None:
         """Apply the remaining changes of an interrupted DDL statement, and wait for its indexes."""
-        tables, _ = await self._tables()
+        tables, _ = await _tables(self._ledger)
         for each in effects[1:]:
             if isinstance(each, Redeclare):
                 noted = noted_names(tables[each.table].declaration, "unique")
                 for name in noted_names(each.after, "unique") - noted:
-                    complain(
-                        f"warning: PostgreSQL's clients will see {name} as a unique index, not a constraint"
-                    )
+                    self._warn(f"PostgreSQL's clients will see {name} as a unique index, not a constraint")
             match None if has_happened(each, tables, seq) else each:
                 case CreateIndex() as index:
                     await self._send(index_text(index.table, index))
@@ -348,31 +421,13 @@ class _FileRun:
 
     async def _wait_for_indexes(self, effects: Sequence[Effect]) -> None:
         for each in effects:
-            if isinstance(each, CreateIndex):
-                while (index := await self._ledger.index(each.table, each.name)).state == "building":  # noqa: ASYNC110
-                    await asyncio.sleep(INDEX_POLL_S)
-                if index.state == "failed":
-                    await self._send(f"DROP INDEX {quoted(each.name)} ON {quoted(each.table)}")
-                    raise Conflict(f"index {each.name!r} was not created: {index.detail}")
+            if isinstance(each, CreateIndex) and (index := await self._built(each)).state == "failed":
+                raise Conflict(f"index {each.name!r} was not created: {index.detail}")
 
-
-def _record_of(data: Any) -> Record:
-    try:
-        return msgspec.convert(data, Record)
-    except msgspec.ValidationError as error:
-        raise Conflict(f"table {RECORDS} has a document that is not a file's record: {error}") from error
-
-
-def _check_unchanged(script: Script, record: Record) -> None:
-    """Raise Conflict if the applied part of a file has changed."""
-    if record.sha256 not in ("", script.sha256):
-        raise Conflict(f"{script.name} has changed since it was applied: restore it, and add a new file")
-    if record.done > len(script.units) or script.hashes[record.done] != record.done_hash:
-        raise Conflict(
-            f"{script.name} is applied up to statement {record.done}, and that part has changed: restore it"
-        )
-
-
-def _warn(warnings: Sequence[str]) -> None:
-    for each in warnings:
-        complain(f"warning: {each}")
+    async def _built(self, created: CreateIndex) -> IndexInfo:
+        """Wait until an index is built, and drop it if it has failed."""
+        while (index := await self._ledger.index(created.table, created.name)).state == "building":  # noqa: ASYNC110
+            await asyncio.sleep(INDEX_POLL_S)
+        if index.state == "failed":
+            await self._send(f"DROP INDEX {quoted(created.name)} ON {quoted(created.table)}")
+        return index

@@ -5,20 +5,26 @@ from __future__ import annotations
 import hashlib
 import io
 import json
+import logging
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from itertools import accumulate
 from pathlib import Path
 from typing import NamedTuple
 
-from stele.cli.exits import InputError, UsageError, complain
-from stele.cli.shell.script import DIALECTS, Step, check_alone, steps_of
+from stele.client.queries.script import DIALECTS, Step, check_alone, steps_of
+from stele.common.errors import InputError, UsageError
 from stele.common.text import NotText, decode, restored
 from stele.query.errors import QueryInvalid
 from stele.query.postgres import statement as postgres
 from stele.query.postgres.definitions import check_syntax
+from stele.query.syntax.other_databases import IN_PARTS, instead_of
 from stele.query.syntax.parser import parse
 from stele.query.syntax.tokens import DEFINING, first_word
 
+_logger = logging.getLogger("stele.client")
+
+_POSITION = re.compile(r"\A(?:line ([0-9]+), column ([0-9]+): )?")
 _numbered = re.compile(r"([0-9]{1,20})(?:[-_ ].*)?\.sql", re.IGNORECASE).fullmatch
 _find_undo = re.compile(
     r"^[ \t]*--+ *(migrate: *down|\+(goose|migrate) +down|!downs|// *@undo"
@@ -43,7 +49,7 @@ class Script(NamedTuple):
         return _sha256(json.dumps([_texts(unit) for unit in self.units[count:]]))
 
 
-def read_folder(folder: Path) -> list[Script]:
+def read_folder(folder: Path, warn: Callable[[str], None] = _logger.warning) -> list[Script]:
     """The scripts in the order of their numbers. Raises InputError and OSError."""
     found: dict[int, Script] = {}
     for path in sorted(folder.iterdir()):
@@ -51,16 +57,22 @@ def read_folder(folder: Path) -> list[Script]:
             continue
         if (named := _numbered(path.name)) is None:
             if path.suffix.lower() == ".sql":
-                raise InputError(f"{path}: the name must begin with a whole number, as in 001_accounts.sql")
+                raise InputError(
+                    f"{path}: the name must begin with a whole number, followed by '_', '-', a space or "
+                    "'.sql', as in 001_accounts.sql"
+                )
             if path.name[0].isdecimal() and path.is_dir():
                 raise InputError(f"{path} is a folder: move its statements into {path.name}.sql")
             if path.name[0].isdecimal() or path.is_dir():
-                complain(f"warning: skipping {path}, which is not a .sql file")
+                warn(f"skipping {path}, which is not a .sql file")
             continue
         if path.stem.lower().endswith((".down", ".undo", ".rollback")):
             raise InputError(f"{path} undoes another file, and would run like any other: remove it")
         if (number := int(named[1])) in found:
-            raise InputError(f"{found[number].name} and {path.name} have the same number: renumber the newer")
+            raise InputError(
+                f"{found[number].name} and {path.name} have the same number, {number}, because only the "
+                "leading digits count: renumber the newer"
+            )
         try:
             found[number] = _script(number, path)
         except (NotText, InputError) as error:
@@ -68,6 +80,18 @@ def read_folder(folder: Path) -> list[Script]:
     if not found:
         raise InputError(f"{folder} has no files such as 001_accounts.sql")
     return [found[number] for number in sorted(found)]
+
+
+def placed(message: str, step: Step) -> str:
+    """Begin a message with its position in the file, instead of its position in the statement."""
+
+    def position(found: re.Match[str]) -> str:
+        if not found[0] or step.column is None:
+            return f"line {step.line}: "
+        line, column = int(found[1]), int(found[2])
+        return f"line {step.line + line - 1}, column {column + (step.column - 1 if line == 1 else 0)}: "
+
+    return _POSITION.sub(position, message, count=1)
 
 
 def _script(number: int, path: Path) -> Script:
@@ -90,9 +114,18 @@ def _sha256(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()
 
 
+def _steps_with_columns(text: str) -> Iterator[Step]:
+    line_starts, end = [0, *accumulate(map(len, io.StringIO(text)))], 0
+    for step in steps_of(io.StringIO(text)):
+        line_start = line_starts[step.line - 1]
+        start = text.find(step.text, max(line_start, end))
+        end = start + len(step.text)
+        yield step._replace(column=start - line_start + 1)
+
+
 def _units(text: str) -> Iterator[list[Step]]:
     transaction: list[Step] = []
-    for step in steps_of(io.StringIO(text)):
+    for step in _steps_with_columns(text):
         word = first_word(step.text)
         try:
             if step.is_command:
@@ -111,10 +144,24 @@ def _units(text: str) -> Iterator[list[Step]]:
                 transaction.append(_checked(step))
             else:
                 yield [_checked(step)]
-        except (QueryInvalid, UsageError) as error:
-            raise InputError(f"the statement in line {step.line}: {error}") from error
+        except UsageError as error:
+            raise InputError(placed(str(error), step)) from error
+        except QueryInvalid as error:
+            raise InputError(_syntax_message(error, step)) from error
     if transaction:
         raise InputError(f"the transaction in line {transaction[0].line} has no COMMIT")
+
+
+def _syntax_message(error: QueryInvalid, step: Step) -> str:
+    message = placed(str(error), step).replace(IN_PARTS, "")
+    # A hint is better advice: PostgreSQL's ADD … DEFAULT, for example, works only on an empty table.
+    if step.is_postgres or instead_of(step.text) is not None:
+        return message
+    try:
+        _checked(step._replace(is_postgres=True))
+    except QueryInvalid:
+        return message
+    return f"{message}. If the statement is in PostgreSQL's dialect, put the line {DIALECTS[1]} before it"
 
 
 def _checked(step: Step) -> Step:

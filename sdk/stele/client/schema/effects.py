@@ -7,8 +7,7 @@ from typing import cast
 
 from msgspec.structs import replace
 
-from stele.cli.shell.script import Step
-from stele.client import TableInfo
+from stele.client.queries.script import Step
 from stele.query.errors import QueryInvalid
 from stele.query.postgres import schema_steps, zones
 from stele.query.postgres.columns import without_unfit_default
@@ -25,9 +24,12 @@ from stele.query.syntax.schema import (
     Index,
     Table,
     UndropTable,
+    quoted,
+    quoted_path,
 )
 from stele.query.syntax.tree import Define
 from stele.rules.declaration import Declaration
+from stele.wire.ledgers import IndexInfo, TableInfo
 
 Effect = schema_steps.Step | UndropTable
 Tables = Mapping[str, TableInfo]
@@ -37,6 +39,13 @@ Tables = Mapping[str, TableInfo]
 def table_called(tables: Tables, name: str) -> TableInfo | None:
     """The table with this name, in another case if necessary."""
     return tables.get(name) or next((tables[each] for each in tables if each.lower() == name.lower()), None)
+
+
+def index_text(table: str, index: IndexInfo | CreateIndex) -> str:
+    kind = "UNIQUE " * index.unique + "PROVABLE " * index.provable
+    fields = ", ".join(map(quoted_path, index.fields))
+    summed = "" if index.sum is None else f" SUM ({quoted_path(index.sum)})"
+    return f"CREATE {kind}INDEX {quoted(index.name)} ON {quoted(table)} ({fields}){summed}"
 
 
 def effects_of(step: Step, tables: Tables, seq: int) -> list[Effect]:

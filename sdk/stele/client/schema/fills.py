@@ -6,9 +6,10 @@ from collections.abc import Sequence
 from itertools import accumulate
 from typing import cast
 
-from stele.cli.schema.effects import Tables, table_called
-from stele.cli.shell.script import Step
-from stele.client import Document, Invalid, TableInfo
+from stele.client.errors import Invalid
+from stele.client.models import Document
+from stele.client.queries.script import Step
+from stele.client.schema.effects import Tables, table_called
 from stele.query.postgres import tokens as postgres
 from stele.query.postgres.quoting import quote_ident
 from stele.query.postgres.statement import parse
@@ -16,6 +17,7 @@ from stele.query.postgres.write_parser import Update
 from stele.query.syntax.schema import quoted
 from stele.query.syntax.tokens import tokenize
 from stele.query.values.names import words
+from stele.wire.ledgers import TableInfo
 
 _CHANGING_CALLS = words("NOW UTCNOW TXID TRANSACTION_TIMESTAMP UNIX_TIMESTAMP HISTORY CHANGES")
 _CLOCKS = words("CURRENT_DATE CURRENT_TIMESTAMP LOCALTIMESTAMP")
@@ -87,5 +89,5 @@ class Fill:
         keys = [str(each.data[self._column]) if self._column else each.key for each in documents]
         listed = ", ".join("'" + each.replace("'", "''") + "'" for each in keys)
         return self._step._replace(
-            text=f"{self._head}\nWHERE {self._key} IN ({listed}) AND ({self._condition}\n)"
+            text=f"{self._head}\nWHERE {self._key} IN ({listed}) AND ({self._condition}\n)", column=None
         )

@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from stele.cli.exits import InputError, UsageError
+from stele.common.errors import InputError, UsageError
 from stele.query.postgres import tokens as postgres
 from stele.query.syntax.tokens import TEXT_SIZE_MAX, spans
 
@@ -22,12 +22,13 @@ _bare_command = re.compile(r"\s*(help|quit|exit)\s*;?\s*", re.IGNORECASE).fullma
 class Step(NamedTuple):
     """A statement without its semicolon, or a command.
 
-    `line` is the number of its first line.
+    `line` is the number of its first line. `column` is set if the text stands unchanged in a schema file.
     """
 
     text: str
     line: int
     is_postgres: bool = False
+    column: int | None = None
 
     @property
     def is_command(self) -> bool:

@@ -1,0 +1,1 @@
+"""Apply a folder of numbered SQL files to a ledger."""

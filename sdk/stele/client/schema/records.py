@@ -1,0 +1,110 @@
+"""The records of a ledger's schema files, and their comparison with a folder."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import msgspec
+
+from stele.client.errors import Conflict
+from stele.client.schema.effects import Effect, Tables, has_happened
+from stele.client.schema.files import Script
+from stele.wire.schema_claims import RECORDS
+
+
+class Begun(msgspec.Struct, frozen=True):
+    """An unfinished statement that began at block `seq`.
+
+    It is DDL with the expected `effects`, or a batched UPDATE or DELETE of `table_id`.
+    """
+
+    hash: str
+    seq: int
+    effects: str = "[]"
+    """The expected schema changes.
+
+    As JSON text, because declarations may nest more deeply than documents.
+    """
+    table_id: str = ""
+    after_key: str | None = None
+    later_hash: str = ""
+    """The hash of the statements that follow a batched UPDATE or DELETE.
+
+    If they are unchanged, an edit of the batched statement counts as a correction.
+    """
+
+    def expected(self) -> list[Effect]:
+        return msgspec.json.decode(self.effects, type=list[Effect])
+
+    def is_shown_by(self, tables: Tables) -> bool:
+        """Whether the tables show that the definition has had an effect."""
+        return any(has_happened(each, tables, self.seq) for each in self.expected()[:1])
+
+
+class Record(msgspec.Struct, frozen=True):
+    """The progress of one SQL file, as stored in the ledger.
+
+    `sha256` is set once the file is applied. `turn` is a counter that makes each revision differ.
+    """
+
+    file: str
+    turn: int = 0
+    sha256: str = ""
+    done: int = 0
+    done_hash: str = ""
+    begun: Begun | None = None
+
+    @property
+    def has_progress(self) -> bool:
+        """Whether the record alone proves that a part of the file has run."""
+        return bool(self.sha256 or self.done or (self.begun and self.begun.after_key is not None))
+
+    @property
+    def is_blank(self) -> bool:
+        """Whether nothing has run, and no definition is announced."""
+        return not self.has_progress and self.begun is None
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """Whether only the tables can tell if the file has run."""
+        return not self.has_progress and self.begun is not None
+
+
+def record_of(data: Any) -> Record:
+    try:
+        return msgspec.convert(data, Record)
+    except msgspec.ValidationError as error:
+        raise Conflict(f"table {RECORDS} has a document that is not a file's record: {error}") from error
+
+
+def check_unchanged(script: Script, record: Record) -> None:
+    """Raise Conflict if the applied part of a file has changed."""
+    if record.sha256 not in ("", script.sha256):
+        raise Conflict(f"{script.name} has changed since it was applied: restore it, and add a new file")
+    if record.done > len(script.units) or script.hashes[record.done] != record.done_hash:
+        raise Conflict(
+            f"{script.name} is applied up to statement {record.done}, and that part has changed: restore it"
+        )
+
+
+def compare(scripts: Sequence[Script], ran: Mapping[str, Record]) -> tuple[list[Script], list[Record]]:
+    """The folder's pending files, and the ledger's later files. Raises Conflict if the two disagree.
+
+    If there are later files, every file of the folder has run with the same text.
+    """
+    missing = sorted(ran.keys() - {each.key for each in scripts}, key=int)
+    pending = [each for each in scripts if each.key not in ran or not ran[each.key].sha256]
+    if missing and (pending or not scripts or int(missing[0]) < int(scripts[-1].key)):
+        names = ", ".join(ran[key].file for key in missing)
+        raise Conflict(
+            f"the ledger has run files that the folder lacks: {names}. Restore them; "
+            "to give up a failed file, delete only its unapplied statements"
+        )
+    last = max(map(int, ran), default=0)
+    for script in scripts:
+        if script.key in ran:
+            check_unchanged(script, ran[script.key])
+        elif int(script.key) < last:
+            raise Conflict(f"{script.name} is new, but file {last} has run: give it a higher number")
+    return pending, [ran[key] for key in missing]
