@@ -9,6 +9,7 @@ from itertools import count
 from random import Random
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 import stele as package
 from stele.client import Client, Conflict, Invalid, SchemaReport, SigningKey, UniqueViolation
@@ -122,16 +123,17 @@ def test_a_run_that_another_folder_overtakes_is_repeated(books, folder_of, monke
 
 def test_advice_for_a_file_works_on_a_large_table(apply, books):
     load(books, 1_100)
-    for number, (text, expected) in enumerate(
-        [
-            ("ALTER TABLE big ADD a INT DEFAULT 7", [[1_100, 0]]),
-            ("ALTER TABLE big RENAME COLUMN a TO b", [[0, 1_100]]),
-            ("TRUNCATE big", [[0, 0]]),
-        ]
-    ):
-        advised = re.search("write ([^,;\n]+)", apply(text, name=f"{number}.sql", code=1).err)[1]
-        apply(re.sub(r"\bt\b", "big", advised).replace("…", "7"), name=f"{number}.sql")
-        assert books.query("SELECT VALUE [COUNT(a), COUNT(b)] FROM big") == expected
+
+    def follow(name, text, first=""):
+        advised = re.search("write ([^,;\n]+)", apply(text, name=name, code=1).err)[1]
+        apply(first + re.sub(r"\bt\b", "big", advised).replace("…", "7"), name=name)
+        return books.query("SELECT VALUE [COUNT(a), COUNT(b)] FROM big")[0]
+
+    assert follow("1.sql", "ALTER TABLE big ADD a INT NOT NULL DEFAULT 7") == [1_100, 0]
+    apply("ALTER TABLE big ADD a INT NOT NULL", name="2.sql")
+    first = "ALTER TABLE big ADD b INT, ALTER a DROP NOT NULL;"
+    assert follow("3.sql", "ALTER TABLE big RENAME COLUMN a TO b", first) == [0, 1_100]
+    assert follow("4.sql", "TRUNCATE big") == [0, 0]
 
 
 @pytest.mark.parametrize(
@@ -155,7 +157,7 @@ def test_an_error_points_at_its_cause(books, folder_of, files, said):
 @pytest.mark.filterwarnings("error::UserWarning")
 def test_a_program_prepares_its_own_folder(tmp_path, folder_of, capsys):
     files = {1: f"CREATE TABLE t (n INT CHECK (n < 9)); ALTER TABLE t ADD CHECK (n < 9); {INSERT}"}
-    with package.open(tmp_path / "books", signer=SigningKey.generate("ada")) as local:
+    with package.open(tmp_path / "books", signer=SigningKey("ada", Ed25519PrivateKey.generate())) as local:
         with pytest.raises(Invalid):
             local.apply_schema(tmp_path / "missing")
         report = local.with_context({"user": "ada"}).apply_schema(str(folder_of(files)))

@@ -107,7 +107,8 @@ class Deployment:
             try:
                 await run.finish()
             except SteleError as error:
-                error.args = (run.placed(str(error)),)
+                position = error.problem.position if error.problem else None
+                error.args = (run.placed(str(error), (position or 1) - 1),)
                 raise
             yield script.name
 
@@ -164,10 +165,10 @@ class _FileRun:
         self._version = 0
         self._step: Step | None = None
 
-    def placed(self, message: str) -> str:
+    def placed(self, message: str, at: int = 0) -> str:
         """Begin a message with the present file and line."""
         name = self._script.name
-        return f"{name}: {message}" if self._step is None else f"{name}, {placed(message, self._step)}"
+        return f"{name}: {message}" if self._step is None else f"{name}, {placed(message, self._step, at)}"
 
     def _warn(self, *warnings: str) -> None:
         for each in warnings:

@@ -82,8 +82,13 @@ def read_folder(folder: Path, warn: Callable[[str], None] = _logger.warning) -> 
     return [found[number] for number in sorted(found)]
 
 
-def placed(message: str, step: Step) -> str:
-    """Begin a message with its position in the file, instead of its position in the statement."""
+def placed(message: str, step: Step, at: int = 0) -> str:
+    """Begin a message with its position in the file, instead of its position in the statement.
+
+    `at` is the offset of an error in PostgreSQL's dialect, whose messages have no position.
+    """
+    if step.is_postgres and at:
+        message = str(QueryInvalid(message, step.text, at))
 
     def position(found: re.Match[str]) -> str:
         if not found[0] or step.column is None:
@@ -153,7 +158,7 @@ def _units(text: str) -> Iterator[list[Step]]:
 
 
 def _syntax_message(error: QueryInvalid, step: Step) -> str:
-    message = placed(str(error), step).replace(IN_PARTS, "")
+    message = placed(str(error), step, error.at).replace(IN_PARTS, "")
     # A hint is better advice: PostgreSQL's ADD … DEFAULT, for example, works only on an empty table.
     if step.is_postgres or instead_of(step.text) is not None:
         return message
