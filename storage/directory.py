@@ -2,6 +2,7 @@
 
     store/        the database
     synced        how far it was synced (sync_mark.py)
+    closed        shows that a local ledger's node has ended cleanly (clean_end.py)
     checkpoint/   a copy of it that followers fetch (hard links)
     backup/       a copy of it that a client fetches (hard links)
     received/     the part of another node's copy that was received
@@ -48,6 +49,7 @@ from storage.errors import (
 
 STORE = "store"
 SYNCED = "synced"
+CLOSED = "closed"
 CHECKPOINT = "checkpoint"
 BACKUP = "backup"
 RECEIVED = "received"

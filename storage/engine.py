@@ -42,6 +42,7 @@ from rocksdict import (
 
 from storage import disk, keys, limits
 from storage.cache_sizes import OF_TOOLS, CacheSizes
+from storage.clean_end import has_ended_cleanly
 from storage.errors import FilesRemain, RewriteDeferred, StoreDamaged, StoreInUse
 from storage.failures import failure, is_locked, opening_failure
 from storage.log_records import check_log_records, newest_log_named
@@ -538,9 +539,10 @@ def _check_log_exists(path: Path) -> None:
     # older log. Its copies for snapshots and backups include the current log, also an empty one.
     begun = newest_log_named(path)
     numbers = [int(each.stem) for each in path.glob("*.log") if each.stem.isdecimal()]
-    if any(path.glob("OPTIONS-*")) and max(numbers, default=-1) < begun:
+    if any(path.glob("OPTIONS-*")) and max(numbers, default=-1) < begun and not has_ended_cleanly(path):
         raise StoreDamaged(
-            f"cannot open {path}: the write-ahead log (*.log) is missing, and with it the newest writes",
+            f"cannot open {path}: the write-ahead log ({begun:06}.log or a later *.log) is missing, "
+            "so the newest writes may be missing too",
             file="*.log",
         )
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import shlex
 import subprocess
@@ -44,6 +45,8 @@ def prepare(folder: int, new_ledger: str, convert: bool) -> Identity:
         raise FolderUnusable(
             "it is on a network or shared file system, whose locks and syncs are unreliable; use a local disk"
         )
+    if not os.access(HERE, os.W_OK, effective_ids=True):
+        raise FolderUnusable("it is read-only, and even a read needs to write there; open a writable copy")
     identity = read_identity(folder)
     if identity is None:
         identity = read_identity(folder, _UNFINISHED) or _begin(new_ledger)
@@ -55,8 +58,6 @@ def prepare(folder: int, new_ledger: str, convert: bool) -> Identity:
         raise FolderUnusable(
             f"its database, {directory.STORE}/, is missing or incomplete; put it back, or restore a backup"
         )
-    elif any(each.stat().st_mode & 0o077 for each in (LOG_KEY, COSIGNER_KEY)):
-        raise FolderUnusable(f"its keys are not private; run chmod -R go-rwx {shlex.quote(os.getcwd())}")
     elif not convert and has_previous_format(Path(directory.STORE)):
         raise FolderUnusable(
             "an earlier release wrote it, and could not open it after a conversion. Use that release, or "
@@ -64,6 +65,21 @@ def prepare(folder: int, new_ledger: str, convert: bool) -> Identity:
         )
     _hide_from_git(HERE)
     return identity
+
+
+def make_private() -> None:
+    """Correct the modes that git, zip or Kubernetes' fsGroup leave. Raises FolderUnusable and OSError."""
+    if not any(each.stat().st_mode & 0o077 for each in (LOG_KEY, COSIGNER_KEY)):
+        return
+    try:
+        for each in (LOG_KEY, COSIGNER_KEY, KEYS, HERE):
+            each.chmod(each.stat().st_mode & 0o700)
+    except OSError as error:
+        raise FolderUnusable(
+            f"its keys are not private ({error}); as their owner, "
+            f"run chmod -R go-rwx {shlex.quote(os.getcwd())}"
+        ) from error
+    logging.getLogger(__name__).warning("the modes in %s/ allowed other users; they are private now", KEYS)
 
 
 def _hide_from_git(folder: Path) -> None:

@@ -22,11 +22,12 @@ from node.api.edge.request import Request
 from node.app import Node, run
 from node.config import Config
 from node.fatal import REBUILD_ADVICE
-from node.local.preparing import COSIGNER_KEY, HERE, LOG_KEY, finish, prepare
+from node.local.preparing import COSIGNER_KEY, HERE, LOG_KEY, finish, make_private, prepare
 from node.trust.keys.signing_keys import SigningKeyInvalid
 from stele.local.folder import KEYS, LOG, POLL_S, START_TIMEOUT_S, USERS, Identity, locked, socket_path
 from stele.wire.errors import FolderUnusable
 from storage import directory
+from storage.clean_end import record_clean_end
 from storage.errors import InvariantBroken, StoreDamaged, StoreRemoved
 
 IDLE_S = 3.0
@@ -96,6 +97,8 @@ class LocalNode(Node):
     async def stop(self) -> None:
         self._socket.unlink(missing_ok=True)
         await super().stop()
+        self._check_store()
+        record_clean_end(HERE)
 
     def _exit(self, error: BaseException) -> None:
         try:
@@ -154,6 +157,8 @@ def serve(folder: int, new_ledger: str, convert: bool, on_ready: Callable[[], No
     try:
         identity = prepare(folder, new_ledger, convert)
         _log_to_file()
+        if identity.policy:
+            make_private()
         config = LocalConfig(
             node_id=_NODE_ID,
             cluster=identity.cluster,
@@ -182,4 +187,5 @@ def _log_to_file() -> None:
     if log.exists() and log.stat().st_size > LOG_SIZE_BYTES_MAX:
         log.replace(f"{LOG}.1")
     with log.open("ab") as opened:
+        os.dup2(opened.fileno(), 1)
         os.dup2(opened.fileno(), 2)

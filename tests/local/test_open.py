@@ -258,13 +258,12 @@ def test_a_write_survives_files_that_were_replaced_under_the_node(books):
     assert read(books, "after").proof
 
 
-def test_git_ignores_the_folder_and_the_advice_for_readable_keys_works(books):
+def test_git_ignores_the_folder_and_readable_keys_become_private(books):
     write(books)
     end_node(books)
     subprocess.run(["git", "init", "-q"], check=True)
     assert not subprocess.check_output(["git", "status", "--porcelain"])
     subprocess.run(["chmod", "-R", "a+r", books], check=True)
-    with pytest.raises(FolderUnusable) as refused:
-        stele.open(books)
-    subprocess.run(shlex.split(str(refused.value).rpartition("; run ")[2]), check=True)
     assert read(books).proof
+    assert not any(each.stat().st_mode & 0o077 for each in (books, *books.glob("keys/*.pem")))
+    assert "keys/" in (books / "node.log").read_text()

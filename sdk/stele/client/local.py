@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import re
-from collections.abc import Callable, Generator
-from typing import Any, Self, TypedDict, Unpack
+import time
+from collections.abc import Callable, Generator, Iterable
+from typing import TYPE_CHECKING, Any, Self, TypedDict, Unpack, cast
 
 from stele.client.blocking import BlockingLedger
-from stele.client.bridge import LoopThread
+from stele.client.bridge import LoopThread, blocking
 from stele.client.errors import Invalid, NotFound
 from stele.client.ledger import Ledger
 from stele.client.limits import TIMEOUT_S_DEFAULT
@@ -22,6 +24,11 @@ from stele.format.limits import NAME_LENGTH_MAX
 from stele.format.names import check_ledger_name
 from stele.format.note import SigningKey
 from stele.verify.policy import TrustPolicy as Policy
+
+if TYPE_CHECKING:
+    from stele.local.user import FolderUser
+
+_END_TIMEOUT_S = 30.0
 
 
 class Options(TypedDict, total=False):
@@ -39,20 +46,52 @@ class Options(TypedDict, total=False):
 class LocalLedger(Ledger):
     """A Ledger in a folder. Made by `stele.open_async`."""
 
-    async def close(self) -> None:
-        """Close all connections. The node ends a few seconds after its last user."""
+    async def backup(self, place: str | os.PathLike[str], *, keys: bool = True) -> str:
+        """Back up all ledgers of the folder, as `stele backup create` does, and return the backup's id.
+
+        Programs may write meanwhile. A restore needs the signing keys, so they are copied to `keys` in the
+        directory `place`. A URL and an encrypted backup need `keys=False`. Raises Invalid and SteleError.
+        """
+        from stele.local.backup import back_up
+
+        folder = self._user.current_path()
+        return await asyncio.to_thread(lambda: back_up(folder, os.path.expanduser(place), with_keys=keys))
+
+    async def close(self, *, wait: bool = False, timeout_s: float = _END_TIMEOUT_S) -> None:
+        """Close all connections. The node ends a few seconds after its last user.
+
+        With `wait`, return only once the folder is safe to copy, also if the ledger was closed before.
+        Raises FolderUnusable if the folder is still in use after `timeout_s`.
+        """
+        pauses_s = self._pauses_until_unused(timeout_s) if wait else ()
         await self._session.transport.close()
+        for pause_s in pauses_s:
+            await asyncio.sleep(pause_s)
+
+    def _pauses_until_unused(self, timeout_s: float) -> Iterable[float]:
+        """Call this before closing: afterwards, a renamed folder cannot be found."""
+        return self._user.observer().pauses_until_unused(timeout_s)
+
+    @property
+    def _user(self) -> FolderUser:
+        return cast("_LocalTransport", self._session.transport).user
 
 
 class BlockingLocalLedger(BlockingLedger):
     """A BlockingLedger in a folder, which threads and forked processes may share. Made by `stele.open`."""
 
-    def close(self) -> None:
+    backup = blocking(LocalLedger.backup, stepwise=True)
+
+    def close(self, *, wait: bool = False, timeout_s: float = _END_TIMEOUT_S) -> None:
         """Close all connections, as BlockingClient.close does.
 
-        The folder's node exits a few seconds after its last client has closed.
+        The folder's node exits a few seconds after its last client has closed. With `wait`, return only once
+        the folder is safe to copy: see LocalLedger.close.
         """
+        pauses_s = self._inner._pauses_until_unused(timeout_s) if wait else ()
         self._loop.close()
+        for pause_s in pauses_s:
+            time.sleep(pause_s)
 
     def __enter__(self) -> Self:
         return self
@@ -65,6 +104,10 @@ class _LocalTransport(Transport):
     """Every way to close a local ledger closes its transport, also the program's exit."""
 
     on_close: Callable[[], None] | None = None
+
+    def __init__(self, endpoint: str, timeout_s: float) -> None:
+        self.user = user_of(endpoint)
+        super().__init__([endpoint], timeout_s=timeout_s, headers=None, folder=self.user)
 
     async def close(self) -> None:
         if self.on_close is not None:
@@ -80,8 +123,8 @@ class Opening:
             raise TypeError(f"a local ledger takes no argument {', '.join(sorted(unknown))}")
         endpoint, timeout_s = endpoint_of(folder), options.get("timeout_s", TIMEOUT_S_DEFAULT)
         self._options = options
-        self._user = user_of(endpoint)
-        self.transport = _LocalTransport([endpoint], timeout_s=timeout_s, headers=None, folder=self._user)
+        self.transport = _LocalTransport(endpoint, timeout_s)
+        self._user = self.transport.user
 
     def __await__(self) -> Generator[Any, None, LocalLedger]:
         return self.__aenter__().__await__()

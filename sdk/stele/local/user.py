@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shlex
 import site
 import socket
 import subprocess
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
 from stele.common.child_process import module_command
@@ -18,6 +21,7 @@ from stele.wire.errors import FolderUnusable
 _STARTS_MAX = 3
 """Attempts to start the node, which may be killed while it starts."""
 _REPORT_SIZE_BYTES_MAX = 4096
+_OUTPUT_SIZE_BYTES_MAX = 2000
 
 
 class FolderUser:
@@ -25,17 +29,64 @@ class FolderUser:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self._held = ExitStack()
         self._folder: int | None = None
-        self._is_counted = False
+        self._users_lock: int | None = None
         self._first_seen: tuple[int, int, files.Identity] | None = None
 
-    def close(self) -> None:
+    def close(self, _close: Callable[[int], None] = os.close) -> None:
         """Let the node end. A later call opens the path again."""
-        self._folder, self._is_counted = None, False
-        self._held.close()
+        # This uses no global name: at the interpreter's exit, modules may be cleared before __del__ runs.
+        held = self._users_lock, self._folder
+        self._users_lock = self._folder = None
+        for descriptor in held:
+            if descriptor is not None:
+                _close(descriptor)
 
     __del__ = close
+
+    def observer(self) -> FolderUser:
+        """Another FolderUser of the same folder, which does not keep the node running."""
+        other = FolderUser(self.path)
+        other._first_seen = self._first_seen
+        with self._explained():
+            other._folder = None if self._folder is None else os.dup(self._folder)
+        return other
+
+    def pauses_until_unused(self, timeout_s: float) -> Iterator[float]:
+        """Yield seconds to sleep until the folder has neither a node nor a user. Then close."""
+        deadline_s = time.monotonic() + timeout_s
+        with closing(self), self._explained("it is not safe to copy"):
+            self._identity()
+            # USERS comes second: a running node would take the probe for a user.
+            while self._is_locked(os.curdir) or self._is_locked(files.USERS):
+                if time.monotonic() < deadline_s:
+                    yield files.POLL_S
+                elif self._is_locked(files.USERS):
+                    raise FolderUnusable(
+                        f"other clients, in this or another process, still have it open after {timeout_s:g} "
+                        "s; close them, or take a backup instead"
+                    )
+                else:
+                    raise FolderUnusable(
+                        f"its node still runs after {timeout_s:g} s, for recent clients or an erasure; "
+                        "give a longer timeout_s, or take a backup instead"
+                    )
+
+    def _is_locked(self, name: str) -> bool:
+        with suppress(FileNotFoundError):
+            if (lock := files.locked(self._opened(), name, shared=False)) is None:
+                return True
+            os.close(lock)
+        return False
+
+    def current_path(self) -> Path:
+        """Where the folder is now. Only Linux tells that after a rename."""
+        with self._explained():
+            self._identity()
+            for path in (self.path, Path(f"/proc/self/fd/{self._opened()}")):
+                if path.exists() and os.path.samestat(path.stat(), os.fstat(self._opened())):
+                    return path.resolve()
+            raise FolderUnusable("it was renamed; open it by its new name")
 
     async def prepare(self, new_ledger: str, *, convert: bool) -> files.Identity:
         """Create the folder if necessary, and see that its node serves."""
@@ -52,27 +103,38 @@ class FolderUser:
         with self._explained():
             for _ in range(_STARTS_MAX):
                 self._identity()
-                await self._be_counted()
-                with ExitStack() as unless_connected:
-                    connection = unless_connected.enter_context(socket.socket(socket.AF_UNIX))
-                    connection.setblocking(False)
-                    if connection.connect_ex(str(files.socket_path(self._opened()))) == 0:
-                        unless_connected.pop_all()
-                        return connection
+                if (connection := await self._connect_if_served()) is not None:
+                    return connection
+                # A node whose socket is elsewhere must become idle, and end, before another can start.
+                lock, self._users_lock = self._users_lock, None
+                if lock is not None:
+                    os.close(lock)
                 await self._start()
             raise FolderUnusable(f"its node ends again and again; see {files.LOG} in the folder")
 
+    async def _connect_if_served(self) -> socket.socket | None:
+        address = files.socket_path(self._opened())
+        if not address.exists():
+            return None
+        await self._be_counted()
+        with ExitStack() as unless_connected:
+            connection = unless_connected.enter_context(socket.socket(socket.AF_UNIX))
+            connection.setblocking(False)
+            if connection.connect_ex(str(address)) != 0:
+                return None
+            unless_connected.pop_all()
+            return connection
+
     @contextmanager
-    def _explained(self) -> Iterator[None]:
+    def _explained(self, verdict: str = "cannot use") -> Iterator[None]:
         try:
             yield
         except (OSError, FolderUnusable) as error:
-            raise FolderUnusable(f"cannot use the ledger in {self.path}: {error}") from error
+            raise FolderUnusable(f"{verdict} the ledger in {self.path}: {error}") from error
 
     def _opened(self) -> int:
         if self._folder is None:
             self._folder = files.open_folder(self.path)
-            self._held.callback(os.close, self._folder)
         return self._folder
 
     def _identity(self) -> files.Identity:
@@ -93,33 +155,53 @@ class FolderUser:
 
     async def _be_counted(self) -> None:
         async with asyncio.timeout(files.START_TIMEOUT_S):
-            while not self._is_counted:
+            while self._users_lock is None:
                 if (lock := files.locked(self._opened(), files.USERS, shared=True)) is None:
                     await asyncio.sleep(files.POLL_S)
                 else:
-                    self._held.callback(os.close, lock)
-                    self._is_counted = True
+                    self._users_lock = lock
 
     async def _start(self, new_ledger: str = "", convert: bool = False) -> None:
         """Run the launcher until it reports that a node serves."""
+        folder, timeout_s = self._opened(), None if convert else 2 * files.START_TIMEOUT_S
+        command = module_command(
+            "stele.local.launcher", str(folder), new_ledger, "convert" if convert else ""
+        )
         for _ in range(_STARTS_MAX):
-            own, theirs = socket.socketpair()
-            with own, theirs, _launch(self._opened(), theirs, new_ledger, "convert" if convert else ""):
-                theirs.close()
-                own.setblocking(False)
-                reading = asyncio.get_running_loop().sock_recv(own, _REPORT_SIZE_BYTES_MAX)
-                try:
-                    report = await asyncio.wait_for(reading, None if convert else 2 * files.START_TIMEOUT_S)
-                except TimeoutError:
-                    break
-            if report == files.READY:
-                return
-            if report:
-                raise FolderUnusable(report.decode(errors="replace"))
-        raise FolderUnusable(f"its node does not start; see {files.LOG} in the folder")
+            # Not a pipe, because the node outlives its reader. /tmp may be read-only.
+            with tempfile.TemporaryFile(dir=files.socket_path(folder).parent) as output:
+                report = await _report_of(command, folder, output.fileno(), timeout_s)
+                if report == files.READY:
+                    return
+                if report:
+                    raise FolderUnusable(report.decode(errors="replace"))
+                output.seek(max(0, output.seek(0, os.SEEK_END) - _OUTPUT_SIZE_BYTES_MAX))
+                printed = output.read(_OUTPUT_SIZE_BYTES_MAX).decode(errors="replace").strip()
+            if report is None:
+                break
+        log = f"; see {files.LOG} in the folder" if os.access(files.LOG, os.F_OK, dir_fd=folder) else ""
+        raise FolderUnusable(
+            f"its node does not start{log}. `{shlex.join(command)}` "
+            + ("timed out" if report is None else "ended")
+            + (f", and its last output was: {printed}" if printed else " without output")
+        )
 
 
-def _launch(folder: int, report: socket.socket, *arguments: str) -> subprocess.Popen[bytes]:
+async def _report_of(command: list[str], folder: int, output: int, timeout_s: float | None) -> bytes | None:
+    """What a launcher reports: nothing if it has died, and None if it has timed out."""
+    own, theirs = socket.socketpair()
+    with own, theirs, _launch(command, folder, theirs, output) as child:
+        theirs.close()
+        own.setblocking(False)
+        reading = asyncio.get_running_loop().sock_recv(own, _REPORT_SIZE_BYTES_MAX)
+        try:
+            return await asyncio.wait_for(reading, timeout_s)
+        except TimeoutError:
+            child.kill()  # Leaving the block waits for it.
+            return None
+
+
+def _launch(command: list[str], folder: int, report: socket.socket, output: int) -> subprocess.Popen[bytes]:
     # The node serves other programs too, so this program's service manager and tracing are not for it.
     environment = {k: v for k, v in os.environ.items() if not k.startswith(("OTEL_", "NOTIFY_SOCKET"))}
     places = [Path(each).absolute() for each in environment.get("PYTHONPATH", "").split(os.pathsep) if each]
@@ -128,10 +210,10 @@ def _launch(folder: int, report: socket.socket, *arguments: str) -> subprocess.P
         places.append(own)  # The program may have added it to sys.path.
     environment["PYTHONPATH"] = os.pathsep.join(str(each) for each in places if not _hides_server(each))
     return subprocess.Popen(  # noqa: S603
-        module_command("stele.local.launcher", str(folder), *arguments),
+        command,
         stdin=report.fileno(),
-        stdout=subprocess.DEVNULL,
-        stderr=subprocess.DEVNULL,
+        stdout=output,
+        stderr=output,
         pass_fds=[folder],
         env=environment,
         start_new_session=True,
