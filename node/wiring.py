@@ -392,6 +392,7 @@ class Services:
             self.read_log,
             self.on_fatal,
             problem_page_for,
+            self.config.is_local,
         )
         return dispatcher if self.tracing is None else self.tracing.traced(dispatcher)
 

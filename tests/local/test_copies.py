@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import stele
-from stele.client import FolderUnusable, Invalid, SteleError
+from stele.client import BlockingClient, FolderUnusable, Invalid, NotFound, SteleError
 from stele.local import user
 from storage.engine import Engine, linked
 from storage.errors import StoreDamaged
@@ -50,6 +50,7 @@ def test_a_closed_folder_needs_no_empty_file_but_a_later_write_needs_its_log(boo
             Engine(Path(each, "store"), read_only=True)
 
 
+@pytest.mark.extended
 async def test_waiting_fails_while_another_client_has_the_folder_and_follows_a_rename(books):
     first, second = await stele.open_async(books), await stele.open_async(books)
     with pytest.raises(FolderUnusable, match="other clients"):
@@ -87,6 +88,12 @@ def test_a_waiting_user_lets_a_node_with_another_socket_end(books, monkeypatch):
     with tempfile.TemporaryDirectory() as sockets:
         monkeypatch.setenv("STELE_SOCKET_DIR", sockets)
         assert read(books).data == {"amount": 120}
+
+
+def test_an_unknown_ledger_names_those_of_the_folder(books):
+    with stele.open(books, name="custody-data"), BlockingClient(books.as_uri()) as client:
+        with pytest.raises(NotFound, match="custody-data"):
+            client.ledger("custody").tables()
 
 
 def test_a_failed_start_shows_the_command_and_its_last_output(books, monkeypatch):

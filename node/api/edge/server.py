@@ -75,6 +75,7 @@ _log = structlog.get_logger("node.http")
 _REQUEST_ID = re.compile(f"[!-~]{{1,{REQUEST_ID_LENGTH_MAX}}}")
 _NO_ROUTE = "(none)"
 
+_LEDGERS_NAMED_MAX = 10
 _NAMED_AND_MISSING = frozenset(("ledger-unknown", "table-unknown", "block-unknown", "checkpoint-unknown"))
 
 _SHORT_QUERY_LENGTH_MAX = 64
@@ -108,6 +109,8 @@ class Dispatcher:
     read_log: ReadLog
     on_fatal: Callable[[BaseException], None]
     problem_page: Callable[[Call, Problem], web.Response | None]
+    is_local: bool = False
+    """Whether the node serves a folder, whose owner may know the names of all ledgers."""
 
     def __post_init__(self) -> None:
         self._in_flight = 0
@@ -266,6 +269,10 @@ class Dispatcher:
                 raise ConnectionResetError("the client is gone") from error
             _log.error("a request failed", request_id=call.request_id, path=call.raw_path, exc_info=error)
             problem = Problem("internal-error", f"the server failed; its log has request {call.request_id}")
+        if self.is_local and problem.slug == "ledger-unknown":
+            names = [repr(each.name) for each in self.store.ledgers() if not each.name.startswith("$")]
+            more = " and more" if len(names) > _LEDGERS_NAMED_MAX else ""
+            problem.detail += f"; the folder has {', '.join(names[:_LEDGERS_NAMED_MAX]) or 'none'}{more}"
         if call.names:
             problem = revealed(problem, call.principal, call.names[0])
         if problem.slug in ("unauthenticated", "forbidden"):
