@@ -92,8 +92,9 @@ def test_a_waiting_user_lets_a_node_with_another_socket_end(books, monkeypatch):
 
 def test_an_unknown_ledger_names_those_of_the_folder(books):
     with stele.open(books, name="custody-data"), BlockingClient(books.as_uri()) as client:
+        misspelt = client.ledger("custody")
         with pytest.raises(NotFound, match="custody-data"):
-            client.ledger("custody").tables()
+            misspelt.tables()
 
 
 def test_a_failed_start_shows_the_command_and_its_last_output(books, monkeypatch):

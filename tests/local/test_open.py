@@ -262,7 +262,7 @@ def test_git_ignores_the_folder_and_readable_keys_become_private(books):
     write(books)
     end_node(books)
     subprocess.run(["git", "init", "-q"], check=True)
-    assert not subprocess.check_output(["git", "status", "--porcelain"])
+    assert not subprocess.check_output(["git", "status", "--porcelain", books])
     subprocess.run(["chmod", "-R", "a+r", books], check=True)
     assert read(books).proof
     assert not any(each.stat().st_mode & 0o077 for each in (books, *books.glob("keys/*.pem")))
