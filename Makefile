@@ -155,6 +155,7 @@ lock: $(STAMP)  ## write the lock files anew from the two pyproject.toml files
 	$(COMPILE) --constraint requirements.lock --group demo -o demo.lock
 	$(COMPILE) --constraint requirements.lock --group image -o deploy/container/requirements.lock
 	$(COMPILE) --constraint requirements.lock --group sinks -o deploy/container/sinks.lock
+	$(subst pyproject.toml,tests/local/hosts.in,$(COMPILE)) --constraint requirements.lock -o tests/local/hosts.lock
 
 clean:  ## remove what make and the tools made, data included
 	rm -rf $(VENV) var build dist sdk/build sdk/dist *.egg-info sdk/*.egg-info

@@ -211,6 +211,7 @@ class BlockingLedger(Bridged):
     receipt = blocking(Ledger.receipt)
     query_with_receipt = blocking(Ledger.query_with_receipt, stepwise=True)
     query_receipt = blocking(Ledger.query_receipt, stepwise=True)
+    make_policy = blocking(Ledger.make_policy, stepwise=True)
     block_receipt = blocking(Ledger.block_receipt)
     timestamped = blocking(Ledger.timestamped)
 

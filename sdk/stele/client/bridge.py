@@ -19,6 +19,7 @@ from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
 from functools import wraps
 from typing import Any, Concatenate, Generic, NoReturn, ParamSpec, TypeVar, cast
 
+from stele.client.callers import BLOCKING_CALLER, caller
 from stele.client.errors import OutcomeUnknown, SteleError
 from stele.client.forks import notice_fork, watch_forks
 from stele.client.limits import (
@@ -166,11 +167,14 @@ class LoopThread:
 
     def start(self, work: Coroutine[Any, Any, T]) -> Future[T]:
         """Schedule `work` on the loop."""
+        token = BLOCKING_CALLER.set(caller())  # The task copies this thread's context.
         try:
             return asyncio.run_coroutine_threadsafe(work, self.running().loop)
         except (SteleError, RuntimeError):  # Closed, or interrupted after the loop had started the coroutine.
             work.close()
             raise
+        finally:
+            BLOCKING_CALLER.reset(token)
 
     @property
     def is_closed(self) -> bool:
@@ -293,7 +297,12 @@ def blocking(
 
     @wraps(method)
     def call(self: Bridged, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return (self._loop.run if stepwise else self._loop.call)(method(self._inner, *args, **kwargs))
+        try:
+            return (self._loop.run if stepwise else self._loop.call)(method(self._inner, *args, **kwargs))
+        except SteleError as error:
+            if error.problem is not None:  # The client's frames do not explain a node's refusal.
+                error.__traceback__ = None
+            raise
 
     return call
 

@@ -34,6 +34,7 @@ from stele.client.session import LedgerSession
 from stele.client.tables.definitions import Tables
 from stele.client.tables.retention import Retentions
 from stele.client.transport.http import Transport
+from stele.client.trust.making import Policies
 from stele.client.trust.memory import CheckpointMemory
 from stele.client.trust.policy import TrustPolicy
 from stele.format.deprecation import warn_replaced
@@ -148,6 +149,7 @@ class Ledger:
 
     # Receipts and proofs
     receipt = delegate(Receipts.receipt)
+    make_policy = delegate(Policies.make_policy)
     block_receipt = delegate(Receipts.block_receipt)
     query_with_receipt = delegate(Queries.query_with_receipt)
     query_receipt = delegate(Queries.query_receipt)
@@ -246,6 +248,7 @@ class Ledger:
             files := Attachments(session, receipts),
             journal := Journal(session, receipts),
             Changes(session),
+            Policies(session),
             inventories := Inventories(session, queries),
             erasures := Erasures(session, receipts, retention),
             holds := LostHolds(session, inventories, retention),

@@ -29,6 +29,7 @@ from stele.cli.queries import (
 )
 from stele.cli.query_progress import QueryProgress
 from stele.cli.shell.pager import paged
+from stele.cli.verdicts import at_checkpoint, report_verified
 from stele.client import BlockingClient, BlockingLedger, BlockingTransaction, NotFound
 from stele.client.queries.script import Step, check_alone
 from stele.client.times import time_text
@@ -205,6 +206,7 @@ class Shell:
             if self._is_interactive and self._format == "table":
                 sys.stdout.write(f"({plural(count, 'row')})\n")
         if isinstance(rows, VerifiedRows):
+            report_verified(self._session, self._format)
             report_completeness(rows.last)
         report_erased(rows.last)
         if self._shows_time:
@@ -273,6 +275,8 @@ class Shell:
         with paged() if self._is_interactive else nullcontext():
             revisions = self._ledger.history(table, key, verify=self._verifies)
             print_history(self._printer(), revisions)
+        if self._verifies:
+            report_verified(self._session, self._format)
 
     def _set_format(self, name: str) -> None:
         formats: tuple[Format, ...] = get_args(Format)
@@ -305,6 +309,7 @@ class Shell:
         del item["proof"]
         self._printer().item(item)
         complain(f"proved as of block {document.read_seq}")
+        report_verified(self._session, self._format, at_checkpoint(document))
 
     def _document(self, words: Sequence[str]) -> tuple[str, str]:
         """Parse table and key. Raises NotFound or UsageError unless exactly one table has had the key."""
