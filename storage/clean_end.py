@@ -18,7 +18,8 @@ def record_clean_end(data_dir: Path) -> None:
     """Record that a closed database needs no log, if that is so. Raises StoreInUse and OSError."""
     database = data_dir / directory.STORE
     with directory.DirectoryLock(data_dir):
-        if not any(each.stat().st_size for each in database.glob("*.log")):
+        # Without any log, one was deleted under the node, and it may have had writes.
+        if {each.stat().st_size for each in database.glob("*.log")} == {0}:
             write_whole(data_dir / directory.CLOSED, _state_hash(database))
 
 

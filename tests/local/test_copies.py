@@ -12,6 +12,7 @@ import pytest
 import stele
 from stele.client import BlockingClient, FolderUnusable, Invalid, NotFound, SteleError
 from stele.local import user
+from storage.clean_end import has_ended_cleanly, record_clean_end
 from storage.engine import Engine, linked
 from storage.errors import StoreDamaged
 from tests.commands import stele as command
@@ -50,6 +51,17 @@ def test_a_closed_folder_needs_no_empty_file_but_a_later_write_needs_its_log(boo
             Engine(Path(each, "store"), read_only=True)
 
 
+@pytest.mark.parametrize(("logs", "is_clean"), [([b""], True), ([b"write", b""], False), ([], False)])
+def test_only_empty_logs_make_a_clean_end(tmp_path, logs, is_clean):
+    (store := tmp_path / "store").mkdir()
+    for each in (store / "CURRENT", store / "MANIFEST-000005", tmp_path / "synced"):
+        each.write_bytes(b"state")
+    for number, content in enumerate(logs):
+        (store / f"{number:06}.log").write_bytes(content)
+    record_clean_end(tmp_path)
+    assert has_ended_cleanly(store) == is_clean
+
+
 @pytest.mark.extended
 async def test_waiting_fails_while_another_client_has_the_folder_and_follows_a_rename(books):
     first, second = await stele.open_async(books), await stele.open_async(books)
@@ -75,6 +87,9 @@ def test_one_call_stores_all_that_a_restore_needs(books, monkeypatch):
                 ledger.backup(place)
         with pytest.raises(SteleError, match="log-key"):
             ledger.backup("other/keys/log-key.pem")
+        patch.setenv("STELE_BACKUP_RECIPIENTS", "age1recipient")
+        with pytest.raises(Invalid, match="keys=False"):
+            ledger.backup("encrypted")
     assert Path(f"backups/backups/{backup_id}.json").exists()
     assert not any(each.stat().st_mode & 0o077 for each in Path("backups").rglob("*"))
     shutil.rmtree(books)
