@@ -54,6 +54,20 @@ for name in ("first", "second", "unused"):
 write("after", loop)
 loop.run_until_complete(client.close())
 """
+HANDING_OVER = """
+import os, sys
+import stele.sql
+
+connection = stele.sql.connect(sys.argv[1], "books")
+connection.cursor().execute("INSERT INTO names VALUE {'name': 'parent'}")
+for is_used in (False, True):
+    if os.fork() == 0:
+        if is_used:
+            connection.cursor().execute("INSERT INTO names VALUE {'name': 'child'}")
+            connection.commit()
+        os._exit(0)
+    assert os.wait()[1] == 0
+"""
 
 
 @pytest.mark.parametrize(
@@ -105,7 +119,8 @@ def check_forks(ledger, endpoint):
     done = subprocess.run(
         command, cwd=Path(__file__).parents[2], capture_output=True, text=True, timeout=HANG_S, check=False
     )
-    assert (done.returncode, done.stderr) == (0, "")
+    assert done.returncode == 0, done.stderr
+    assert ["earlier reads" in line for line in done.stderr.splitlines()] == [True, True]
     names = ["after", "before", "first", "second"]
     assert sorted(each.data["name"] for each in ledger.scan("names")) == names
     assert {each.key: each.version for each in ledger.scan("fees")} == {
@@ -119,6 +134,15 @@ def test_a_host_starts_the_node_of_a_folder_and_forks_in_c(books, monkeypatch):
         ledger = stele.open(books)
     with ledger:
         check_forks(ledger, books.as_uri())
+
+
+def test_a_child_that_continues_uncommitted_writes_is_warned_once(books):
+    with stele.open(books) as ledger:
+        ledger.create_table("names")
+        command = sys.executable, "-c", HANDING_OVER, books.as_uri()
+        done = subprocess.run(command, capture_output=True, text=True, timeout=HANG_S, check=True)
+        assert done.stderr.count("writes of the others") == 1
+        assert sorted(ledger.query("SELECT VALUE name FROM names")) == ["child", "parent"]
 
 
 def test_the_clients_of_a_cluster_notice_a_fork_in_c(tmp_path):

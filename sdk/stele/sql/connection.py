@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import ssl
 import threading
 from collections.abc import Iterable, Iterator, Sequence
@@ -26,6 +27,8 @@ Row = tuple[Any, ...]
 _WRITING_WORDS = ("INSERT", "UPDATE", "DELETE", "UPSERT", "MERGE", "REPLACE", "TRUNCATE", "COPY")
 _WORDS_OF_WRITES = frozenset(("SET", "INTO", "DELETE"))
 _LIKENESS_MIN = 0.7
+
+_logger = logging.getLogger("stele.client")
 
 
 class Description(NamedTuple):
@@ -91,13 +94,26 @@ class Connection:
         self.ledger = client.ledger(ledger)
         self.query_timeout_s = query_timeout_s
         self.closed = False
+        self._fork_risk = ""
         watch_forks(self)
 
     def _after_fork(self) -> None:
         """Leave a reading transaction to the parent, or all workers would write in that one transaction."""
         self._lock = threading.RLock()
-        if self._transaction is not None and not self._transaction.has_writes:
+        if self._transaction is None:
+            return
+        if self._transaction.has_writes:  # It stays, because a program that becomes a daemon commits here.
+            self._fork_risk = "each process can commit or discard the writes of the others"
+        else:
             self._transaction = None
+            self._fork_risk = "this process does not check the earlier reads for conflicts"
+
+    def _notice_fork(self) -> None:
+        """Warn at a child's first use of the connection. Many children never use it."""
+        notice_fork()
+        if risk := self._fork_risk:
+            self._fork_risk = ""
+            _logger.warning("a transaction was open during a fork, so %s: commit before the fork", risk)
 
     def __enter__(self) -> Self:
         return self
@@ -128,7 +144,7 @@ class Connection:
 
         A second call right after an error raises that error again, or settles an unknown outcome.
         """
-        notice_fork()
+        self._notice_fork()
         with self._lock, translated():
             self._transaction = self._transaction or self._failed
             if (transaction := self._take_transaction()) is not None:
@@ -137,7 +153,7 @@ class Connection:
                 self._failed = None
 
     def rollback(self) -> None:
-        notice_fork()
+        self._notice_fork()
         with self._lock, translated():
             if (transaction := self._take_transaction()) is not None:
                 transaction.abort()
@@ -158,7 +174,7 @@ class Connection:
     @contextmanager
     def _executing(self, statement: str) -> Iterator[None]:
         """Context manager: any failure of a statement that was meant to write prevents the commit."""
-        notice_fork()
+        self._notice_fork()
         self._failed = None
         if self._autocommit:
             yield
