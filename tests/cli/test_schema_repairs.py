@@ -84,6 +84,27 @@ def test_only_an_older_folder_may_lack_files(stele, books, folder_of, options):
     assert books.info().size == size
 
 
+def test_a_half_done_fill_cannot_be_renumbered(books, folder_of):
+    load(books, 1_100)
+    books.update("big", "999", set={"n": 8})
+    fill = "UPDATE big SET n = n + 1"
+    with pytest.raises(Invalid):
+        books.apply_schema(folder_of({1: fill}))
+    books.update("big", "999", set={"n": 0})
+    with pytest.raises(Conflict):
+        books.apply_schema(folder_of({2: fill}))
+    books.apply_schema(folder_of({1: fill}))
+    assert books.query("SELECT DISTINCT VALUE n FROM big") == [1]
+
+
+async def test_a_failed_deployment_has_a_place(single, books, folder_of):
+    async with Client(url_of(single)) as opened:
+        run = deployment.Deployment(opened.ledger(books.name))
+        with pytest.raises(Invalid):
+            await anext(run.apply(deployment.read_folder(folder_of({1: "\nSELECT * FROM nowhere"}))))
+    assert run.place == "1.sql, line 2"
+
+
 def test_a_preview_of_a_new_ledger_writes_nothing(apply, books):
     size = books.info().size
     assert apply(INSERT, "--preview").out == "pending 1.sql\n"

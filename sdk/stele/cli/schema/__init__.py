@@ -68,7 +68,9 @@ def apply_schema(
 
     async def apply() -> int:
         async with connection.open_async(connection.trust(), connection.memory()) as client:
-            deployment = Deployment(client.ledger(ledger), continue_fill, warn, complain)
+            deployment = Deployment(
+                client.ledger(ledger), continue_fill, on_warning=warn, on_progress=complain
+            )
             try:
                 if not preview:
                     async for name in deployment.apply(scripts):

@@ -79,10 +79,11 @@ async def apply_folder(ledger: Target, folder: Path, *, preview: bool, continue_
 
 @dataclass
 class Deployment:
-    """One run over a folder's scripts."""
+    """One run over a folder's scripts. After an error, `place` names its file and line."""
 
     ledger: Target
     continues_fill: bool = False
+    place: str = ""
     on_warning: Callable[[str], None] = _logger.warning
     on_progress: Callable[[str], None] = _logger.info
     report: SchemaReport = field(default_factory=SchemaReport)
@@ -107,6 +108,7 @@ class Deployment:
             try:
                 await run.finish()
             except SteleError as error:
+                self.place = run.placed("").removesuffix(": ")
                 position = error.problem.position if error.problem else None
                 error.args = (run.placed(str(error), (position or 1) - 1),)
                 raise
