@@ -301,6 +301,21 @@ def test_no_other_statement_takes_over_a_half_done_fill(apply, books, dialect):
     assert counts(books) == {1: half_done[1], 3: half_done[0], 8: 1}
 
 
+def test_a_half_done_fill_cannot_move_to_a_later_file(apply, books, folder):
+    load(books, 1_100)
+    books.update("big", "999", set={"n": 8})
+    fill = "UPDATE big SET n = n + 1"
+    apply(fill, code=1)
+    half_done = counts(books)
+    (folder / "2.sql").write_text(fill)
+    apply("UPDATE big SET n = 0 WHERE id = 999", "--continue-fill", code=4)
+    assert counts(books) == half_done
+    (folder / "2.sql").unlink()
+    books.query("UPDATE big SET n = 0 WHERE id = 999")
+    apply(fill)
+    assert counts(books) == {1: 1_100}
+
+
 def test_a_fill_changes_a_row_whose_earlier_version_was_erased_meanwhile(apply, books):
     load(books, 1_100)
     wrong = books.update("big", "999", set={"n": 8})

@@ -108,6 +108,7 @@ class Deployment:
             try:
                 await run.finish()
             except SteleError as error:
+                run.warn_if_filling()
                 self.place = run.placed("").removesuffix(": ")
                 position = error.problem.position if error.problem else None
                 error.args = (run.placed(str(error), (position or 1) - 1),)
@@ -175,6 +176,10 @@ class _FileRun:
     def _warn(self, *warnings: str) -> None:
         for each in warnings:
             self._deployment.warn(self.placed(each))
+
+    def warn_if_filling(self) -> None:
+        if self._record.is_filling:
+            self._warn("the statement is partly applied: its earlier batches are committed")
 
     async def resolve_doubt(self) -> None:
         """Make the record blank if the file's first definition has had no effect."""
@@ -262,7 +267,7 @@ class _FileRun:
         script, done, begun = self._script, self._record.done, self._record.begun
         next_hash = script.hashes[done + 1] if done < len(script.units) else ""
         following = Record(script.name, done=done + 1, done_hash=next_hash)
-        is_filling = begun is not None and begun.after_key is not None
+        is_filling = self._record.is_filling
         if begun is not None and is_filling:
             if begun.hash != next_hash:
                 self._check_correction(begun, is_removed=not next_hash)
@@ -300,7 +305,8 @@ class _FileRun:
         if not self._deployment.continues_fill:
             raise Conflict(
                 f"{fill}, and has changed: restore it, or give --continue-fill to apply the new text to the "
-                "remaining rows only"
+                "remaining rows only (in Python, continue_fill=True). Do not also put the statement into a "
+                "later file, which would change the finished rows twice"
             )
 
     # Writes.

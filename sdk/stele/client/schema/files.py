@@ -107,8 +107,13 @@ def _script(number: int, path: Path) -> Script:
         raise InputError(f"the statements after {undo[0].strip()!r} would run too: remove that part")
     units, hashes = [*_units(text)], [""]
     for unit in units:
-        hashes.append(_sha256(json.dumps([hashes[-1], _texts(unit)])))
+        hashes.append(hash_with(hashes[-1], unit))
     return Script(str(number), path.name, _sha256(text), units, hashes)
+
+
+def hash_with(earlier_hash: str, unit: list[Step]) -> str:
+    """Extend the hash of a file's first units by the next unit."""
+    return _sha256(json.dumps([earlier_hash, _texts(unit)]))
 
 
 def _texts(unit: list[Step]) -> list[tuple[str, bool]]:

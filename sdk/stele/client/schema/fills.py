@@ -44,7 +44,7 @@ class Fill:
         self._step = step
         tokens = postgres.tokenize(step.text) if step.is_postgres else tokenize(step.text)
         if tokens[0].word not in ("UPDATE", "DELETE"):
-            raise _refusal("it does not begin with UPDATE or DELETE")
+            raise _refusal("it does not begin with UPDATE or DELETE, so split it into smaller statements")
         name, *rest = tokens[1 if tokens[0].word == "UPDATE" else 2 :]
         if step.is_postgres and rest[0].word == ".":
             _, name, *rest = rest

@@ -9,7 +9,7 @@ import msgspec
 
 from stele.client.errors import Conflict
 from stele.client.schema.effects import Effect, Tables, has_happened
-from stele.client.schema.files import Script
+from stele.client.schema.files import Script, hash_with
 from stele.wire.schema_claims import RECORDS
 
 
@@ -58,7 +58,12 @@ class Record(msgspec.Struct, frozen=True):
     @property
     def has_progress(self) -> bool:
         """Whether the record alone proves that a part of the file has run."""
-        return bool(self.sha256 or self.done or (self.begun and self.begun.after_key is not None))
+        return bool(self.sha256 or self.done or self.is_filling)
+
+    @property
+    def is_filling(self) -> bool:
+        """Whether a batched UPDATE or DELETE has committed only some of its batches."""
+        return self.begun is not None and self.begun.after_key is not None
 
     @property
     def is_blank(self) -> bool:
@@ -88,6 +93,20 @@ def check_unchanged(script: Script, record: Record) -> None:
         )
 
 
+def _check_fill_stays(script: Script, record: Record, pending: Sequence[Script]) -> None:
+    """Raise Conflict if a half-done statement has moved to another file, which would change rows twice."""
+    if record.begun is None or not record.is_filling or record.begun.hash in script.hashes:
+        return
+    for other in pending:
+        hashes = (hash_with(record.done_hash, unit) for unit in other.units)
+        if other is not script and record.begun.hash in hashes:
+            raise Conflict(
+                f"statement {record.done + 1} of {script.name} is partly applied, and {other.name} would "
+                "change the finished rows twice: restore the statement in its place, and correct the failing "
+                f"rows with `stele query`. If it must run twice, apply the folder without {other.name} first"
+            )
+
+
 def compare(scripts: Sequence[Script], ran: Mapping[str, Record]) -> tuple[list[Script], list[Record]]:
     """The folder's pending files, and the ledger's later files. Raises Conflict if the two disagree.
 
@@ -105,6 +124,10 @@ def compare(scripts: Sequence[Script], ran: Mapping[str, Record]) -> tuple[list[
     for script in scripts:
         if script.key in ran:
             check_unchanged(script, ran[script.key])
+            _check_fill_stays(script, ran[script.key], pending)
         elif int(script.key) < last:
-            raise Conflict(f"{script.name} is new, but file {last} has run: give it a higher number")
+            advice = "give it a higher number"
+            if not ran[str(last)].sha256:
+                advice += f". File {last} is unfinished: if its rows need a repair, use `stele query`"
+            raise Conflict(f"{script.name} is new, but file {last} has run: {advice}")
     return pending, [ran[key] for key in missing]
