@@ -131,6 +131,7 @@ nav:
       - reference/postgres-sql.md
       - reference/postgres-types.md
       - reference/formats.md
+      - reference/export-format.md
   - Releases:
       - releases/0.6.0.md
       - releases/0.5.0.md
