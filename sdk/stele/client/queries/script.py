@@ -22,13 +22,12 @@ _bare_command = re.compile(r"\s*(help|quit|exit)\s*;?\s*", re.IGNORECASE).fullma
 class Step(NamedTuple):
     """A statement without its semicolon, or a command.
 
-    `line` is the number of its first line. `column` is set if the text stands unchanged in a schema file.
+    `line` is the number of its first line.
     """
 
     text: str
     line: int
     is_postgres: bool = False
-    column: int | None = None
 
     @property
     def is_command(self) -> bool:

@@ -34,6 +34,12 @@ _find_undo = re.compile(
 """The comments with which dbmate, goose and similar tools begin the part that undoes a file."""
 
 
+class _StepInFile(Step):
+    """A step whose text stands unchanged in a file, from `column` of its first line on."""
+
+    column = 1
+
+
 class Script(NamedTuple):
     """A file. Each of its `units` is one statement, or all from BEGIN up to COMMIT."""
 
@@ -91,7 +97,7 @@ def placed(message: str, step: Step, at: int = 0) -> str:
         message = str(QueryInvalid(message, step.text, at))
 
     def position(found: re.Match[str]) -> str:
-        if not found[0] or step.column is None:
+        if not found[0] or not isinstance(step, _StepInFile):
             return f"line {step.line}: "
         line, column = int(found[1]), int(found[2])
         return f"line {step.line + line - 1}, column {column + (step.column - 1 if line == 1 else 0)}: "
@@ -130,7 +136,9 @@ def _steps_with_columns(text: str) -> Iterator[Step]:
         line_start = line_starts[step.line - 1]
         start = text.find(step.text, max(line_start, end))
         end = start + len(step.text)
-        yield step._replace(column=start - line_start + 1)
+        in_file = _StepInFile(*step)
+        in_file.column = start - line_start + 1
+        yield in_file
 
 
 def _units(text: str) -> Iterator[list[Step]]:

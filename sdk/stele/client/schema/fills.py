@@ -88,6 +88,5 @@ class Fill:
     def restricted(self, documents: Sequence[Document]) -> Step:
         keys = [str(each.data[self._column]) if self._column else each.key for each in documents]
         listed = ", ".join("'" + each.replace("'", "''") + "'" for each in keys)
-        return self._step._replace(
-            text=f"{self._head}\nWHERE {self._key} IN ({listed}) AND ({self._condition}\n)", column=None
-        )
+        text = f"{self._head}\nWHERE {self._key} IN ({listed}) AND ({self._condition}\n)"
+        return Step(text, self._step.line, self._step.is_postgres)
