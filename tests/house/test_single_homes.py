@@ -20,6 +20,7 @@ TO_STELE = {
     "node/console/own_api.py": 1,
     "node/demo/cluster.py": 2,
     "node/own_node.py": 1,
+    "sdk/stele/cli/console_proxy.py": 1,
     "sdk/stele/cli/tamper_checks.py": 2,
     "sdk/stele/client/transport/connections.py": 1,
 }
