@@ -21,7 +21,11 @@ from tests.verify.journal import KEY, LEDGER, VERIFIER, at
 from tests.verify.key_ledger import private
 from tests.verify.test_index_roots import DECLARED, root
 
-POLICIES = {"log-only": f"log {VERIFIER}\nquorum none\n", "majority": TWO}
+POLICIES = {
+    "log-only": f"log {VERIFIER}\nquorum none\n",
+    "majority": TWO,
+    "other-ledger": f"log {SigningKey('cluster/$system', KEY.private_key).verifier_key()}\nquorum none\n",
+}
 OTHER_HASH = "ab" * 32
 REVISION = "2.revisions.0"
 DECLARATION = json.loads(msgspec.json.encode(DECLARED))
@@ -96,9 +100,8 @@ def valid():
     yield Vector("without a checkpoint", Draft().put().set("head.checkpoint", None), policy=None)
     yield Vector("cosigned", plain().signed_by(KEY, *REPLICAS[1:]), policy="majority")
     yield Vector("unknown cosigner", plain().signed_by(KEY, ADA))
-    yield Vector(
-        "origin with id", plain().signed_by(SigningKey(f"{KEY.name}.{LEDGER.hex()}", KEY.private_key))
-    )
+    with_id = SigningKey(f"{KEY.name}.{LEDGER.hex()}", KEY.private_key)
+    yield Vector("origin with id", plain().signed_by(with_id), policy="other-ledger")
     yield Vector("compressed", compressed(plain()))
     unusual = {"😀": [None, 1e21, 1.5, 1e-7, 100, 2**53 - 1], "\uffff": "\x1b\u2028\x85é", "": {}}
     draft = Draft().put("zoë", unusual).seal()
@@ -188,7 +191,11 @@ def checkpoints():
         "majority",
     )
     for name, origin in (("another ledger", "cluster/other"), ("another id", f"{KEY.name}.{'ab' * 16}")):
-        yield Vector(name, plain().signed_by(SigningKey(origin, KEY.private_key)), "checkpoint-origin")
+        yield Vector(
+            name, plain().signed_by(SigningKey(origin, KEY.private_key)), "checkpoint-origin", "other-ledger"
+        )
+    with_id = SigningKey(f"{KEY.name}.{LEDGER.hex()}", KEY.private_key)
+    yield Vector("ledger created again", plain().signed_by(with_id), "checkpoint-signature")
 
 
 def members():
