@@ -120,7 +120,7 @@ def check_members(
 
 def parse_time(text: str, fraction: str = r"\.[0-9]{6}") -> int:
     """Check the form of a time, and return it in whole seconds since 1970."""
-    form = "[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}" + fraction + "Z"
+    form = "[0-9]{4}-[0-9]{2}-[0-9]{2}T([01][0-9]|2[0-3]):[0-9]{2}:[0-9]{2}" + fraction + "Z"
     require(re.fullmatch(form, text), f"{text!r} is not a time")
     return int(datetime.fromisoformat(text).replace(microsecond=0).timestamp())
 
@@ -383,18 +383,23 @@ def cosigned_message(key: Key, timestamp: int, checkpoint: Checkpoint) -> bytes:
     return b"subtree/v1\n\x00" + cosigner + subtree
 
 
-def verify_checkpoint(note: str, ledger: str, policy: Policy) -> Checkpoint:
+def parse_checkpoint(note: str) -> tuple[Checkpoint, Signatures]:
+    require(len(note.encode()) <= 1_000_000, "the checkpoint is longer than 1,000,000 bytes")
     require(not re.search("[\x00-\x09\x0b-\x1f]", note), "the checkpoint has a control character")
     text, _, signature_lines = note.rpartition("\n\n")
     lines = text.split("\n")
     require(len(lines) >= 3 and all(lines), "the checkpoint lacks a line")
-    require(lines[0] == ledger, "the checkpoint is of another ledger")
-    require(re.fullmatch("0|[1-9][0-9]{0,15}", lines[1]), "the checkpoint's size is not a number")
+    require(re.fullmatch("0|[1-9][0-9]{0,18}", lines[1]), "the checkpoint's size is not a number")
     checkpoint = Checkpoint(text + "\n", lines[0], int(lines[1]), from_base64(lines[2]))
     require(len(checkpoint.root) == 32, "the checkpoint's root is not a hash")
-    signatures = parse_signatures(signature_lines)
+    require(checkpoint.size < 2**63, "the checkpoint's size is too large")
+    require(signature_lines.count("\n") <= 100, "the checkpoint has more than 100 signatures")
+    return checkpoint, parse_signatures(signature_lines)
 
-    signers = [key for key in log_keys(policy, ledger) if (key.name, key.id) in signatures]
+
+def verify_signatures(checkpoint: Checkpoint, signatures: Signatures, policy: Policy) -> set[str]:
+    """Verify the signatures of the log and the witnesses, and return the cosigners."""
+    signers = [key for key in log_keys(policy, checkpoint.origin) if (key.name, key.id) in signatures]
     if not signers:
         raise UnsignedError("no log key of the policy has signed the checkpoint")
     for key in signers:
@@ -408,7 +413,13 @@ def verify_checkpoint(note: str, ledger: str, policy: Policy) -> Checkpoint:
             key.verify(signature[8:], cosigned_message(key, timestamp, checkpoint))
             policy.check_time(timestamp)
             cosigners.add(name)
-    if not policy.is_met(policy.quorum, cosigners):
+    return cosigners
+
+
+def verify_checkpoint(note: str, ledger: str, policy: Policy) -> Checkpoint:
+    checkpoint, signatures = parse_checkpoint(note)
+    require(checkpoint.origin == ledger, "the checkpoint is of another ledger")
+    if not policy.is_met(policy.quorum, verify_signatures(checkpoint, signatures, policy)):
         raise UnsignedError("the checkpoint's cosigners are not a quorum")
     return checkpoint
 
