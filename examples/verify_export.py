@@ -601,7 +601,7 @@ def report(journal: Journal, has_policy: bool) -> Iterator[str]:
         yield "well-formed, but nothing is proved: without --policy, a forged export passes too"
     yield f"ledger: {head['name']}, id {head['ledger']}"
     yield f"blocks: {len(journal.block_hashes)} of {head['size']}, from block {head['from']}"
-    yield f"revisions: {contents['shown']} shown, {contents['erased']} erased, {contents['withheld']} withheld"
+    yield "revisions: " + ", ".join(f"{contents[form]} {form}" for form in ("shown", "erased", "withheld"))
     if len(journal.block_hashes) < head["size"]:
         yield "warning: the export is partial, so a history may lack revisions"
     if contents["withheld"]:
