@@ -63,7 +63,7 @@ REASONS = {
     "journal-root": "root of the journal",
     "rule-table-change": r"makes one change|entry of table .* at `\$\.(?!name|state|created_seq)",
     "rule-declaration": "is declared INT",
-    "rule-reference": "refers to",
+    "rule-reference": "references no document",
     "rule-write-once": "is write-once",
     "rule-approval": "needs the signatures",
     "rule-retention": "must be kept",
@@ -150,7 +150,7 @@ def test_both_accept_the_export_of_a_release(release, example, tmp_path):
     assert example(path, policy.read_text()) == VALID
 
 
-def test_the_example_accepts_no_alteration_that_stele_refuses_for_its_integrity(example, tmp_path):
+def test_both_agree_on_the_integrity_of_altered_exports(example, tmp_path):
     disagreements, reached = [], set()
     for seed in range(1000):
         data, name = altered(seed)

@@ -1,6 +1,6 @@
 """Writes the vectors: `python -m tests.vectors.exports.make`.
 
-An invalid vector has one fault. The trusted keys have signed the fault, unless it is in a signature.
+An invalid vector has one fault. Its other hashes and signatures are correct.
 """
 
 import gzip
@@ -88,6 +88,12 @@ def concealed():
     reason = f"concealed {sha256(canonicalize(opening)).hexdigest()}"
     draft = Draft().put().alter(holds=[HOLD | {"by": "", "key": "/", "reason": reason}], concealed_holds=True)
     return draft.set("3.info.statements", opening["statements"])
+
+
+def with_reference():
+    reference = {"name": "r", "fields": [["car"]], "table": "cars"}
+    declaration = {"fields": [{"type": "STRING", "name": "car"}], "references": [reference]}
+    return Draft().entry("trips", declaration=declaration)
 
 
 def with_approvals():
@@ -251,6 +257,7 @@ def histories():
         ("revision-version", "another block", Draft().put().put(prev_seq=1)),
         ("rule-table-change", "two changes", Draft().alter(retention={"keep_days": 1}, write_once_seq=2)),
         ("rule-declaration", "another type", Draft(declaration=DECLARATION).put("k", {"amount": "much"})),
+        ("rule-reference", "no document", with_reference().put("t", {"car": "k"}, "trips@2")),
         ("rule-write-once", "second version", Draft(write_once_seq=1).put().put()),
         ("rule-approval", "one of two", with_approvals().put(signed=signed(ADA))),
         ("rule-retention", "early erasure", Draft().alter(retention={"keep_days": 9}).put().erase()),
