@@ -14,6 +14,7 @@ from node.trust.keys.signing_keys import create_log_key
 from stele.client import BlockingClient
 from stele.common.child_process import module_command
 
+_ROWS = ("a node's start", "first open", "attaching", "stele drill rewrite")
 _POLL_S = 0.005
 _OPEN = """
 import sys, time
@@ -25,21 +26,28 @@ with open(sys.argv[1]):
 
 
 def run(rounds: int, folder: Path, report: Callable[[str], None]) -> None:
-    """Each time ends when a ledger exists, and excludes the client's imports."""
+    """Time the whole drill, and the other work until a ledger exists, without the client's imports."""
     create_log_key(folder / "key.pem")
     times_s = []
     for number in range(rounds):
         local = folder / f"local{number}"
-        times_s.append((_node_start_s(folder, number), _open_s(local), _open_s(local)))
+        opens_s = _node_start_s(folder, number), _open_s(local), _open_s(local)
         subprocess.run(["flock", local, "true"], check=True, timeout=limits.START_TIMEOUT_S)
+        times_s.append((*opens_s, _drill_s()))
     medians_s = [median(each) for each in zip(*times_s, strict=True)]
     report("| work | median, ms | ratio |\n|:--|--:|--:|")
-    for name, took_s in zip(("a node's start", "first open", "attaching"), medians_s, strict=True):
+    for name, took_s in zip(_ROWS, medians_s, strict=True):
         report(f"| {name} | {took_s * 1000:,.0f} | {took_s / medians_s[0]:.2f} |")
 
 
 def _open_s(folder: Path) -> float:
     return float(subprocess.check_output([sys.executable, "-c", _OPEN, folder]))
+
+
+def _drill_s() -> float:
+    began_s = time.perf_counter()
+    subprocess.run(module_command("stele.cli", "drill", "rewrite"), stdout=subprocess.DEVNULL, check=True)
+    return time.perf_counter() - began_s
 
 
 def _node_start_s(folder: Path, number: int) -> float:

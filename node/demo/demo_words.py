@@ -35,6 +35,7 @@ def ready_text(
         f"""  curl -X PUT {documents}/my-car -d '{{"make": "Aurora", "owner": "me"}}'\n"""
         f"  {stele} document history {of_vehicle} --endpoints {first}\n"
         f"  {stele} verify {sample.LEDGER} --endpoints {first} --key {verifier_key}\n\n"
+        f"See an operator forge a ledger, and get caught: {stele} drill rewrite\n\n"
         "Ctrl-C stops the cluster; its data stays.\n"
     )
 

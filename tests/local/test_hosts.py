@@ -15,6 +15,7 @@ import pytest
 
 import stele
 from tests.deploy.test_installed import install
+from tests.local.test_drill import check_whole_drill
 from tests.ports import free_port
 from tests.required import lacking
 from tests.waiting import HANG_S, eventually
@@ -160,3 +161,7 @@ def test_a_frozen_program_starts_once_and_gets_one_error(commands, books, monkey
     assert (done.returncode, done.stderr, Path("starts").read_bytes()) == (0, "", b"x")
     (line,) = done.stdout.splitlines()
     assert "is frozen" in line
+
+
+def test_the_rewrite_drill(commands):
+    check_whole_drill(commands / "stele")

@@ -12,6 +12,7 @@ from cyclopts import App, Parameter
 
 from stele.cli.connection import OUTPUT, Output, read_policy
 from stele.cli.demo_client import Altered, Demo, DemoClient, DemoNode, NodeOutcome
+from stele.cli.drill_rewrite import rewrite
 from stele.cli.exits import Exit, UsageError, complain
 from stele.cli.tamper_checks import TamperCheck, alarms_of, auditor_looks, client_looks, node_bound, serves
 from stele.client import Client, SteleError, Unavailable
@@ -29,7 +30,8 @@ WRITES_MAX = 40
 What = Literal["revision", "block", "current", "bucket", "index", "tile", "checkpoint", "file"]
 COLUMNS = ("who", "noticed", "how")
 
-drill_app = App(name="drill", help="Damage a demo cluster deliberately, and see what detects it.")
+drill_app = App(name="drill", help="Forge or damage a sample ledger, and see what detects it.")
+drill_app.command(rewrite, name="rewrite")
 
 
 @drill_app.command(name="tamper")

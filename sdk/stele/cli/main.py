@@ -47,7 +47,7 @@ COMMANDS = {
     "cluster": ("cluster:cluster_app", "Show the cluster, change its members, transfer its leadership."),
     "token": ("access_control:token_app", "Make, list and revoke API tokens."),
     "grant": ("access_control:grant_app", "Grant roles to principals, and revoke them."),
-    "drill": ("drill:drill_app", "Damage a demo cluster deliberately, and see what detects it."),
+    "drill": ("drill:drill_app", "Forge or damage a sample ledger, and see what detects it."),
     "import": ("imports:import_app", "Import an export into another cluster."),
     "query": ("queries:query", "Run a PartiQL statement: SELECT … FROM … WHERE …, or UPDATE … SET …"),
     "changes": (
