@@ -165,5 +165,5 @@ class JournalComparison(Response, frozen=True):
     continues: bool
 
 
-JobKind = Literal["backup"]
+JobKind = Literal["backup", "checkpoints"]
 """The jobs that report their success to a node."""
