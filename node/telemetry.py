@@ -397,6 +397,16 @@ def overdue_reading(overdue_s: dict[str, float]) -> Measurement:
     )
 
 
+def attesters_reading(witnesses: int, *, has_timestamps: bool) -> Measurement:
+    """The gauge of the outside parties in this node's settings."""
+    return Measurement(
+        "stele_checkpoint_attesters",
+        "Witnesses and timestamp authorities that this node is configured to ask.",
+        ("kind",),
+        [(("witness",), float(witnesses)), (("timestamp",), float(has_timestamps))],
+    )
+
+
 def health_readings(alarms: Sized, expiry: CertificateExpiry) -> list[Measurement]:
     """Gauges of alarms, dropped log lines and certificate expiry."""
     return [

@@ -87,6 +87,7 @@ from node.telemetry import (
     Measurement,
     Metrics,
     Readings,
+    attesters_reading,
     credential_readings,
     expiry_reading,
     health_readings,
@@ -410,6 +411,7 @@ class Services:
         )
         yield standby_reading(self.standby_lag.lags_s())
         yield from store_readings(self.store, self.signing.cosigning)
+        yield attesters_reading(len(self.witnessing.key_ids), has_timestamps=bool(self.config.timestamp_url))
         yield series_reading(self.store, self.clocks.now_us())
         yield expiry_reading(self.expiry_pause.waiting())
         yield overdue_reading(self.expiring.overdue_s())

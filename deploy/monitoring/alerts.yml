@@ -79,7 +79,7 @@ groups:
           action: "Start the timer or CronJob of stele period rotate, and read its log"
       # The chart's CronJobs are in the namespace of a cluster, and begin with the name of its release.
       - record: stele:cronjobs
-        expr: count by (namespace, cronjob) (label_replace(label_join(kube_cronjob_created, "owner", "/", "namespace", "cronjob"), "job", "stele/$1", "owner", "(.+?)-(backup|rotate-[^/]+)") and on (job) last_over_time(up{job=~"stele/.+"}[1d]))
+        expr: count by (namespace, cronjob) (label_replace(label_join(kube_cronjob_created, "owner", "/", "namespace", "cronjob"), "job", "stele/$1", "owner", "(.+?)-(backup|checkpoints|rotate-[^/]+)") and on (job) last_over_time(up{job=~"stele/.+"}[1d]))
       - alert: SteleJobFailed
         expr: (kube_cronjob_status_last_schedule_time and on (namespace, cronjob) stele:cronjobs) > (kube_cronjob_status_last_successful_time or kube_cronjob_created) unless kube_cronjob_status_active > 0
         for: 15m
@@ -207,6 +207,28 @@ groups:
         annotations:
           summary: "No job has reported a stored backup for more than a day"
           action: "Look at the backup timer or job, and at stele backup list. If the job succeeds, upgrade its client"
+      - alert: SteleCheckpointsNotSaved
+        # The gauge is 0 in a cluster that saves none, and after a restart, so its past counts too.
+        expr: time() - (max by (job) (max_over_time(stele_job_success_timestamp_seconds{kind="checkpoints"}[7d])) > 0) > 3 * 3600
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "No job has saved the checkpoints of {{ $labels.job }} for more than three hours"
+          action: "Start the timer or CronJob of stele checkpoint save, and read its log. Exit code 6 is evidence of another history"
+      - alert: SteleCheckpointUnitFailed
+        # The range covers the next run, during which the unit's state is not "failed".
+        expr: max by (instance) (max_over_time(node_systemd_unit_state{name="stele-checkpoints.service", state="failed"}[35m])) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "stele checkpoint save has failed on {{ $labels.instance }}"
+          action: "Read journalctl -u stele-checkpoints. Exit code 6 is evidence of another history"
+      - alert: SteleCheckpointJobOverdue
+        expr: time() - max by (namespace, cronjob) (kube_cronjob_status_last_successful_time or kube_cronjob_created) > 3 * 3600 and stele:cronjobs{cronjob=~".+-checkpoints", cronjob!~".+-rotate-.+"}
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "No job of {{ $labels.cronjob }} has succeeded for more than three hours"
+          action: "Look at the CronJob and the logs of its pods. Exit code 6 is evidence of another history"
       - alert: SteleSinkBehind
         expr: stele_sink_lag_seconds > 300 or up{job="sinks-of-stele"} == 0
         for: 5m

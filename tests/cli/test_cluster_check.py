@@ -15,11 +15,12 @@ import pytest
 from msgspec import structs
 
 from stele.backup.repository import Repository, RepositoryFailed
-from stele.cli.cluster_checks import judge
+from stele.cli.cluster_checks import judge, lacks_outside_evidence
 from stele.cli.connection import Connection
 from stele.cli.diagnostics import Diagnostics, gather_diagnostics
 from stele.cli.main import run
 from stele.cli.metric_samples import Sample
+from stele.client import Forbidden
 from stele.wire.cluster import Readiness
 from tests.cli.conftest import Stele
 from tests.cluster.members import Members
@@ -112,6 +113,39 @@ def test_a_missing_permission_passes_nothing(alone: Stele, installed: Connection
     assert check(alone, *eve, *(f"--skip={each}" for each in hidden)) == (0, {})
     assert alone("grant", "add", "eve", "auditor", *flags(installed)).code == 0
     eventually(lambda: check(alone, *eve) == (0, {}), "all nodes know the grant")
+
+
+def test_an_auditors_report_of_checkpoints_ends_the_note_and_changes_no_row(
+    alone: Stele, installed: Connection, sound: Diagnostics, tmp_path: Path
+) -> None:
+    for name, scope in (("whole", ()), ("part", ("--ledger=a",))):
+        assert alone("token", "create", name, "--output", tmp_path / name, *flags(installed)).code == 0
+        assert alone("grant", "add", name, "auditor", *scope, *flags(installed)).code == 0
+    with replace(installed, token_file=tmp_path / "part").open() as client, pytest.raises(Forbidden):
+        client.report_job("checkpoints")
+    before = alone("cluster", "check", "-o", "json", *flags(installed))
+    with replace(installed, token_file=tmp_path / "whole").open() as client:
+        client.report_job("checkpoints")
+        with pytest.raises(Forbidden):
+            client.report_job("backup")
+    after = alone("cluster", "check", "-o", "json", *flags(installed))
+    assert "stele checkpoint save" in before.err
+    assert (before.code, after.code, after.out, after.err) == (0, 0, before.out, "")
+    found = asyncio.run(gather_diagnostics(installed, sound.status))
+    assert lacks_outside_evidence(replace(found, at=found.at + timedelta(days=2)))
+
+
+@pytest.mark.parametrize("kind", ["witness", "timestamp"])
+def test_an_outside_party_of_one_node_ends_the_note(sound: Diagnostics, kind: str) -> None:
+    metrics = sound.nodes["n1"].metrics
+    assert isinstance(metrics, list)
+    asking = [each._replace(value=1) if each.labels == {"kind": kind} else each for each in metrics]
+    assert lacks_outside_evidence(sound)
+    assert not lacks_outside_evidence(with_report(sound, metrics=asking))
+
+
+def test_nodes_that_cannot_tell_cause_no_note(sound: Diagnostics) -> None:
+    assert not lacks_outside_evidence(replace(sound, nodes={"n1": replace(sound.nodes["n1"], metrics=[])}))
 
 
 def test_a_single_open_node_fails(stele: Stele) -> None:

@@ -44,6 +44,7 @@ RECEIVER = (
     "receivers.audit.tlsSecret=tls",
     "receivers.audit.keySecret=keys",
 )
+CHECKPOINTS = ("checkpoints.enabled=true", "checkpoints.claim=evidence")
 ROTATION = (
     "rotations.audit.args={audit,--keep-days,400,--export-to,/exports}",
     "rotations.audit.tokenSecret=rotator",
@@ -79,9 +80,9 @@ def kubectl(programs: Path, tmp_path: Path) -> Iterator[list[str]]:
         yield [str(programs / "kubectl"), *options.split()]
 
 
-def render(helm: Path, *settings: str) -> dict[tuple[str, str], dict[str, Any]]:
+def render(helm: Path, *settings: str, chart: Path = CHART) -> dict[tuple[str, str], dict[str, Any]]:
     """By kind and name."""
-    command: list[str | Path] = [helm, "template", "bank", CHART]
+    command: list[str | Path] = [helm, "template", "bank", chart]
     command += (word for each in settings for word in ("--set", each))
     shown = subprocess.run(command, capture_output=True, text=True, check=True).stdout
     return {(each["kind"], each["metadata"]["name"]): each for each in yaml.safe_load_all(shown) if each}
@@ -172,7 +173,7 @@ def warned_of(helm, *settings):
 
 
 def test_likely_mistakes_in_the_values_get_warnings(helm):
-    right = ("backup.enabled=true", *SINK, *SOURCE, *COMPARE, *POSTGRES, *RECEIVER, *ROTATION)
+    right = ("backup.enabled=true", *SINK, *SOURCE, *COMPARE, *POSTGRES, *RECEIVER, *ROTATION, *CHECKPOINTS)
     assert not warned_of(helm, *right, "global.any=1", "resources.limits.cpu=2", "maintenance=null")
     wrong = {
         "backups",
@@ -281,13 +282,13 @@ def test_each_receiver_has_its_own_service_with_tls_and_is_scraped(helm):
         render(helm, RECEIVER[0])
 
 
-def test_the_alerts_find_the_cluster_of_each_backup_and_rotation(helm):
-    found = render(helm, "backup.enabled=true", "monitoring.enabled=true", *ROTATION)
+def test_the_alerts_find_the_cluster_of_each_job(helm):
+    found = render(helm, "backup.enabled=true", "monitoring.enabled=true", *ROTATION, *CHECKPOINTS)
     alerts = (ROOT / "deploy" / "monitoring" / "alerts.yml").read_text()
     (owner,) = re.findall(r'"stele/\$1", "owner", "([^"]+)"', alerts)
     jobs = [re.sub(owner, r"stele/\1", f"default/{name}") for kind, name in found if kind == "CronJob"]
     (endpoint,) = found["ServiceMonitor", "bank"]["spec"]["endpoints"]
-    assert jobs == [endpoint["relabelings"][-1]["replacement"]] * 2
+    assert jobs == [endpoint["relabelings"][-1]["replacement"]] * 3
 
 
 def test_a_rotation_runs_every_hour_and_keeps_its_exports(helm):
@@ -303,6 +304,35 @@ def test_a_rotation_runs_every_hour_and_keeps_its_exports(helm):
     assert not selecting(objects, pod)
     with pytest.raises(subprocess.CalledProcessError):
         render(helm, *ROTATION[:2])
+
+
+def checkpoints_pod(objects):
+    return objects["CronJob", "bank-checkpoints"]["spec"]["jobTemplate"]["spec"]["template"]
+
+
+def test_checkpoints_go_to_a_volume_or_a_bucket_and_never_into_the_pod(helm):
+    objects = render(helm, *CHECKPOINTS)
+    pod = checkpoints_pod(objects)
+    (container,) = pod["spec"]["containers"]
+    assert volume_of(pod, *container["args"])["persistentVolumeClaim"] == {"claimName": "evidence"}
+    assert not container["image"].endswith("-sinks")
+    assert not selecting(objects, pod)
+    bucket = ("checkpoints.place=s3://b/c", "checkpoints.credentialsSecret=store")
+    (container,) = checkpoints_pod(render(helm, CHECKPOINTS[0], *bucket))["spec"]["containers"]
+    assert (container["args"], container["envFrom"]) == (["s3://b/c"], [{"secretRef": {"name": "store"}}])
+    for wrong in ((), ("checkpoints.place=/c",), ("checkpoints.place=file:///c",), (*CHECKPOINTS, *bucket)):
+        with pytest.raises(subprocess.CalledProcessError):
+            render(helm, CHECKPOINTS[0], *wrong)
+
+
+def test_checkpoints_need_no_defaults_in_reused_values(helm, tmp_path):
+    """With --reuse-values, Helm replaces the chart's defaults by those of the installed chart."""
+    chart = shutil.copytree(CHART, tmp_path / "chart")
+    values = yaml.safe_load((chart / "values.yaml").read_text())
+    del values["checkpoints"], values["compareResources"]
+    (chart / "values.yaml").write_text(yaml.safe_dump(values))
+    for settings in ((), CHECKPOINTS):
+        assert render(helm, *settings, chart=chart) == render(helm, *settings)
 
 
 @pytest.mark.skipif(PROMTOOL is None, reason="promtool is not installed")
@@ -334,6 +364,7 @@ def test_kubernetes_takes_the_objects_and_restricted_pods(helm: Path, kubectl: l
         *COMPARE,
         *POSTGRES,
         *RECEIVER,
+        *CHECKPOINTS,
         *ROTATION,
     )
     specs = {
@@ -345,7 +376,7 @@ def test_kubernetes_takes_the_objects_and_restricted_pods(helm: Path, kubectl: l
         spec["volumes"].append({"name": "data", "emptyDir": {}})  # Of volumeClaimTemplates.
     for server in ("bank-postgres", "bank-receiver-audit"):
         specs[server] = found["Deployment", server]["spec"]["template"]["spec"]
-    for job in ("bank-backup", "bank-source-lake-compare", "bank-rotate-audit"):
+    for job in ("bank-backup", "bank-checkpoints", "bank-source-lake-compare", "bank-rotate-audit"):
         specs[job] = found["CronJob", job]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
     pods = [
         {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}

@@ -78,6 +78,7 @@ def test_a_comparison_has_every_metric_that_is_asked_for_before_it_ends(tmp_path
         ("check", "rules", "alerts.yml"),
         ("check", "config", "--syntax-only", "prometheus.yml"),
         ("test", "rules", "alerts_test.yml", "alerts_days_test.yml", "alerts_source_test.yml"),
+        ("test", "rules", "alerts_checkpoints_test.yml"),
     ],
     ids=" ".join,
 )

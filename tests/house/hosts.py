@@ -105,7 +105,7 @@ class Hosts:
     def found(self) -> None:
         """Make the cluster of docs/operate/install.md."""
         for heading, text in sections("operate/install").items():
-            if heading not in ("Install the packages", "Check the cluster"):
+            if heading not in ("Install the packages", "Keep checkpoints elsewhere", "Check the cluster"):
                 self.follow(text)
 
     def crash(self, node_id: str) -> None:

@@ -12,6 +12,7 @@ serviceAccountName:
 storage: {size, className}
 resources: &resources {requests, limits, claims}
 backup: {enabled, schedule, place, tokenSecret, recipients, credentialsSecret}
+checkpoints: {enabled, schedule, place, claim, tokenSecret, credentialsSecret, timeoutSeconds, resources: *resources}
 monitoring: {enabled, tokenSecret}
 sinks:
   "*": {args, tokenSecret, credentialsSecret, image, resources: *resources}

@@ -34,6 +34,18 @@ backup:
   # Credentials of the object store, as environment variables.
   credentialsSecret: ""
 
+# `stele checkpoint save` every hour. Give either `place` or `claim`, outside the control of the cluster's operator.
+# The job also takes schedule, timeoutSeconds and resources.
+checkpoints:
+  enabled: false
+  # An object store's URL, and a secret with its credentials as environment variables.
+  place: ""
+  credentialsSecret: ""
+  # An existing PersistentVolumeClaim. The job writes to a folder with the release's name.
+  claim: ""
+  # Has the `token` of an auditor of the cluster, and a trust `policy`.
+  tokenSecret: stele-checkpoints
+
 # Needs the operator of Prometheus; the secret's key `token` is that of a principal with the role auditor.
 monitoring: {enabled: false, tokenSecret: stele-monitoring}
 

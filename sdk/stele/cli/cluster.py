@@ -14,7 +14,7 @@ import msgspec
 from cyclopts import App, Parameter
 
 from stele.cli.alarms import member_alarms
-from stele.cli.cluster_checks import Check, Finding, judge
+from stele.cli.cluster_checks import Check, Finding, judge, lacks_outside_evidence
 from stele.cli.connection import SESSION, Flag, Output, Session
 from stele.cli.diagnostics import Diagnostics, gather_diagnostics
 from stele.cli.exits import Exit, InputError, UsageError, complain
@@ -153,6 +153,11 @@ def check_cluster(
     found = asyncio.run(gather_diagnostics(session, status))
     findings = judge(found, skip)
     session.printer().items(findings, FINDING_COLUMNS)
+    if lacks_outside_evidence(found):
+        complain(
+            "note: no node knows of a witness, timestamps or recently saved checkpoints, so a rewritten "
+            "history could go unnoticed; run stele checkpoint save every hour (docs/operate/install.md)"
+        )
     if save is not None:
         _save_diagnostics(save, found, findings)
     results = {each.result for each in findings}

@@ -18,6 +18,7 @@ VOTERS_MIN = 3
 SCRUB_AGE_S_MAX = 14 * 86_400
 BACKUP_AGE_S_MAX = 26 * 3_600
 """A day, and time for the nightly backup to finish."""
+SAVED_CHECKPOINTS_AGE_S_MAX = 26 * 3_600
 EXPIRY_NOTICE_S = 14 * 86_400
 
 Check = Literal[
@@ -92,6 +93,19 @@ def judge(found: Diagnostics, skipped: Collection[Check] = ()) -> list[Finding]:
         else:
             findings += [each for each in faults if each.check == check] or [Finding(check, "passed")]
     return list(dict.fromkeys(findings))
+
+
+def lacks_outside_evidence(found: Diagnostics) -> bool:
+    """Whether the nodes know of no witness, timestamp authority or recently saved checkpoints.
+
+    False if no node can tell, because its metrics are unavailable or its version does not report this.
+    """
+    metrics = [each.metrics for each in found.nodes.values() if not isinstance(each.metrics, SteleError)]
+    attesters = [each.value for samples in metrics for each in _named(samples, "stele_checkpoint_attesters")]
+    if not attesters or any(attesters):
+        return False
+    saved_s = max(_succeeded_s(samples, "checkpoints") or 0.0 for samples in metrics)
+    return found.at.timestamp() - saved_s > SAVED_CHECKPOINTS_AGE_S_MAX
 
 
 def _failed(check: Check, code: str, detail: str, node: str = "") -> Finding:

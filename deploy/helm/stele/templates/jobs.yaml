@@ -1,4 +1,4 @@
-{{- /* The comparisons of sources and the rotations of series. Each has a token and a trust policy. */}}
+{{- /* Jobs that compare sources, rotate series and save checkpoints. Each has a token and a trust policy. */}}
 {{- define "stele.job" }}
 {{- $root := .root }}
 {{- $values := .values }}
@@ -54,7 +54,7 @@ spec:
                 - {name: token, mountPath: /run/token, readOnly: true}
                 - {name: tmp, mountPath: /tmp}
                 {{- if $values.exportClaim }}
-                - {name: exports, mountPath: /exports}
+                - {name: exports, mountPath: {{ .claimPath | default "/exports" }}}
                 {{- end }}
           volumes:
             - name: files
