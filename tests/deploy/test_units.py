@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from bench import postgres
+from tests.house.hosts import sections
 from tests.house.tree import ROOT
 from tests.waiting import eventually
 
@@ -142,6 +143,8 @@ def test_a_node_its_backups_a_sink_a_source_and_a_gateway_run_as_units(host: Hos
         "the timer backs up",
     )
 
+    save_checkpoints(host)
+
     copy = "books /var/lib/stele-sinks/lake/books"
     host.run("cp -p /etc/stele/admin.token /etc/stele/sink-lake.token")
     host.run(
@@ -156,6 +159,21 @@ def test_a_node_its_backups_a_sink_a_source_and_a_gateway_run_as_units(host: Hos
     if (folder := postgres.programs()) is not None:
         follow_postgres(host, folder)
         serve_psql(host, folder)
+
+
+def save_checkpoints(host: Host) -> None:
+    """With the commands of the installation guide. This host also stands in for the other party's."""
+    guide = sections("operate/install")["Keep checkpoints elsewhere"].replace("accounts", "books")
+    set_up = [
+        "mkdir -p /run/guide/cluster; cd /run/guide; cp /etc/stele/ca.pem cluster",
+        'ssh() { shift; bash -ec "$*"; }; scp() { cp "${@#w1:}"; }',
+    ]
+    host.run("\n".join([*set_up, *re.findall(r"^\$ (.+)", guide, re.MULTILINE)]))
+    host.run("systemctl is-active stele-checkpoints.timer")
+    host.run("stele document put books cars b {}; systemctl start stele-checkpoints")
+    host.run("stele verify books --checkpoints /var/lib/stele-checkpoints")
+    assert "stele checkpoint save" not in host.ask("stele cluster check").stderr
+    host.run("systemctl stop stele-checkpoints.timer")
 
 
 def keep_logs(host: Host) -> None:
