@@ -20,6 +20,7 @@ nav:
   - Start:
       - What and why: README.md
       - start/quick-start.md
+      - start/drill.md
       - start/payments.md
       - start/audit-logs.md
       - start/console.md
@@ -69,6 +70,7 @@ nav:
       - develop/recipes.md
   - Verify:
       - verify/policies.md
+      - verify/checkpoints.md
       - verify/receipts.md
       - verify/questions.md
       - verify/audits.md

@@ -168,12 +168,15 @@ def test_a_part_of_the_year(part: str, hosts: Hosts) -> None:
     hosts.follow(sections("operate/monitor")["Set up curl"])
     client = hosts.start("python -m tests.house.writing")
     hosts.run("stele ledger create scratch --no-deletion-protection")
+    hosts.run("stele checkpoint save saved-checkpoints")
     for page, heading in PARTS[part]:
         if heading in EVENTS:
             EVENTS[heading](hosts)
         hosts.follow(sections(page)[heading])
         assert client.poll() is None, client.communicate()[0]
     hosts.run("stele cluster status --wait")
+    hosts.run("stele checkpoint save saved-checkpoints")
+    hosts.run("stele verify accounts --checkpoints saved-checkpoints")
     hosts.run("stele ledger delete scratch")
     acts = hosts.run("stele changes '$access' --table ledgers --unverified -o json 2>/dev/null")
     records = [each["after"] for each in json.loads(acts)]

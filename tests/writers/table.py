@@ -14,6 +14,7 @@ from consensus.wire.tls import MutualTls
 from node.certificates import credential_files
 from node.cli.init_command import first_token_of
 from node.trust.keys.signing_keys import load_log_keys
+from stele.audit.checkpoint_place import CheckpointPlace
 from stele.backup.repository import Repository
 from stele.cli.cluster import Check
 from stele.format.api_token import key_id_of
@@ -208,6 +209,12 @@ def audit_copy(site):
     return newest(numbers_in(blocks))
 
 
+def saved_checkpoints(site):
+    site.stele("verify {name} --checkpoints {out}")
+    size = CheckpointPlace(site.out).newest(site.name)[-1].checkpoint.size
+    return newest(numbers_in([*site.client.ledger(site.name).blocks(limit=size)]))
+
+
 def lake(site):
     return newest(numbers_in([each for (each,) in rows(site.out / "t-1" / "current", "_data")]))
 
@@ -305,6 +312,7 @@ ROWS = {
     "policy": Row("stele policy make", "{name} -o file", policy),
     "policy-update": Row("stele policy update", "{policy} -o file", policy),
     "checkpoint": Row("stele checkpoint cosign", "{name} -o file", note),
+    "saved-checkpoints": Row("stele checkpoint save", "{out} {name}", saved_checkpoints, skips_repeats=True),
     "hold": Row("stele hold sign", f"{{name}} t {{hold}} --name ada {ADA} -o file", note, (signer, hold)),
     "report": Row(
         "stele report create",
@@ -403,6 +411,7 @@ ROWS = {
 
 NOT_RUN = {
     "stele checkpoint forget": "edits the client's memory of checkpoints, under that file's lock",
+    "stele drill rewrite": "writes only in a temporary folder of its own",
     "stele drill tamper": "damages a node of a demo on purpose",
     "stele shell": "only appends to its history",
     "stele source compare": "needs PostgreSQL, and writes only metrics",

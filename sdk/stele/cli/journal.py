@@ -27,6 +27,9 @@ checkpoint_app = App(name="checkpoint", help="Signed checkpoints of a journal.")
 checkpoint_app.command(
     "stele.cli.witness:cosign_checkpoint", name="cosign", help="Have witnesses cosign the newest checkpoint."
 )
+checkpoint_app.command(
+    "stele.cli.saved_checkpoints:save_checkpoints", name="save", help="Save checkpoints outside the cluster."
+)
 proof_app = App(name="proof", help="Merkle proofs of a journal.")
 
 

@@ -22,7 +22,7 @@ from stele.encryption import Identities
 from stele.format.deprecation import moved
 from stele.format.wording import plural
 from stele.journal.index_workers import usable_cores
-from stele.journal.verifying import VerifiedExport, verify_journal
+from stele.journal.verifying import OnBlock, VerifiedExport, verify_journal
 from stele.report.changes import named_blocks
 from stele.verify.errors import Unprovable
 from stele.verify.export import ExportReport
@@ -36,6 +36,7 @@ def verify(
     file: InputArgument | None = None,
     key: Annotated[KeyText, Parameter(name="--key")] = None,
     ledger: str | None = None,
+    checkpoints: str | None = None,
     attachment: Path | None = None,
     timestamp_ca_file: Path | None = None,
     before: str | None = None,
@@ -65,6 +66,8 @@ def verify(
     ledger
         The ledger that the receipt or export must be of. A policy or key also covers the other ledgers of
         its cluster.
+    checkpoints
+        The folder or URL of stele checkpoint save. The journal must agree with all checkpoints saved there.
     attachment
         The file that the receipt must prove (see stele attachment receipt).
     timestamp_ca_file
@@ -100,6 +103,8 @@ def verify(
     is_receipt = what is not None and ("." in what or "/" in what)
     if ledger is not None and file is None and not is_receipt:
         raise UsageError("--ledger is for receipts and exports")
+    if checkpoints is not None and is_receipt:
+        raise UsageError("--checkpoints is for ledgers and exports")
     if identity and file is None:
         raise UsageError("--identity is for exports: name the export with --file")
     if signer and not is_receipt:
@@ -125,22 +130,34 @@ def verify(
             return
         verify_receipt_file(what, policy, demands, session.format)
         return
+    session = replace(session, verifier_key=key)
+    comparison = None
+    if checkpoints is not None:
+        # Imported here, because it loads the library for object stores.
+        from stele.cli.saved_checkpoints import begin_comparison
+
+        comparison = begin_comparison(checkpoints, what, session)
+    on_block = None if comparison is None else comparison.read
     if file is not None:
         policy = policy_of(session, key)
-        report = verify_export_file(file, policy, key_option="--key", identity=identity).report
+        report = verify_export_file(
+            file, policy, key_option="--key", identity=identity, on_block=on_block
+        ).report
         check_ledger(report.name, ledger, policy)
     else:
-        session = replace(session, verifier_key=key)
         with session.open(first_use=True) as client:
             session.trusted_key(client, str(what))
-            report = verify_journal(client.ledger(str(what)), observer=TERMINAL, cores=usable_cores())
+            report = verify_journal(
+                client.ledger(str(what)), observer=TERMINAL, cores=usable_cores(), on_block=on_block
+            )
+    coverage = {} if comparison is None else comparison.finish(report, complain)
     warn_of_future_blocks(report.last_at)
     for seq, at in report.corrections:
         complain(f"warning: block {seq} set the time back to {at}, which changes answers as of later times")
     warn_of_early_erasures(report.early_erasures)
     warn_of_unkept_contexts(report.unkept_contexts)
     warn_of_withheld(_unseen(report))
-    session.printer().item(_report_item(report))
+    session.printer().item(_report_item(report) | coverage)
 
 
 def warn_of_withheld(count: int) -> None:
@@ -205,7 +222,12 @@ def policy_of(connection: Connection, key: str | None) -> TrustPolicy | None:
 
 
 def verify_export_file(
-    file: str, trust: TrustPolicy | None, *, key_option: str = "--verifier-key", identity: Sequence[str] = ()
+    file: str,
+    trust: TrustPolicy | None,
+    *,
+    key_option: str = "--verifier-key",
+    identity: Sequence[str] = (),
+    on_block: OnBlock | None = None,
 ) -> VerifiedExport:
     """Verify an export. `key_option` is the command's option for a key, for the warning without one."""
     identities = Identities.read(identity)
@@ -215,7 +237,9 @@ def verify_export_file(
             "not forgery"
         )
     try:
-        return VerifiedExport(file, trust, observer=TERMINAL, cores=usable_cores(), identities=identities)
+        return VerifiedExport(
+            file, trust, observer=TERMINAL, cores=usable_cores(), identities=identities, on_block=on_block
+        )
     except Unprovable as error:
         raise InputError(f"{error}. Export the ledger again, without --from and --to") from error
 

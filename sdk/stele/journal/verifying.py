@@ -106,6 +106,7 @@ class VerifiedExport:
         observer: Observer = LOGGING,
         cores: int = 1,
         identities: Identities | Iterable[str | os.PathLike[str]] | None = None,
+        on_block: OnBlock | None = None,
     ) -> None:
         """Read and verify the export file at `path`.
 
@@ -124,7 +125,7 @@ class VerifiedExport:
             IndexWorkers(cores) as workers,
         ):
             self.report = verify_export(
-                self._recorded(source, bar),
+                _observed(self._recorded(source, bar), on_block),
                 trust,
                 store=spilled_store(),
                 reread=self._blocks if source.rewindable else None,
@@ -150,6 +151,13 @@ class VerifiedExport:
             if batch is None or _digest(batch) != digest:
                 raise InputError(f"{self.path} has changed since it was verified: repeat the command")
             yield from batch
+
+
+def _observed(lines: Iterable[bytes], on_block: OnBlock | None) -> Iterator[bytes]:
+    for number, line in enumerate(lines):
+        yield line
+        if number and on_block is not None:
+            on_block(line)
 
 
 @contextmanager

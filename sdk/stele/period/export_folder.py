@@ -10,47 +10,23 @@ from contextlib import contextmanager
 from pathlib import Path
 from tempfile import gettempdir
 
-from obstore.exceptions import BaseError
-from obstore.store import LocalStore, MemoryStore
-
 from stele.common.drafts import draft_folder
-from stele.common.errors import InputError, UsageError
+from stele.common.errors import InputError
 from stele.common.files import put_in_place, sync_directory
-from stele.common.object_store import explain, open_store, read_pieces, upload
+from stele.common.object_store import read_pieces, upload
 from stele.common.observer import Observer
+from stele.common.place import Place
 from stele.period.records import Series
 
 EXPORT_NAME = re.compile(r"(?P<stem>[^.]+\.\w+)\.(?P<size>\d+)(\.(?P<root>\w{32}))?\.ndjson\.gz(\.age)?")
 """An export's file name: period, ledger id, number of blocks, and half of the root, which 0.4.0 omits."""
 
 
-class ExportFolder:
+class ExportFolder(Place):
     """The directory or object store folder with a series' exports.
 
     `path` is None in an object store. Raises UsageError and InputError.
     """
-
-    def __init__(self, place: Path | str) -> None:
-        self._place = str(place)
-        self.path: Path | None = Path(place)
-        if "://" in self._place:
-            try:
-                self._store = open_store(self._place)
-            except (BaseError, OSError, ValueError) as error:
-                raise UsageError(f"cannot open {place}: {explain(error).text}") from error
-            if isinstance(self._store, MemoryStore):
-                raise UsageError(f"{place} does not keep files: give a folder or a bucket")
-            self.path = Path(self._store.prefix or "/") if isinstance(self._store, LocalStore) else None
-        elif re.match(r"(?i)(s3a?|gs|az|azure|adl|abfss?|https?|file):", self._place):
-            raise UsageError(f"{place} is not a valid URL: write :// after the scheme, or ./ before a folder")
-
-    @contextmanager
-    def explaining(self, verb: str) -> Iterator[None]:
-        """Raise InputError for a failure of the disk or the store."""
-        try:
-            yield
-        except (BaseError, OSError) as error:
-            raise InputError(f"cannot {verb} {self._place}: {explain(error).text}") from error
 
     def names(self) -> list[str]:
         with self.explaining("list"):

@@ -1,0 +1,161 @@
+"""Compare a journal with all its saved checkpoints, in one pass and bounded memory."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+
+from stele.audit.checkpoint_place import CheckpointPlace, PlaceDamaged, Saved
+from stele.client import VerificationFailed
+from stele.common.errors import InputError
+from stele.common.observer import Warn
+from stele.common.temporary_database import file_errors, temporary_database
+from stele.format.canonical import canonicalize
+from stele.format.wording import plural
+from stele.verify.export import ExportReport
+from stele.verify.merkle import TreeBuilder, leaf_hash
+
+
+class _Block(msgspec.Struct):
+    header: dict[str, Any]
+
+
+@dataclass
+class _History:
+    """The results for the checkpoints between two accepted forks. `later` ones follow an export's end."""
+
+    held: int = 0
+    later: int = 0
+    last_held: Saved | None = None
+    first_failed: Saved | None = None
+
+    def __str__(self) -> str:
+        return (
+            f"Last checkpoint that holds: {self.last_held or 'none'}. "
+            f"First that does not: {self.first_failed or 'none'}"
+        )
+
+
+class Comparison:
+    """Call `read` with each verified block, and then `finish`. All methods raise InputError.
+
+    For a cluster, name the `ledger` before its journal is fetched, so that no saved checkpoint is newer than
+    the journal. An export names its ledger in the first block.
+    """
+
+    def __init__(self, place: CheckpointPlace, ledger: str | None = None) -> None:
+        self._place, self._is_export = place, ledger is None
+        self._tree = TreeBuilder()
+        self._histories: defaultdict[int, _History] = defaultdict(_History)
+        self._begun_at: dict[int, str] = {}
+        self._damage: PlaceDamaged | None = None
+        self._next: tuple[int, Saved] | None = None
+        if ledger is not None:
+            self._load(ledger)
+
+    def _load(self, ledger: str) -> None:
+        self._pending = self._by_size(ledger)
+        self._next = next(self._pending, None)
+        if self._next is None:
+            raise self._damage or InputError(
+                f"{self._place} has no checkpoint of ledger {ledger!r}: give the place of stele checkpoint save"
+            )
+
+    def _by_size(self, ledger: str) -> Iterator[tuple[int, Saved]]:
+        """Sort the checkpoints on disk: forks and simultaneous runs save them out of order."""
+        with self._place.explaining("compare with"), file_errors("the saved checkpoints"):
+            database = temporary_database(self, "CREATE TABLE saved (size, content)")
+            expected = 0
+            for number, path in self._place.paths(ledger):
+                if number > expected:
+                    self._damage = PlaceDamaged(self._place, f"object {expected} of {ledger!r} is missing")
+                expected = number + 1
+                try:
+                    saved = self._place.read(path)
+                except PlaceDamaged as error:
+                    self._damage = error  # The other checkpoints may still expose the journal.
+                    continue
+                self._begun_at.setdefault(saved.forks, saved.saved_at)
+                row = saved.checkpoint.size, msgspec.json.encode(saved)
+                database.execute("INSERT INTO saved VALUES (?, ?)", row)
+            for size, content in database.execute("SELECT * FROM saved ORDER BY size, rowid"):
+                yield size, msgspec.json.decode(content, type=Saved)
+
+    def read(self, line: bytes) -> None:
+        if self._tree.size and self._next is None:
+            return
+        header = msgspec.json.decode(line, type=_Block).header
+        if self._is_export and not self._tree.size:
+            if header.get("seq") != 0:
+                raise InputError("saved checkpoints need an export that was made without --from")
+            self._load(str(header.get("name")))
+        self._tree.append(leaf_hash(canonicalize(header)))
+        while self._next is not None and self._next[0] <= self._tree.size:
+            saved, self._next = self._next[1], next(self._pending, None)
+            history = self._histories[saved.forks]
+            if saved.checkpoint.root == self._tree.root():
+                history.held += 1
+                history.last_held = saved
+            else:
+                history.first_failed = history.first_failed or saved
+
+    def finish(self, report: ExportReport, warn: Warn) -> dict[str, Any]:
+        """Return the members for the command's result. Raises VerificationFailed for another history."""
+        self._judge_later(report)
+        forks = self._forks_before(report)
+        history = self._histories[forks]
+        for number, at in sorted(self._begun_at.items())[1:]:
+            before = self._histories[number - 1]
+            detail = before if number <= forks else "This export is of the history before it"
+            warn(f"warning: a fork of {report.name!r} was accepted at {at}. {detail}")
+        if (failed := history.first_failed) is not None:
+            if self._damage is not None:
+                warn(f"warning: {self._damage}")
+            fact = "differs from" if failed.checkpoint.size <= report.size else "is shorter than"
+            if failed.ledger_id != report.ledger:
+                fact = f"has the id {report.ledger}, and not {failed.ledger_id} as in"
+            detail = f"the journal of {report.name!r} {fact} its saved checkpoints. {history}"
+            raise VerificationFailed(detail, remembered=failed.note)
+        if self._damage is not None:
+            raise self._damage
+        if history.last_held is None:
+            raise InputError(f"the export ends before the first checkpoint in {self._place}: use a later one")
+        if history.later:
+            warn(
+                f"warning: the export is older than {plural(history.later, 'saved checkpoint')}. If it was "
+                "made just now, the journal was shortened: verify the ledger in its cluster"
+            )
+        covered = history.last_held.checkpoint.size
+        return {
+            "checkpoints_held": history.held,
+            "checkpoints_later": history.later,
+            "last_saved_at": history.last_held.saved_at,
+            "uncovered_blocks": f"{covered} to {report.blocks - 1}" if covered < report.blocks else "none",
+            "accepted_forks": max(self._begun_at),
+        }
+
+    def _judge_later(self, report: ExportReport) -> None:
+        """Judge the checkpoints beyond the journal's end. Only an export may be older than they are."""
+        while self._next is not None:
+            saved, self._next = self._next[1], next(self._pending, None)
+            history = self._histories[saved.forks]
+            is_older = saved.sealed_at is None or report.last_at <= saved.sealed_at
+            if self._is_export and is_older and saved.ledger_id == report.ledger:
+                history.later += 1
+            else:
+                history.first_failed = history.first_failed or saved
+
+    def _forks_before(self, report: ExportReport) -> int:
+        """Choose the history that the journal must have: the newest, unless an export predates a fork."""
+        newest = max(self._begun_at, default=0)
+        for number, begun_at in sorted(self._begun_at.items(), reverse=True):
+            history = self._histories[number]
+            if history.held and history.first_failed is None:
+                return number
+            if not self._is_export or report.last_at > begun_at:
+                break
+        return newest

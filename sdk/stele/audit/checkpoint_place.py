@@ -1,0 +1,159 @@
+"""Saved checkpoints in a folder or an object store. docs/verify/checkpoints.md has the layout.
+
+Every object gets a name of its own, so writers need no lock or conditional write. Numbers give the order,
+and no clock does.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import secrets
+from collections.abc import Iterator
+from hashlib import sha256
+from itertools import groupby
+from typing import Literal
+
+import msgspec
+
+from stele.common.errors import InputError
+from stele.common.files import sync_directory, write_whole
+from stele.common.place import Place
+from stele.format.wording import plural
+from stele.verify.checkpoint import Checkpoint, parse_checkpoint, parse_checkpoint_text
+from stele.verify.errors import VerificationError
+from stele.verify.note import VerifierKey, split_note
+
+_LEVELS = 4
+"""Each level of a path has two digits of the number, so a listing has about 100 names at most."""
+_OBJECT_SIZE_BYTES_MAX = 1 << 20
+_LEDGER = re.compile(r"\$?(?:[a-z0-9_-]|![a-z])+")
+_FOLDER = re.compile("[0-9]{2}")
+_OBJECT = re.compile(r"[0-9]{2}-[0-9a-f]{8}-[0-9a-f]{16}\.json")
+
+
+class PlaceDamaged(InputError):
+    """A saved object is damaged or missing. This says nothing about the journal."""
+
+    def __init__(self, place: Place, detail: str) -> None:
+        super().__init__(
+            f"{place} is damaged, which says nothing about the journal: {detail}. Restore the object from a "
+            "copy or an earlier version, or else keep this place and save to a new one"
+        )
+
+
+class Saved(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A signed checkpoint, and what the next run must know. The manual describes the members."""
+
+    ledger: str
+    ledger_id: str
+    number: int = 0
+    saved_at: str
+    sealed_at: str | None
+    note: str
+    verifier_key: str
+    forks: int = 0
+    acceptances: int = 0
+    former_clusters: tuple[str, ...] = ()
+    deletion: Literal["accepted", "period"] | None = None
+
+    @property
+    def checkpoint(self) -> Checkpoint:
+        return parse_checkpoint_text(split_note(self.note)[0])
+
+    def __str__(self) -> str:
+        return f"{plural(self.checkpoint.size, 'block')}, saved at {self.saved_at}"
+
+
+class CheckpointPlace(Place):
+    """Adds and reads saved checkpoints. All methods raise InputError."""
+
+    def ledgers(self) -> list[str]:
+        """The names of the ledgers that have a folder here, which may be empty."""
+        folders = filter(_LEDGER.fullmatch, self._names(""))
+        return [re.sub("!(.)", lambda found: found[1].upper(), each) for each in folders]
+
+    def newest(self, ledger: str) -> list[Saved]:
+        """The checkpoints with the highest number, largest last. Simultaneous runs save several."""
+        for objects in self._folders(_folder_of(ledger), reverse=True):
+            for _, paths in groupby(objects, _number_of):
+                found = [self.read(path) for path in paths]
+                found.sort(key=lambda each: (each.forks, each.checkpoint.size, each.acceptances))
+                return [each for each in found if each.forks == found[-1].forks]
+        return []
+
+    def paths(self, ledger: str) -> Iterator[tuple[int, str]]:
+        """The number and path of each of a ledger's objects, in order."""
+        for objects in self._folders(_folder_of(ledger), reverse=False):
+            yield from ((_number_of(path), path) for path in objects)
+
+    def read(self, path: str) -> Saved:
+        """Read an object, and check its name and signature. Raises PlaceDamaged."""
+        with self.explaining("read"):
+            if self.path is None:
+                response = self._store.get(path)
+                content = bytes(response.bytes()) if response.meta["size"] <= _OBJECT_SIZE_BYTES_MAX else b""
+            else:
+                with (self.path / path).open("rb") as file:
+                    content = file.read(_OBJECT_SIZE_BYTES_MAX)
+        try:
+            saved = msgspec.json.decode(content, type=Saved)
+            parse_checkpoint(saved.note, VerifierKey.parse(saved.verifier_key))
+        except (ValueError, RecursionError, VerificationError) as error:
+            raise PlaceDamaged(self, f"{path} is not a saved checkpoint ({error})") from error
+        if not (path.startswith(_stem_of(saved)) and path.endswith(_ending_of(content))):
+            raise PlaceDamaged(self, f"the content of {path} does not match its name")
+        return saved
+
+    def add(self, saved: Saved) -> None:
+        """Store a new object whole, or not at all."""
+        if saved.number >= 100**_LEVELS:
+            raise InputError(f"{self} has no number left for ledger {saved.ledger!r}: save to a new place")
+        content = msgspec.json.format(msgspec.json.encode(saved)) + b"\n"
+        path = f"{_stem_of(saved)}-{secrets.token_hex(4)}-{_ending_of(content)}"
+        with self.explaining("write to"):
+            if self.path is None:
+                self._store.put(path, content)
+                return
+            file = self.path / path
+            file.parent.mkdir(parents=True, exist_ok=True)
+            write_whole(file, content)
+            for folder in file.parents[1 : _LEVELS + 1]:
+                sync_directory(folder)
+
+    def _folders(self, folder: str, *, reverse: bool) -> Iterator[list[str]]:
+        """The paths of the objects in each innermost folder, which is listed only when it is needed."""
+        names = sorted(self._names(folder), reverse=reverse)
+        if folder.count("/") == _LEVELS - 1:
+            yield [f"{folder}/{name}" for name in names if _OBJECT.fullmatch(name)]
+            return
+        for name in filter(_FOLDER.fullmatch, names):
+            yield from self._folders(f"{folder}/{name}", reverse=reverse)
+
+    def _names(self, folder: str) -> list[str]:
+        with self.explaining("list"):
+            if self.path is None:
+                found = self._store.list_with_delimiter(folder or None)
+                paths = [*found["common_prefixes"], *(each["path"] for each in found["objects"])]
+                return [path.rpartition("/")[2] for path in paths]
+            try:
+                return os.listdir(self.path / folder)
+            except (FileNotFoundError, NotADirectoryError):
+                return []
+
+
+def _folder_of(ledger: str) -> str:
+    """Mark capitals, because some file systems ignore case."""
+    return re.sub("[A-Z]", lambda found: f"!{found[0].lower()}", ledger)
+
+
+def _stem_of(saved: Saved) -> str:
+    return "/".join([_folder_of(saved.ledger), *_FOLDER.findall(f"{saved.number:0{2 * _LEVELS}}")])
+
+
+def _ending_of(content: bytes) -> str:
+    return f"{sha256(content).hexdigest()[:16]}.json"
+
+
+def _number_of(path: str) -> int:
+    return int("".join(part[:2] for part in path.split("/")[1:]))

@@ -1,0 +1,230 @@
+"""Save a ledger's checkpoint, after proving that it extends the last saved one."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Collection
+from datetime import UTC, datetime
+from typing import Literal, NamedTuple
+
+from msgspec.structs import replace
+
+from stele.audit.checkpoint_place import CheckpointPlace, Saved
+from stele.client import (
+    BlockingClient,
+    BlockingLedger,
+    Conflict,
+    LedgerInfo,
+    NotFound,
+    NotTrusted,
+    TrustPolicy,
+    Unavailable,
+    VerificationFailed,
+)
+from stele.client.times import is_future, time_text
+from stele.client.trust.policy import cluster_of
+from stele.common.observer import Warn
+from stele.journal.verifying import present_checkpoint
+from stele.period.names import list_name, scheduled_end
+from stele.period.verifying import proved_series
+from stele.verify.errors import VerificationError
+from stele.verify.merkle import verify_consistency
+from stele.verify.succession import KEY_LEDGER
+
+_AFTER_MOVE = "After a move, save it to this place once with --endpoints and --policy of its new cluster"
+
+
+class Outcome(NamedTuple):
+    """What a run has done with a ledger, and the ledger's newest saved checkpoint."""
+
+    result: Literal["saved", "unchanged", "fork accepted", "deleted", "moved", "importing"]
+    saved: Saved | None
+
+
+class Saver:
+    """Saves the checkpoints of one cluster.
+
+    `connect` opens a client that remembers nothing, because the place is the only memory. Without `trust`,
+    the key of the last saved checkpoint is trusted. `accepted` has the values of --accept-fork.
+    """
+
+    def __init__(
+        self,
+        place: CheckpointPlace,
+        connect: Callable[[TrustPolicy | None], BlockingClient],
+        trust: TrustPolicy | None,
+        accepted: Collection[str],
+        warn: Warn,
+    ) -> None:
+        self._place, self._connect, self._trust = place, connect, trust
+        self._accepted, self._warn = accepted, warn
+
+    def save(self, name: str) -> Outcome:
+        """Raises VerificationFailed for another history, and SteleError, VerificationError, InputError."""
+        # Read the place first: a simultaneous run may save a later checkpoint than this one will get.
+        known = self._place.newest(name)
+        with self._connect(self._trust_after(known)) as client:
+            try:
+                info = client.ledger(name).info()
+            except NotFound as error:
+                if not known or error.slug != "ledger-unknown":
+                    raise
+                return Outcome("moved", known[-1]) if self._has_left(client, known) else self._missing(known)
+            if info.move is not None and self._has_left(client, known):
+                return Outcome("moved", known[-1])
+            if info.importing and not known:
+                self._warn(f"warning: ledger {name!r} is not saved until its import is finished")
+                return Outcome("importing", None)
+            try:
+                new = self._fetch(client.ledger(name))
+            except VerificationFailed:
+                if self._trust is not None or not known:
+                    raise
+            else:
+                return self._extend(client.ledger(name), known, new, has_trusted_key=True)
+        # The saved key does not lead to the present one. Find out whether the history differs too.
+        with self._connect(TrustPolicy.on_first_use()) as client:
+            ledger = client.ledger(name)
+            return self._extend(ledger, known, self._fetch(ledger), has_trusted_key=False)
+
+    def _trust_after(self, known: list[Saved]) -> TrustPolicy:
+        return self._trust or (TrustPolicy(known[-1].verifier_key) if known else TrustPolicy.on_first_use())
+
+    def _fetch(self, ledger: BlockingLedger) -> Saved:
+        checkpoint = present_checkpoint(ledger, self._warn)
+        key = ledger.verifier_key()
+        seal = ledger.block(checkpoint.size - 1, verify=True)["header"]
+        return Saved(
+            ledger=ledger.name,
+            ledger_id=seal["ledger"],
+            saved_at=_now(),
+            sealed_at=None if seal.get("corrections") else seal["at"],
+            note=checkpoint.note,
+            verifier_key=key,
+        )
+
+    def _extend(
+        self, ledger: BlockingLedger, known: list[Saved], new: Saved, *, has_trusted_key: bool
+    ) -> Outcome:
+        info, is_accepted = ledger.info(), _acceptance(new.ledger, known) in self._accepted
+        new = replace(new, acceptances=_acceptances(known) + is_accepted)
+        if not known:
+            if self._trust is None:
+                self._warn(f"trusting, from now on, the key that the server shows: {new.verifier_key}")
+            return Outcome("saved", self._add(new, info))
+        last = known[-1]
+        new = replace(new, number=last.number + 1, forks=last.forks)
+        for old in known:
+            if (difference := _difference(ledger, info, old, new)) is not None:
+                is_successor = last.deletion == "accepted" and new.ledger_id != last.ledger_id
+                if not (is_accepted or is_successor):
+                    detail = f"{difference} ({old}). {_advice(known)}"
+                    raise VerificationFailed(detail, remembered=old.note, seen=new.note)
+                return Outcome("fork accepted", self._add(replace(new, forks=last.forks + 1), info))
+        if not (has_trusted_key or is_accepted):
+            raise NotTrusted(
+                f"the journal extends the saved checkpoint, but nothing proves its key {new.verifier_key}. "
+                "If the operators confirm a move or a recovery, give the new --policy or --verifier-key"
+            )
+        clusters = {*last.former_clusters, cluster_of(last.verifier_key)} - {cluster_of(new.verifier_key)}
+        is_same = (new.checkpoint, new.verifier_key) == (last.checkpoint, last.verifier_key)
+        if is_same and not is_accepted and last.deletion is None:
+            return Outcome("unchanged", last)
+        return Outcome("saved", self._add(replace(new, former_clusters=tuple(sorted(clusters))), info))
+
+    def _add(self, new: Saved, info: LedgerInfo) -> Saved:
+        if info.departure is not None and new.checkpoint.size > info.departure.size:
+            # The target of a move lacks these blocks, so it would seem to have rewritten them.
+            raise Conflict(f"not saved, because the cluster says that the ledger has moved. {_AFTER_MOVE}")
+        self._place.add(new)
+        return new
+
+    def _has_left(self, client: BlockingClient, known: list[Saved]) -> bool:
+        """Whether another cluster has proved to an earlier run that it continues this cluster's journal."""
+        if not known or not known[-1].former_clusters:
+            return False
+        key = None if self._trust is None else self._trust.key_of(known[-1].ledger)
+        return cluster_of(key or client.ledger(KEY_LEDGER).info().verifier_key) in known[-1].former_clusters
+
+    def _missing(self, known: list[Saved]) -> Outcome:
+        last = known[-1]
+        end = replace(last, number=last.number + 1, saved_at=_now(), acceptances=_acceptances(known))
+        if _acceptance(last.ledger, known) in self._accepted:
+            self._place.add(replace(end, deletion="accepted", acceptances=end.acceptances + 1))
+        elif last.deletion is None:
+            if (deleted_at := self._period_deleted_at(last)) is None:
+                detail = f"the ledger has vanished ({last}). {_AFTER_MOVE}. {_advice(known)}"
+                raise VerificationFailed(detail, remembered=last.note)
+            if is_future(deleted_at):
+                self._warn(
+                    f"warning: the deletion of {last.ledger} is dated {deleted_at}, so its retention may "
+                    "have ended early"
+                )
+            else:
+                self._place.add(replace(end, deletion="period"))
+        return Outcome("deleted", last)
+
+    def _period_deleted_at(self, last: Saved) -> str | None:
+        """The time at which the verified list of a series records this ledger's regular deletion."""
+        if (scheduled := scheduled_end(last.ledger)) is None:
+            return None
+        name = list_name(scheduled[0])
+        known = self._place.newest(name)
+        with self._connect(self._trust_after(known or [last])) as client:
+            ledger = client.ledger(name)
+            try:
+                new = self._fetch(ledger)
+            except NotFound:
+                return None
+            if any(_difference(ledger, ledger.info(), old, new) for old in known):
+                return None
+            period = proved_series(ledger).periods.get(last.ledger)
+        if period is None or period.deletion is None or period.deleted_at is None:
+            return None
+        saved = last.checkpoint
+        roots = {each.root for each in (period.end, period.deletion) if each and each.size == saved.size}
+        if (
+            period.ledger_id != last.ledger_id
+            or period.deletion.size < saved.size
+            or roots - {saved.root.hex()}
+        ):
+            return None
+        return None if period.deletion.was_missing else time_text(period.deleted_at)
+
+
+def _difference(ledger: BlockingLedger, info: LedgerInfo, old: Saved, new: Saved) -> str | None:
+    """Why `new` does not extend `old`; None if it is proved to."""
+    before, after = old.checkpoint, new.checkpoint
+    if old.ledger_id != new.ledger_id:
+        return f"the ledger was replaced: its id is {new.ledger_id}, and was {old.ledger_id}"
+    if after.size < before.size:
+        if info.size >= before.size or info.importing:
+            raise Unavailable(f"the cluster has not yet signed as many blocks as were saved ({old})")
+        return "the journal is shorter than its saved checkpoint"
+    try:
+        path = [] if before.size == after.size else ledger.consistency(before.size, after.size).path
+        verify_consistency(before.size, after.size, [*map(bytes.fromhex, path)], before.root, after.root)
+    except (VerificationError, ValueError):
+        return "the journal does not extend its saved checkpoint"
+    return None
+
+
+def _acceptances(known: list[Saved]) -> int:
+    return max((each.acceptances for each in known), default=0)
+
+
+def _acceptance(ledger: str, known: list[Saved]) -> str:
+    """The value of --accept-fork that counts now. Each counts once, in case it is left in a timer."""
+    used = _acceptances(known)
+    return f"{ledger}@{used + 1}" if used else ledger
+
+
+def _advice(known: list[Saved]) -> str:
+    return (
+        "This may be an attack. If the operators confirm a recovery, a replacement or a deletion, accept it "
+        f"with --accept-fork {shlex.quote(_acceptance(known[-1].ledger, known))}"
+    )
+
+
+def _now() -> str:
+    return time_text(datetime.now(UTC))

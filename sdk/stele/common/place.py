@@ -1,0 +1,43 @@
+"""A folder on a disk or in an object store, as a user names it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from obstore.exceptions import BaseError
+from obstore.store import LocalStore, MemoryStore
+
+from stele.common.errors import InputError, UsageError
+from stele.common.object_store import explain, open_store
+
+
+class Place:
+    """A directory, or a folder in an object store, for which `path` is None. Raises UsageError."""
+
+    def __init__(self, place: Path | str) -> None:
+        self._place = str(place)
+        self.path: Path | None = Path(place)
+        if "://" in self._place:
+            try:
+                self._store = open_store(self._place)
+            except (BaseError, OSError, ValueError) as error:
+                raise UsageError(f"cannot open {place}: {explain(error).text}") from error
+            if isinstance(self._store, MemoryStore):
+                raise UsageError(f"{place} does not keep files: give a folder or a bucket")
+            self.path = Path(self._store.prefix or "/") if isinstance(self._store, LocalStore) else None
+        elif re.match(r"(?i)(s3a?|gs|az|azure|adl|abfss?|https?|file):", self._place):
+            raise UsageError(f"{place} is not a valid URL: write :// after the scheme, or ./ before a folder")
+
+    @contextmanager
+    def explaining(self, verb: str) -> Iterator[None]:
+        """Raise InputError for a failure of the disk or the store."""
+        try:
+            yield
+        except (BaseError, OSError) as error:
+            raise InputError(f"cannot {verb} {self._place}: {explain(error).text}") from error
+
+    def __str__(self) -> str:
+        return self._place
