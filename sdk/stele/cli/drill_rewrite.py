@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import json
-import textwrap
 
 from stele.cli.drill_sandbox import DrillFailed, Sandbox, open_sandbox
 from stele.cli.exits import Exit
 
 _TRUE_AMOUNT = 900
 _FORGED_AMOUNT = 100
-_WIDTH = 100
 
 
 def rewrite() -> None:
@@ -78,7 +76,8 @@ def _expose(sandbox: Sandbox) -> None:
     refusal = sandbox.run(
         "stele verify books --policy public.keys --checkpoints vault", expected=Exit.VERIFICATION_FAILED
     )
-    _show(sandbox, refusal.removeprefix("stele: "))
+    # The second line names a file of evidence, which the drill deletes.
+    _show(sandbox, refusal.partition("\n")[0].removeprefix("stele: "))
     receipt = json.loads(sandbox.run("stele verify bob.receipt --policy public.keys"))
     if receipt["data"]["amount"] != _TRUE_AMOUNT:
         raise DrillFailed(f"the drill failed: the receipt proves {receipt['data']}, not {_TRUE_AMOUNT}")
@@ -96,8 +95,5 @@ def _verify(sandbox: Sandbox) -> str:
 
 
 def _show(sandbox: Sandbox, result: str) -> None:
-    sandbox.say(
-        textwrap.fill(
-            result, _WIDTH, initial_indent="     => ", subsequent_indent=" " * 8, break_on_hyphens=False
-        )
-    )
+    """Print a result, with a line for each sentence."""
+    sandbox.say("     => " + result.strip().replace(". ", ".\n        "))
