@@ -504,7 +504,7 @@ HEADER = {
     "info": str,
 }
 LEAF = {"table": str, "key": str, "version": int, "op": str, "prev_seq": int | None, "commitment": str}
-INFORMATION = {"by": object, "idempotency_key": str, "statements": list, "correction": dict, "qldb": dict}
+INFORMATION = {"by": object, "idempotency_key": str, "statements": list, "correction": dict, "qldb": str}
 CONTENT = {"salt": str, "data": dict, "erasure": dict}
 
 
