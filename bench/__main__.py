@@ -21,6 +21,7 @@ from bench import (
     bank,
     bank_provable,
     changes,
+    checkpoints,
     cost,
     declared,
     disk,
@@ -657,6 +658,14 @@ def disk_command(*, documents: Documents = limits.DISK_DOCUMENTS, data: Path | N
 def local_command(*, rounds: Repeats = 7) -> None:
     """Measure the first open of a local ledger, and attaching to it, beside a node's start."""
     _with_folder(lambda folder: local.run(rounds, folder, _show), None)
+
+
+@app.command(name="checkpoints")
+def checkpoints_command(
+    *, documents: Documents = 1_000_000, earlier: Repeats = 10_000, rounds: Repeats = 15
+) -> None:
+    """Measure `stele checkpoint save` for a small ledger, a large one, and after many checkpoints."""
+    _with_folder(lambda folder: checkpoints.run(documents, earlier, rounds, folder, _show), None)
 
 
 def _with_folder(measured: Callable[[Path], None], data: Path | None) -> None:

@@ -111,8 +111,8 @@ def test_an_upload_is_read_back(log, monkeypatch):
         with pytest.raises(UsageError):
             log.rotate(archive=Archive(place))
     bucket, archive = MemoryStore(), Archive("s3://bucket/audit")
-    monkeypatch.setattr(export_folder, "open_store", lambda _: bucket)
-    monkeypatch.setattr(export_folder, "MemoryStore", ())
+    monkeypatch.setattr("stele.common.place.open_store", lambda _: bucket)
+    monkeypatch.setattr("stele.common.place.MemoryStore", ())
     first, _ = (log.rotate(1, keep_days=1, archive=archive) for _ in range(2))
     with monkeypatch.context() as patch:
         patch.setattr(export_folder, "upload", lambda store, name, _: store.put(name, b"damaged"))

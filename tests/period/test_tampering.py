@@ -78,7 +78,7 @@ def test_changed_exports(log, tmp_path):
     for what, content in changes.items():
         file.write_bytes(content)
         assert next(verify_periods(series, None, folder)).result == "FAILED", what
-    with patch("stele.period.export_folder.open_store") as store:
+    with patch("stele.common.place.open_store") as store:
         store().list_with_delimiter.return_value = {"objects": [{"path": file.name}]}
         for answer in ("InvalidObjectState", "AccessDenied"):
             store().head.side_effect = PermissionDeniedError(answer)

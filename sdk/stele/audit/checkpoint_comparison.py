@@ -62,7 +62,7 @@ class Comparison:
         self._next = next(self._pending, None)
         if self._next is None:
             raise self._damage or InputError(
-                f"{self._place} has no checkpoint of ledger {ledger!r}: give the place of stele checkpoint save"
+                f"{self._place} has no checkpoint of ledger {ledger!r}: see stele checkpoint save"
             )
 
     def _by_size(self, ledger: str) -> Iterator[tuple[int, Saved]]:

@@ -101,16 +101,19 @@ def begin_comparison(place: str, ledger: str | None, session: Session) -> Compar
 
     If the user's keys or memory refuse the ledger, this raises, and says where the history differs.
     """
+    kept = CheckpointPlace(place)
     if ledger is None:
-        return Comparison(CheckpointPlace(place))
+        return Comparison(kept)
     with session.open(first_use=True) as client:
         journal = client.ledger(ledger)
-        comparison = Comparison(CheckpointPlace(place), ledger)
+        comparison = Comparison(kept, ledger)
         try:
             journal.info()
             session.trusted_key(client, ledger)
             journal.checkpoint()
         except NotFound as error:
+            if any(each.deletion or each.former_clusters for each in kept.newest(ledger)):
+                raise
             raise VerificationFailed(f"{place} has checkpoints of a missing ledger: {error}") from error
         except NotTrusted:
             raise
@@ -121,7 +124,7 @@ def begin_comparison(place: str, ledger: str | None, session: Session) -> Compar
 
 
 def _locate_difference(comparison: Comparison, ledger: str, session: Session, refusal: Exception) -> None:
-    """Compare a refused journal under any key. Raises only VerificationFailed, so the exit code stays."""
+    """Compare a refused journal under any key. Raises only errors with exit code 6."""
     try:
         with _connect(session, TrustPolicy.on_first_use()) as client:
             report = verify_journal(client.ledger(ledger), observer=TERMINAL, on_block=comparison.read)
