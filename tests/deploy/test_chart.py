@@ -329,7 +329,7 @@ def test_checkpoints_need_no_defaults_in_reused_values(helm, tmp_path):
     """With --reuse-values, Helm replaces the chart's defaults by those of the installed chart."""
     chart = shutil.copytree(CHART, tmp_path / "chart")
     values = yaml.safe_load((chart / "values.yaml").read_text())
-    del values["checkpoints"], values["compareResources"]
+    del values["checkpoints"], values["compareResources"], values["postgres"], values["gateway"]
     (chart / "values.yaml").write_text(yaml.safe_dump(values))
     for settings in ((), CHECKPOINTS):
         assert render(helm, *settings, chart=chart) == render(helm, *settings)

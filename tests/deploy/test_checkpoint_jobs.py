@@ -1,12 +1,13 @@
 """The commands of the unit and the CronJob save checkpoints, with the credentials that the guides create."""
 
+import asyncio
 import re
 from pathlib import Path
 
 import pytest
 
+from stele.cli.diagnostics import gather_diagnostics
 from stele.cli.main import run
-from stele.cli.metric_samples import parse_samples
 from tests.cli.test_cluster_check import flags, installed
 from tests.deploy.test_chart import CHECKPOINTS, checkpoints_pod, helm, programs, render
 from tests.house.hosts import sections
@@ -19,10 +20,9 @@ pytestmark = pytest.mark.system
 
 def reported_s(admin):
     with admin.open() as client:
-        (found,) = [
-            each for each in parse_samples(client.metrics()) if each.labels == {"kind": "checkpoints"}
-        ]
-    return found.value
+        found = asyncio.run(gather_diagnostics(admin, client.cluster()))
+    samples = [sample for node in found.nodes.values() for sample in node.metrics]
+    return max(each.value for each in samples if each.labels == {"kind": "checkpoints"})
 
 
 @pytest.fixture

@@ -170,7 +170,7 @@ def save_checkpoints(host: Host) -> None:
     ]
     host.run("\n".join([*set_up, *re.findall(r"^\$ (.+)", guide, re.MULTILINE)]))
     host.run("systemctl is-active stele-checkpoints.timer")
-    host.run("stele document put books cars b {}; systemctl start stele-checkpoints")
+    host.run("stele document put books cars a {}; systemctl start stele-checkpoints")
     host.run("stele verify books --checkpoints /var/lib/stele-checkpoints")
     assert "stele checkpoint save" not in host.ask("stele cluster check").stderr
     host.run("systemctl stop stele-checkpoints.timer")

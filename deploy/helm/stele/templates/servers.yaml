@@ -106,7 +106,7 @@ spec:
 {{- end }}
 {{- end }}
 
-{{- if .Values.postgres.enabled }}
+{{- if (.Values.postgres).enabled }}
 {{- include "stele.server" (dict
       "root" $ "kind" "gateway" "name" "postgres" "values" .Values.postgres
       "command" "postgres" "port" 5432 "variables" "STELE_GATEWAY") }}
