@@ -9,12 +9,13 @@ import pytest
 from msgspec.structs import replace
 from obstore.store import MemoryStore
 
-from node.trust.keys.key_rotation import add_log_key, rotate_log, rotate_replica
+from node.trust.keys.key_rotation import add_log_key, remove_former, rotate_log, rotate_replica
 from stele import open as open_ledger
 from stele.audit import checkpoint_saving
 from stele.audit.checkpoint_place import CheckpointPlace
 from tests.client.test_cosigned_answers import running_cluster
 from tests.commands import stele
+from tests.node.qldb.journals import use_account
 from tests.node.served import ServedNode
 from tests.period.conftest import ANY_TIME, Calendar, Log, connect
 from tests.s3 import s3_server
@@ -88,8 +89,7 @@ def each_place(request, desk, monkeypatch):
         client.put_object_lock_configuration(
             Bucket="locked", ObjectLockConfiguration={"ObjectLockEnabled": "Enabled", "Rule": rule}
         )
-        for name, value in server.environment.items():
-            monkeypatch.setenv(name, value)
+        use_account(monkeypatch, server)
         desk.place = "s3://locked/saved"
         yield
         versions = client.list_object_versions(Bucket="locked")
@@ -188,11 +188,14 @@ def test_an_erasure_and_a_key_rotation(desk, has_policy):
         rotate_replica(node.config, ml_dsa=False)
         add_log_key(node.config)
         rotate_log(node.config)
+        desk.save()
+        remove_former(node.config)
+    with desk.serving(seal_interval_s=0.05, http_port=node.port, raft_port=node.config.raft_port):
         for amount in (3, 4):
             desk.pay(amount)
             desk.save()
         assert desk.newest().verifier_key != first.verifier_key
-        assert desk.verify().json["checkpoints_held"] == 3
+        assert desk.verify().json["checkpoints_held"] == 4
 
 
 def test_a_failover_and_narrow_roles(desk):
