@@ -656,7 +656,7 @@ def disk_command(*, documents: Documents = limits.DISK_DOCUMENTS, data: Path | N
 
 @app.command(name="local")
 def local_command(*, rounds: Repeats = 7) -> None:
-    """Measure the first open of a local ledger, and attaching to it, beside a node's start."""
+    """Measure opening a local ledger, attaching, and the rewrite drill, beside a node's start."""
     _with_folder(lambda folder: local.run(rounds, folder, _show), None)
 
 
