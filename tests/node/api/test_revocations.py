@@ -22,11 +22,11 @@ from node.api.edge.canonicalizer import Canonicalizer
 from node.api.edge.route import Call
 from node.api.edge.server import Dispatcher
 from node.api.v1 import imports, journal
+from node.ledger.ledger_acts import LedgerActs
 from node.ledger.pacing import Pacing
 from node.ledger.sessions import Sessions
 from node.qldb.statements import DriverStatements
 from node.service.statement_reads import StatementReads
-from node.service.writer import Writer
 from stele.format.api_token import key_id_of
 from stele.qldb.ids import id_text
 from tests.node.guarded import Guarded
@@ -70,25 +70,25 @@ def after_first(
 
 @pytest.mark.parametrize("is_waiting", [True, False])
 def test_an_import_ends(node: Guarded, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_waiting) -> None:
-    former = ServedNode(tmp_path).start()
+    former, name = ServedNode(tmp_path).start(), "waiting" if is_waiting else "moved"
     for path in ("", "/tables/a", "/tables/b"):
-        assert former.ask("PUT", f"/v1/ledgers/moved{path}").status == 201
-    exported = former.ask("GET", "/v1/ledgers/moved/export").body
+        assert former.ask("PUT", f"/v1/ledgers/{name}{path}").status == 201
+    exported = former.ask("GET", f"/v1/ledgers/{name}/export").body
     former.stop()
     blocks = b"".join(line + b"\n" for line in exported.splitlines() if b'"header"' in line)
     token = node.token("mover", "admin")
     monkeypatch.setattr(imports, "OPERATIONS_PER_TRANSACTION_MAX", 1)  # Each block is committed alone.
-    step = (Pacing, "wait_for_stores") if is_waiting else (Writer, "submit_step")
+    step = (Pacing, "wait_for_stores") if is_waiting else (LedgerActs, "submit")
     after_first(monkeypatch, *step, revocation(node, token))
-    assert node.send(token, "POST", "/v1/ledgers/moved/import", blocks).slug == "unauthenticated"
-    assert node.journals().get("moved", 0) == (0 if is_waiting else 1)
+    assert node.send(token, "POST", f"/v1/ledgers/{name}/import", blocks).slug == "unauthenticated"
+    assert node.journals()[name] == 1  # The first block does not wait.
 
 
 def test_an_import_from_qldb_ends(node: Guarded, monkeypatch: pytest.MonkeyPatch) -> None:
     token, strand, table = node.token("mover", "admin"), id_text(bytes(16)), id_text(b"t" * 16)
     revision = {"id": "1", "table": "cars", "table_id": table, "data": {}}
     line = {"tx": id_text(b"x" * 16), "at": 1_700_000_000_000_000, "block": "{}", "revisions": [revision]}
-    after_first(monkeypatch, Writer, "submit_step", revocation(node, token))
+    after_first(monkeypatch, LedgerActs, "submit", revocation(node, token))
     path = f"/v1/ledgers/replayed/import/qldb?strand={strand}"
     assert node.send(token, "POST", path, json.dumps(line).encode()).slug == "unauthenticated"
     assert node.journals()["replayed"] == 1

@@ -40,7 +40,7 @@ def stopped(tmp_path_factory: pytest.TempPathFactory) -> Path:
 # Four blocks and three revisions of these are the node's own: the journal of its keys.
 def test_fsck_of_sound_data_exits_0(stopped: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert steled("fsck", str(stopped)) == 0
-    assert "26 blocks, 24 revisions: sound" in capsys.readouterr().out
+    assert "29 blocks, 26 revisions: sound" in capsys.readouterr().out
 
 
 def test_fsck_of_an_empty_database_does_not_call_it_sound(
@@ -61,7 +61,7 @@ def test_fsck_of_a_restored_backup(stopped: Path, tmp_path: Path, capsys: pytest
 def test_fsck_reports_as_json(stopped: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert steled("fsck", str(stopped), "--json") == 0
     report = json.loads(capsys.readouterr().out)
-    assert (report["sound"], report["blocks"], report["findings"]) == (True, 26, [])
+    assert (report["sound"], report["blocks"], report["findings"]) == (True, 29, [])
 
 
 def test_fsck_names_damage_and_exits_1(
