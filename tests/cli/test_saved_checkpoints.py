@@ -13,6 +13,7 @@ from node.trust.keys.key_rotation import add_log_key, remove_former, rotate_log,
 from stele import open as open_ledger
 from stele.audit import checkpoint_saving
 from stele.audit.checkpoint_place import CheckpointPlace
+from stele.client import BlockingClient
 from tests.client.test_cosigned_answers import running_cluster
 from tests.commands import stele
 from tests.node.qldb.journals import use_account
@@ -37,7 +38,7 @@ class Desk:
 
     def save(self, *words, code=0):
         done = self.run("checkpoint", "save", self.place, *words, code=code)
-        return {row["ledger"]: row["result"] for row in done.json}
+        return {row["ledger"]: row["result"] for row in done.json if not row["ledger"].startswith("$")}
 
     def verify(self, *words, code=0):
         return self.run("verify", *(words or ["books"]), "--checkpoints", self.place, code=code)
@@ -211,6 +212,7 @@ def test_a_failover_and_narrow_roles(desk):
             "STELE_TOKEN": tokens["wide"],
         }
         assert desk.run("checkpoint", "save", desk.place).err == ""
+        assert {"$system", "$access"} <= set(CheckpointPlace(desk.place).ledgers())
         own.books.put("wages", "w", {"pay": 2})
         own.client.transfer_leadership("n1")
         own.nodes[0].stop()
@@ -219,6 +221,8 @@ def test_a_failover_and_narrow_roles(desk):
         desk.variables["STELE_TOKEN"] = tokens["narrow"]
         desk.save(code=7)
         desk.save("books")
+        desk.place = desk.folder / "narrow"
+        assert desk.save() == {"books": "saved"}
 
 
 def test_a_move_counts_once_the_target_has_proved_it(desk, node):
@@ -229,15 +233,15 @@ def test_a_move_counts_once_the_target_has_proved_it(desk, node):
         desk.run("ledger", "move", "books", "--to", target.url, *source)
         desk.save(*source)
         desk.pay(2)
-        desk.save(code=1)
-        desk.save("--verifier-key", desk.run("ledger", "show", "books").json["verifier_key"])
+        desk.save("books", code=1)
+        desk.save("books", "--verifier-key", desk.run("ledger", "show", "books").json["verifier_key"])
         assert desk.verify().json["checkpoints_held"] == 3
         assert desk.save(*source) == {"books": "moved"}
         desk.run("ledger", "delete", "books", *source)
         assert desk.save(*source) == {"books": "moved"}
         desk.create()
         desk.run("ledger", "delete", "books")
-        desk.save(code=6)
+        desk.save("books", code=6)
 
 
 def test_only_a_recorded_deletion_of_a_period_is_regular(desk, monkeypatch):
@@ -263,7 +267,7 @@ def test_damage_is_blamed_on_the_place_and_no_clock_decides_the_order(desk, monk
         monkeypatch.setattr(checkpoint_saving, "_now", Mock(return_value=f"{year}-01-01T00:00:00.000000Z"))
         desk.pay(year)
         desk.save()
-    _, middle, last = sorted(desk.place.rglob("*.json"))
+    _, middle, last = sorted((desk.place / "books").rglob("*.json"))
     content = last.read_bytes()
     for damaged in (b"", b"\xff", content.replace(b"2020-", b"2021-"), middle.read_bytes()):
         last.write_bytes(damaged)
@@ -286,7 +290,7 @@ def test_the_requests_of_a_save_do_not_grow_with_earlier_checkpoints(desk, monke
     def requests(amount):
         desk.pay(amount)
         store.reset_mock()
-        desk.save()
+        desk.save("books")
         for call in store.list_with_delimiter.call_args_list:
             assert sum(map(len, memory.list_with_delimiter(*call.args).values())) <= 100
         return [call[0] for call in store.method_calls]
@@ -295,5 +299,68 @@ def test_the_requests_of_a_save_do_not_grow_with_earlier_checkpoints(desk, monke
     few, last, place = requests(1), desk.newest(), CheckpointPlace(desk.place)
     for number in range(last.number + 1, 10_000):
         place.add(replace(last, number=number))
-    assert requests(2) == requests(3) == few == [*["list_with_delimiter"] * 5, "get", "put"]
+    assert requests(2) == requests(3) == few == [*["list_with_delimiter"] * 4, "get", "put"]
     assert desk.newest().number == 10_001
+
+
+@pytest.mark.usefixtures("node")
+def test_only_a_successful_run_for_all_ledgers_is_reported(desk, monkeypatch):
+    monkeypatch.setattr(BlockingClient, "report_job", report := Mock())
+    desk.save("books")
+    report.assert_not_called()
+    desk.save()
+    desk.run("ledger", "delete", "books")
+    desk.save(code=6)
+    report.assert_called_once()
+
+
+@pytest.mark.usefixtures("node")
+def test_the_unproved_key_of_a_successor_is_shown(desk):
+    desk.save("books")
+    desk.run("ledger", "delete", "books")
+    desk.save("books", "--accept-fork", "books")
+    with desk.serving("stranger"):
+        desk.create()
+        desk.save("books", "--verifier-key", desk.newest().verifier_key, code=6)
+        said = desk.run("checkpoint", "save", desk.place, "books").err
+        assert desk.newest().verifier_key in said
+
+
+def test_a_list_that_appears_later_excuses_no_deletion(desk, monkeypatch):
+    with desk.serving(**ANY_TIME) as node, connect(node) as client:
+        log = Log(node, Calendar(node), client)
+        first = log.rotate(delete_after_days=3)
+        with monkeypatch.context() as patch:
+            patch.setattr(checkpoint_saving, "list_name", lambda _: "absent")
+            desk.save(first)
+        log.rotate(1)
+        desk.save()
+        log.rotate(5)
+        assert desk.save(code=6)[first] == "FAILED"
+
+
+@pytest.mark.usefixtures("node")
+def test_an_export_that_no_checkpoint_covers_does_not_pass(desk):
+    early = desk.export("early")
+    desk.pay(1)
+    desk.save("books")
+    desk.verify(*early, code=1)
+    desk.run("export", "books", "--from", "1", "-o", desk.folder / "part")
+    assert "--from" in desk.verify("--file", desk.folder / "part", code=1).err
+    desk.run("receipt", "get", "books", "t", "k", "-o", desk.folder / "receipt")
+    receipt = desk.folder / "receipt", "--key", desk.newest().verifier_key
+    desk.run("verify", *receipt)
+    desk.verify(*receipt, code=2)
+
+
+def test_a_deletion_in_a_list_whose_time_was_set_back_gets_a_warning(desk, monkeypatch):
+    monkeypatch.setattr(checkpoint_saving, "is_future", lambda _: False)
+    with desk.serving(**ANY_TIME) as node, connect(node) as client:
+        log = Log(node, Calendar(node), client)
+        first = log.rotate(delete_after_days=3)
+        desk.save(first)
+        log.rotate(1)
+        log.rotate(5)
+        log.calendar._ahead_ns = 0
+        client.correct_time(f"{log.name}-periods", reason="the clocks were ahead")
+        assert first in desk.run("checkpoint", "save", desk.place, first).err

@@ -52,6 +52,7 @@ class Saved(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     sealed_at: str | None
     note: str
     verifier_key: str
+    has_series: bool = False
     forks: int = 0
     acceptances: int = 0
     former_clusters: tuple[str, ...] = ()

@@ -14,6 +14,7 @@ from stele.client import (
     BlockingClient,
     BlockingLedger,
     Conflict,
+    Forbidden,
     LedgerInfo,
     NotFound,
     NotTrusted,
@@ -31,6 +32,7 @@ from stele.verify.errors import VerificationError
 from stele.verify.merkle import verify_consistency
 from stele.verify.succession import KEY_LEDGER
 
+_FIRST_USE = "trusting, from now on, the key that the server shows"
 _AFTER_MOVE = "After a move, save it to this place once with --endpoints and --policy of its new cluster"
 
 
@@ -110,16 +112,18 @@ class Saver:
         new = replace(new, acceptances=_acceptances(known) + is_accepted)
         if not known:
             if self._trust is None:
-                self._warn(f"trusting, from now on, the key that the server shows: {new.verifier_key}")
-            return Outcome("saved", self._add(new, info))
+                self._warn(f"{_FIRST_USE}: {new.verifier_key}")
+            return Outcome("saved", self._add(replace(new, has_series=self._has_series(new.ledger)), info))
         last = known[-1]
-        new = replace(new, number=last.number + 1, forks=last.forks)
+        new = replace(new, number=last.number + 1, forks=last.forks, has_series=last.has_series)
         for old in known:
             if (difference := _difference(ledger, info, old, new)) is not None:
                 is_successor = last.deletion == "accepted" and new.ledger_id != last.ledger_id
                 if not (is_accepted or is_successor):
                     detail = f"{difference} ({old}). {_advice(known)}"
                     raise VerificationFailed(detail, remembered=old.note, seen=new.note)
+                if not has_trusted_key:
+                    self._warn(f"{_FIRST_USE}: {new.verifier_key}")
                 return Outcome("fork accepted", self._add(replace(new, forks=last.forks + 1), info))
         if not (has_trusted_key or is_accepted):
             raise NotTrusted(
@@ -138,6 +142,13 @@ class Saver:
             raise Conflict(f"not saved, because the cluster says that the ledger has moved. {_AFTER_MOVE}")
         self._place.add(new)
         return new
+
+    def _has_series(self, name: str) -> bool:
+        """Asked only at the first save: a list that appears later could be made up to excuse a deletion."""
+        if (scheduled := scheduled_end(name)) is None:
+            return False
+        with self._connect(None) as client:
+            return is_shown(client, list_name(scheduled[0]))
 
     def _has_left(self, client: BlockingClient, known: list[Saved]) -> bool:
         """Whether another cluster has proved to an earlier run that it continues this cluster's journal."""
@@ -166,7 +177,7 @@ class Saver:
 
     def _period_deleted_at(self, last: Saved) -> str | None:
         """The time at which the verified list of a series records this ledger's regular deletion."""
-        if (scheduled := scheduled_end(last.ledger)) is None:
+        if not last.has_series or (scheduled := scheduled_end(last.ledger)) is None:
             return None
         name = list_name(scheduled[0])
         known = self._place.newest(name)
@@ -189,7 +200,21 @@ class Saver:
             or roots - {saved.root.hex()}
         ):
             return None
+        if new.sealed_at is None:
+            self._warn(
+                f"warning: the time of {name} was set back, so the retention of {last.ledger} may have "
+                "ended early"
+            )
         return None if period.deletion.was_missing else time_text(period.deleted_at)
+
+
+def is_shown(client: BlockingClient, ledger: str) -> bool:
+    """Whether the ledger exists, and the client may see it."""
+    try:
+        client.ledger(ledger).info()
+    except (NotFound, Forbidden):
+        return False
+    return True
 
 
 def _difference(ledger: BlockingLedger, info: LedgerInfo, old: Saved, new: Saved) -> str | None:

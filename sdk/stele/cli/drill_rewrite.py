@@ -33,6 +33,7 @@ def _create(sandbox: Sandbox) -> None:
     sandbox.say("1. You create a ledger. Its operator secretly copies the folder, with every signing key.")
     sandbox.export(STELE_LOCAL="books", STELE_STATE_DIR="you")
     sandbox.run("stele ledger create books")
+    sandbox.run("stele verify books")  # This waits for a seal, so each run has the same number of blocks.
     sandbox.run('stele query books "CREATE TABLE payments (id TEXT PRIMARY KEY, amount INT)"')
     sandbox.run("stele policy make books -o public.keys")
     # This seals the journal. Both folders then add one write and one seal, and so have the same length.

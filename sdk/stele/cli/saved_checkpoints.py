@@ -9,13 +9,14 @@ from cyclopts import Parameter
 
 from stele.audit.checkpoint_comparison import Comparison
 from stele.audit.checkpoint_place import CheckpointPlace
-from stele.audit.checkpoint_saving import Saver
+from stele.audit.checkpoint_saving import Saver, is_shown
 from stele.cli.connection import SESSION, Session
 from stele.cli.exits import Exit, UsageError, complain
 from stele.cli.failures import FAILURES, describe, exit_of
 from stele.cli.progress import TERMINAL
 from stele.client import BlockingClient, NotFound, NotTrusted, SteleError, TrustPolicy, VerificationFailed
 from stele.client.trust.memory import InProcessMemory
+from stele.format.names import OWN_LEDGERS
 from stele.journal.verifying import verify_journal
 
 _COLUMNS = ("ledger", "result", "size", "saved_at")
@@ -75,6 +76,8 @@ def save_checkpoints(
         session.printer().items(rows, _COLUMNS)
         if codes:
             return Exit.VERIFICATION_FAILED if Exit.VERIFICATION_FAILED in codes else codes[0]
+        if ledgers:  # A report would hide that the job for all ledgers fails.
+            return Exit.OK
         try:
             client.report_job("checkpoints")
         except SteleError as error:
@@ -92,8 +95,8 @@ def _all_ledgers(client: BlockingClient, place: CheckpointPlace) -> set[str]:
     names = {info.name for info in client.ledgers()}
     names |= {name for name in place.ledgers() if name not in names and any(place.paths(name))}
     if not names:
-        complain("warning: the cluster shows no ledger, so nothing is saved")
-    return names
+        complain("warning: the cluster shows no ledger except its own")
+    return names | {name for name in OWN_LEDGERS - names if is_shown(client, name)}
 
 
 def begin_comparison(place: str, ledger: str | None, session: Session) -> Comparison:
