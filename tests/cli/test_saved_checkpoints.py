@@ -128,6 +128,8 @@ def test_a_folder_is_rolled_back_and_its_history_rewritten(desk):
     with desk.serving():
         desk.save("--accept-fork", "books", code=6)
         desk.verify(code=6)
+        desk.pay(5)
+        desk.verify(*desk.export("continued"), code=6)
         desk.save("--accept-fork", "books@2")
 
 
@@ -360,7 +362,22 @@ def test_a_deletion_in_a_list_whose_time_was_set_back_gets_a_warning(desk, monke
         first = log.rotate(delete_after_days=3)
         desk.save(first)
         log.rotate(1)
-        log.rotate(5)
         log.calendar._ahead_ns = 0
         client.correct_time(f"{log.name}-periods", reason="the clocks were ahead")
+        log.rotate(7)
         assert first in desk.run("checkpoint", "save", desk.place, first).err
+
+
+def test_a_recorded_deletion_of_another_history_is_not_regular(desk):
+    with desk.serving(**ANY_TIME) as node, connect(node) as client:
+        log = Log(node, Calendar(node), client)
+        first = log.rotate(delete_after_days=3)
+    shutil.copytree(desk.folder / "node", desk.folder / "copy")
+    for folder, code in (("node", 0), ("copy", 6)):
+        with desk.serving(folder, **ANY_TIME) as node, connect(node) as client:
+            log.calendar, log.client = Calendar(node), client
+            client.ledger(first).create_table(folder)
+            log.rotate(1)
+            desk.save(first, code=code)
+            log.rotate(5)
+            desk.save(first, code=code)
