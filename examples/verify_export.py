@@ -639,6 +639,8 @@ def main(arguments: list[str]) -> int:
         return 2
     except CheckError as error:
         print(printable(f"not valid: {error}"[:500]), file=sys.stderr)
+        if error.check in ("checkpoint-signature", "checkpoint-quorum"):
+            print("a likely cause is a change of keys: use the policy of the export's time", file=sys.stderr)
         return 6
     for line in report(journal, has_policy=policy is not None):
         print(printable(line))

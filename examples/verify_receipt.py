@@ -265,7 +265,7 @@ def parse_former_keys(words: list[str]) -> FormerKeys:
 
 def parse_policy(text: str) -> Policy:
     policy = Policy()
-    for line in text.split("\n"):
+    for line in re.split("\r?\n", text):
         words = re.findall("[^ \t]+", line)
         match words:
             case ["#stele-former-keys", *rest]:

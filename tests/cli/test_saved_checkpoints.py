@@ -1,8 +1,11 @@
 """Saved checkpoints expose another history, and raise no false alarm."""
 
 import shutil
+import subprocess
+import sys
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -139,7 +142,7 @@ def test_a_ledger_is_deleted_and_created_again(desk):
     desk.save("--accept-fork", "books")
     desk.run("ledger", "delete", "books")
     desk.create("later")
-    assert desk.save(code=6) == {"books": "FAILED", "later": "saved"}
+    assert desk.save(code=6) == {"books": "FAILED", "later": "first"}
     desk.save("--accept-fork", "books", code=6)
     desk.verify(code=6)
     desk.create()
@@ -153,7 +156,7 @@ def test_a_ledger_is_deleted_and_created_again(desk):
     assert desk.save()["books"] == "deleted"
     desk.verify(code=3)
     desk.create()
-    desk.save()
+    assert desk.save()["books"] == "re-created"
     assert desk.verify().json["accepted_forks"] == 2
 
 
@@ -201,6 +204,43 @@ def test_an_erasure_and_a_key_rotation(desk, has_policy):
         assert desk.verify().json["checkpoints_held"] == 4
 
 
+def test_an_export_from_before_a_fork_is_covered_by_its_own_history(desk):
+    with desk.serving():
+        desk.create()
+        desk.save("books")
+    shutil.copytree(desk.folder / "node", desk.folder / "copy")
+    with desk.serving():
+        desk.pay(1)
+        desk.save("books")
+        genuine = desk.export("genuine")
+    with desk.serving("copy"):
+        desk.save("books", "--accept-fork", "books")
+    result = desk.verify(*genuine).json
+    assert (result["checkpoints_held"], result["uncovered_blocks"]) == (2, "none")
+
+
+@pytest.mark.usefixtures("node")
+def test_a_lost_newest_object_gets_a_warning_and_crlf_is_no_damage(desk):
+    desk.save("books")
+    desk.pay(1)
+    desk.save("books")
+    first, last = sorted(desk.place.rglob("*.json"))
+    first.write_bytes(first.read_bytes().replace(b"\n", b"\r\n"))
+    assert "object 1" not in desk.verify().err
+    last.unlink()
+    assert "object 1" in desk.verify().err
+    assert "object 1" in desk.run("checkpoint", "save", desk.place).err
+
+
+@pytest.mark.usefixtures("node")
+def test_a_second_cluster_is_not_advised_to_accept_a_fork(desk):
+    desk.save()
+    with desk.serving("second", cluster="second"):
+        assert "--accept-fork" not in desk.run("checkpoint", "save", desk.place, code=6).err
+        desk.place = desk.folder / "own"
+        desk.save()
+
+
 def test_a_failover_and_narrow_roles(desk):
     with running_cluster(desk.folder) as own:
         own.client.create_ledger("other")
@@ -213,7 +253,8 @@ def test_a_failover_and_narrow_roles(desk):
             "STELE_POLICY": desk.folder / "trust.policy",
             "STELE_TOKEN": tokens["wide"],
         }
-        assert desk.run("checkpoint", "save", desk.place).err == ""
+        said = desk.run("checkpoint", "save", desk.place).err
+        assert {line.partition(":")[0] for line in said.replace("stele: ", "").splitlines()} == {"note"}
         assert {"$system", "$access"} <= set(CheckpointPlace(desk.place).ledgers())
         own.books.put("wages", "w", {"pay": 2})
         own.client.transfer_leadership("n1")
@@ -224,7 +265,7 @@ def test_a_failover_and_narrow_roles(desk):
         desk.save(code=7)
         desk.save("books")
         desk.place = desk.folder / "narrow"
-        assert desk.save() == {"books": "saved"}
+        assert desk.save() == {"books": "first"}
 
 
 def test_a_move_counts_once_the_target_has_proved_it(desk, node):
@@ -381,3 +422,17 @@ def test_a_recorded_deletion_of_another_history_is_not_regular(desk):
             desk.save(first, code=code)
             log.rotate(5)
             desk.save(first, code=code)
+
+
+@pytest.mark.usefixtures("node")
+def test_the_example_verifier_reads_crlf_and_suspects_other_keys(desk):
+    policy, example = desk.folder / "policy", Path(__file__).parents[2] / "examples/verify_export.py"
+    command = [sys.executable, example, desk.export("export")[1], "--policy", policy]
+    desk.run("policy", "make", "books", "-o", policy)
+    policy.write_bytes(policy.read_bytes().replace(b"\n", b"\r\n"))
+    subprocess.run(command, check=True)
+    with desk.serving("other"):
+        desk.create()
+        desk.export("export")
+    done = subprocess.run(command, check=False, capture_output=True)
+    assert (done.returncode, b"change of keys" in done.stderr) == (6, True)

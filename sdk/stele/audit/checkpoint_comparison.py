@@ -47,8 +47,9 @@ class Comparison:
     the journal. An export names its ledger in the first block.
     """
 
-    def __init__(self, place: CheckpointPlace, ledger: str | None = None) -> None:
+    def __init__(self, place: CheckpointPlace, warn: Warn, ledger: str | None = None) -> None:
         self._place, self._is_export = place, ledger is None
+        self._warn = warn
         self._tree = TreeBuilder()
         self._histories: defaultdict[int, _History] = defaultdict(_History)
         self._begun_at: dict[int, str] = {}
@@ -69,7 +70,7 @@ class Comparison:
         """Sort the checkpoints on disk: forks and simultaneous runs save them out of order."""
         with self._place.explaining("compare with"), file_errors("the saved checkpoints"):
             database = temporary_database(self, "CREATE TABLE saved (size, content)")
-            expected = 0
+            expected, remembered = 0, self._place.remembered_count(ledger)
             for number, path in self._place.paths(ledger):
                 if number > expected:
                     self._damage = PlaceDamaged(self._place, f"object {expected} of {ledger!r} is missing")
@@ -82,6 +83,7 @@ class Comparison:
                 self._begun_at.setdefault(saved.forks, saved.saved_at)
                 row = saved.checkpoint.size, msgspec.json.encode(saved)
                 database.execute("INSERT INTO saved VALUES (?, ?)", row)
+            self._place.check_count(ledger, expected, remembered, self._warn)
             for size, content in database.execute("SELECT * FROM saved ORDER BY size, rowid"):
                 yield size, msgspec.json.decode(content, type=Saved)
 
@@ -150,12 +152,16 @@ class Comparison:
                 history.first_failed = history.first_failed or saved
 
     def _forks_before(self, report: ExportReport) -> int:
-        """Choose the history that the journal must have: the newest, unless an export predates a fork."""
-        newest = max(self._begun_at, default=0)
+        """Choose the history that the journal must have: the newest, unless an export predates a fork.
+
+        Histories share their first blocks, so several may hold. The one that covers the most blocks counts.
+        """
+        chosen, covered = max(self._begun_at, default=0), 0
         for number, begun_at in sorted(self._begun_at.items(), reverse=True):
             history = self._histories[number]
-            if history.held and history.first_failed is None:
-                return number
+            size = history.last_held.checkpoint.size if history.last_held else 0
+            if size > covered and history.first_failed is None:
+                chosen, covered = number, size
             if not self._is_export or report.last_at > begun_at:
                 break
-        return newest
+        return chosen

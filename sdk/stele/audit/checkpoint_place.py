@@ -16,8 +16,10 @@ from typing import Literal
 
 import msgspec
 
+from stele.client.trust.local_size import SizeFile
 from stele.common.errors import InputError
 from stele.common.files import sync_directory, write_whole
+from stele.common.observer import Warn
 from stele.common.place import Place
 from stele.format.wording import plural
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint, parse_checkpoint_text
@@ -83,6 +85,27 @@ class CheckpointPlace(Place):
                 return [each for each in found if each.forks == found[-1].forks]
         return []
 
+    def check_count(self, ledger: str, count: int, remembered: int, warn: Warn) -> None:
+        """Warn if the newest objects are gone. Get `remembered` before listing: other runs may add more."""
+        if count < remembered:
+            warn(
+                f"warning: {self} had object {remembered - 1} of {ledger!r}, which is gone, so a rollback of "
+                "the ledger may pass unnoticed. Look for delete markers, an older copy or a missing mount"
+            )
+        self._remember_count(ledger, count)
+
+    def remembered_count(self, ledger: str) -> int:
+        """One more than the highest number that this machine has seen here."""
+        return self._count_file(ledger).read()[1]
+
+    def _remember_count(self, ledger: str, count: int) -> None:
+        if count > self.remembered_count(ledger):
+            self._count_file(ledger).save("", count)  # Numbers go on when a ledger's id changes.
+
+    def _count_file(self, ledger: str) -> SizeFile:
+        location = str(self).rstrip("/") if self.path is None else os.path.realpath(self.path)
+        return SizeFile("places", f"{location}/{ledger}", ledger)
+
     def paths(self, ledger: str) -> Iterator[tuple[int, str]]:
         """The number and path of each of a ledger's objects, in order."""
         for objects in self._folders(_folder_of(ledger), reverse=False):
@@ -97,6 +120,7 @@ class CheckpointPlace(Place):
             else:
                 with (self.path / path).open("rb") as file:
                     content = file.read(_OBJECT_SIZE_BYTES_MAX)
+        content = content.replace(b"\r\n", b"\n")  # Git may have converted the line ends.
         try:
             saved = msgspec.json.decode(content, type=Saved)
             parse_checkpoint(saved.note, VerifierKey.parse(saved.verifier_key))
@@ -112,6 +136,10 @@ class CheckpointPlace(Place):
             raise InputError(f"{self} has no number left for ledger {saved.ledger!r}: save to a new place")
         content = msgspec.json.format(msgspec.json.encode(saved)) + b"\n"
         path = f"{_stem_of(saved)}-{secrets.token_hex(4)}-{_ending_of(content)}"
+        self._write(path, content)
+        self._remember_count(saved.ledger, saved.number + 1)
+
+    def _write(self, path: str, content: bytes) -> None:
         with self.explaining("write to"):
             if self.path is None:
                 self._store.put(path, content)

@@ -34,12 +34,18 @@ from stele.verify.succession import KEY_LEDGER
 
 _FIRST_USE = "trusting, from now on, the key that the server shows"
 _AFTER_MOVE = "After a move, save it to this place once with --endpoints and --policy of its new cluster"
+_SHARED_PLACE = (
+    "It was saved from another cluster or local folder. Probably two of them share this place: give each a "
+    "place of its own. If only one saves here, it was replaced, which may be an attack"
+)
 
 
 class Outcome(NamedTuple):
     """What a run has done with a ledger, and the ledger's newest saved checkpoint."""
 
-    result: Literal["saved", "unchanged", "fork accepted", "deleted", "moved", "importing"]
+    result: Literal[
+        "first", "saved", "unchanged", "fork accepted", "re-created", "deleted", "moved", "importing"
+    ]
     saved: Saved | None
 
 
@@ -63,8 +69,10 @@ class Saver:
 
     def save(self, name: str) -> Outcome:
         """Raises VerificationFailed for another history, and SteleError, VerificationError, InputError."""
+        remembered = self._place.remembered_count(name)
         # Read the place first: a simultaneous run may save a later checkpoint than this one will get.
         known = self._place.newest(name)
+        self._place.check_count(name, known[-1].number + 1 if known else 0, remembered, self._warn)
         with self._connect(self._trust_after(known)) as client:
             try:
                 info = client.ledger(name).info()
@@ -113,18 +121,22 @@ class Saver:
         if not known:
             if self._trust is None:
                 self._warn(f"{_FIRST_USE}: {new.verifier_key}")
-            return Outcome("saved", self._add(replace(new, has_series=self._has_series(new.ledger)), info))
+            first = self._add(replace(new, has_series=self._has_series(new.ledger)), info)
+            self._warn(f"note: {self._place} had no checkpoint of {new.ledger!r}, so nothing was compared")
+            return Outcome("first", first)
         last = known[-1]
         new = replace(new, number=last.number + 1, forks=last.forks, has_series=last.has_series)
         for old in known:
             if (difference := _difference(ledger, info, old, new)) is not None:
                 is_successor = last.deletion == "accepted" and new.ledger_id != last.ledger_id
                 if not (is_accepted or is_successor):
-                    detail = f"{difference} ({old}). {_advice(known)}"
+                    is_foreign = new.ledger_id != last.ledger_id and self._is_other_cluster(last)
+                    detail = f"{difference} ({old}). {_SHARED_PLACE if is_foreign else _advice(known)}"
                     raise VerificationFailed(detail, remembered=old.note, seen=new.note)
                 if not has_trusted_key:
                     self._warn(f"{_FIRST_USE}: {new.verifier_key}")
-                return Outcome("fork accepted", self._add(replace(new, forks=last.forks + 1), info))
+                added = self._add(replace(new, forks=last.forks + 1), info)
+                return Outcome("re-created" if is_successor else "fork accepted", added)
         if not (has_trusted_key or is_accepted):
             raise NotTrusted(
                 f"the journal extends the saved checkpoint, but nothing proves its key {new.verifier_key}. "
@@ -157,6 +169,12 @@ class Saver:
         key = None if self._trust is None else self._trust.key_of(known[-1].ledger)
         return cluster_of(key or client.ledger(KEY_LEDGER).info().verifier_key) in known[-1].former_clusters
 
+    def _is_other_cluster(self, last: Saved) -> bool:
+        """Whether the cluster says that it is not the saved one. Unproved, so it only chooses the advice."""
+        with self._connect(None) as client:
+            shown = [client.ledger(KEY_LEDGER).info()] if is_shown(client, KEY_LEDGER) else client.ledgers()
+            return any(cluster_of(each.verifier_key) != cluster_of(last.verifier_key) for each in shown)
+
     def _missing(self, known: list[Saved]) -> Outcome:
         last = known[-1]
         end = replace(last, number=last.number + 1, saved_at=_now(), acceptances=_acceptances(known))
@@ -164,7 +182,8 @@ class Saver:
             self._place.add(replace(end, deletion="accepted", acceptances=end.acceptances + 1))
         elif last.deletion is None:
             if (deleted_at := self._period_deleted_at(last)) is None:
-                detail = f"the ledger has vanished ({last}). {_AFTER_MOVE}. {_advice(known)}"
+                advice = _SHARED_PLACE if self._is_other_cluster(last) else f"{_AFTER_MOVE}. {_advice(known)}"
+                detail = f"the ledger has vanished ({last}). {advice}"
                 raise VerificationFailed(detail, remembered=last.note)
             if is_future(deleted_at):
                 self._warn(

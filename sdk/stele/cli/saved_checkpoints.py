@@ -106,10 +106,10 @@ def begin_comparison(place: str, ledger: str | None, session: Session) -> Compar
     """
     kept = CheckpointPlace(place)
     if ledger is None:
-        return Comparison(kept)
+        return Comparison(kept, complain)
     with session.open(first_use=True) as client:
         journal = client.ledger(ledger)
-        comparison = Comparison(kept, ledger)
+        comparison = Comparison(kept, complain, ledger)
         try:
             journal.info()
             session.trusted_key(client, ledger)

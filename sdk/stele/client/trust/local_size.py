@@ -1,4 +1,4 @@
-"""Remembers the size of a local ledger outside its folder, to notice an older copy of the folder."""
+"""Remembers sizes in the state directory, to notice that a folder or a bucket has gone back in time."""
 
 from __future__ import annotations
 
@@ -15,17 +15,39 @@ from stele.common.files import write_private
 _logger = logging.getLogger("stele.client")
 
 
+class SizeFile:
+    """A ledger's id and a size, in the state directory. An unusable file only turns the check off."""
+
+    def __init__(self, kind: str, location: Path | str, name: str) -> None:
+        self._name = name
+        self._path = state_path().parent / kind / hashlib.sha256(os.fsencode(location)).hexdigest()
+
+    def read(self) -> tuple[str, int]:
+        try:
+            return msgspec.json.decode(self._path.read_bytes(), type=tuple[str, int])
+        except (OSError, msgspec.DecodeError, UnicodeDecodeError) as error:
+            _logger.debug("no size of ledger %s is remembered: %s", self._name, error)
+            return "", 0
+
+    def save(self, ledger_id: str, size: int) -> None:
+        try:
+            self._path.parent.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            self._path.parent.mkdir(exist_ok=True)
+            write_private(self._path, msgspec.json.encode((ledger_id, size)))
+        except OSError as error:
+            _logger.debug("cannot remember the size of ledger %s: %s", self._name, error)
+
+
 class RememberedSize:
-    """One ledger's file in the state directory. An unusable file only turns the check off.
+    """The number of blocks that a local ledger had.
 
     Create it before asking for the ledger's size: other processes may save larger sizes at any time.
     """
 
     def __init__(self, folder: Path, name: str) -> None:
         self._folder, self._name = folder, name
-        digest = hashlib.sha256(os.fsencode(folder.resolve() / name)).hexdigest()
-        self._path = state_path().parent / "local" / digest
-        self._ledger_id, self._size = self._read()
+        self._file = SizeFile("local", folder.resolve() / name, name)
+        self._ledger_id, self._size = self._file.read()
 
     def note_opened(self, ledger_id: str, size: int) -> None:
         """Log a warning if the ledger has shrunk. That is no error, because tests restore their fixtures."""
@@ -43,21 +65,9 @@ class RememberedSize:
             self._save(size)
 
     def note_closed(self, size: int) -> None:
-        if size > self._size and size > self._read()[1]:
+        if size > self._size and size > self._file.read()[1]:
             self._save(size)
-
-    def _read(self) -> tuple[str, int]:
-        try:
-            return msgspec.json.decode(self._path.read_bytes(), type=tuple[str, int])
-        except (OSError, msgspec.DecodeError, UnicodeDecodeError) as error:
-            _logger.debug("no size of ledger %s is remembered: %s", self._name, error)
-            return "", 0
 
     def _save(self, size: int) -> None:
         self._size = size
-        try:
-            self._path.parent.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            self._path.parent.mkdir(exist_ok=True)
-            write_private(self._path, msgspec.json.encode((self._ledger_id, size)))
-        except OSError as error:
-            _logger.debug("cannot remember the size of ledger %s: %s", self._name, error)
+        self._file.save(self._ledger_id, size)
