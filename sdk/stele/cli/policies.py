@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -12,6 +11,8 @@ from cyclopts import App
 
 from stele.cli.connection import CONNECTION, Connection, File, Flag, read_policy
 from stele.cli.exits import UsageError, complain
+from stele.client import Client
+from stele.client.bridge import blocking
 from stele.client.errors import Invalid, Unavailable
 from stele.client.limits import FOLLOW_KEYS_PAUSE_S, FOLLOW_KEYS_TIMEOUT_S
 from stele.client.trust.key_changes import ledger_of
@@ -88,7 +89,8 @@ def update_policy(old: Path, /, *, file: File = None, connection: Connection = C
                 )
             # Changed keys are cosigned within a moment.
             sleep(FOLLOW_KEYS_PAUSE_S)
-    _write(asyncio.run(_with_former_keys(present, connection, policy.former)), file)
+    with connection.open() as client:
+        _write(_with_former_keys(client, present, policy.former), file)
     if len(present.witnesses) < len(policy.witnesses):
         complain(
             f"the policy now needs {present.demand()}. It leaves out replicas that were removed, and in a "
@@ -105,11 +107,11 @@ def _write(policy: TrustPolicy, file: File) -> None:
         out.write(str(policy).encode())
 
 
+@blocking
 async def _with_former_keys(
-    policy: TrustPolicy, connection: Connection, earlier: Sequence[FormerKeys]
+    client: Client, policy: TrustPolicy, earlier: Sequence[FormerKeys]
 ) -> TrustPolicy:
-    async with connection.open_async() as client:
-        return await add_former_keys(policy, client.former_keys, _warn, earlier)
+    return await add_former_keys(policy, client.former_keys, _warn, earlier)
 
 
 def _check_met(connection: Connection, policy: TrustPolicy) -> None:
