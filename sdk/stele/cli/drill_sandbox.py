@@ -111,9 +111,12 @@ def _replace_environment(variables: Mapping[str, str]) -> None:
 def _deferring_signals() -> Iterator[list[int]]:
     """Collect interrupts. A node that is still starting has no socket, so nothing could stop it."""
     received: list[int] = []
+    deferred = [signal.SIGINT, signal.SIGTERM]
+    if sys.platform != "win32":
+        deferred.append(signal.SIGHUP)
     with ExitStack() as stack:
         stack.callback(_raise_if_signalled, received)
-        for each in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        for each in deferred:
             if signal.getsignal(each) is not signal.SIG_IGN:
                 previous = signal.signal(each, lambda number, _: received.append(number))
                 stack.callback(signal.signal, each, previous)

@@ -90,7 +90,7 @@ def update_policy(old: Path, /, *, file: File = None, connection: Connection = C
             # Changed keys are cosigned within a moment.
             sleep(FOLLOW_KEYS_PAUSE_S)
     with connection.open() as client:
-        _write(_with_former_keys(client, present, policy.former), file)
+        _write(blocking(_with_former_keys, stepwise=True)(client, present, policy.former), file)
     if len(present.witnesses) < len(policy.witnesses):
         complain(
             f"the policy now needs {present.demand()}. It leaves out replicas that were removed, and in a "
@@ -107,7 +107,6 @@ def _write(policy: TrustPolicy, file: File) -> None:
         out.write(str(policy).encode())
 
 
-@blocking
 async def _with_former_keys(
     client: Client, policy: TrustPolicy, earlier: Sequence[FormerKeys]
 ) -> TrustPolicy:
