@@ -157,7 +157,8 @@ def written_parts(text: str) -> list[str]:
 def written_member(text: str, name: str) -> str:
     """Return a member of a valid object as it is written, or "" if it is absent."""
     parts = written_parts(text)
-    return dict(zip(map(json.loads, parts[::2]), parts[1::2], strict=True)).get(name, "")
+    members: dict[str, str] = dict(zip(map(json.loads, parts[::2]), parts[1::2], strict=True))
+    return members.get(name, "")
 
 
 def require_document(value: Any) -> None:
