@@ -27,13 +27,15 @@ SEEDS ?= 0..9999
 CHAOS ?= --minutes 3
 # What `make bench` passes on, for example BENCH="--quick".
 BENCH ?=
+# What `make soak` passes on, for example SOAK="--documents 5000 --minutes 3".
+SOAK ?=
 
 # Tests and runs start hundreds of Python processes. Without stored bytecode, each would compile all modules again.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 CHECKS := check-lint check-types check-types-macos check-types-windows check-imports check-typescript-if-possible
-.PHONY: help setup run test-quick test test-system test-faults test-extended test-slow simulate chaos
+.PHONY: help setup run test-quick test test-system test-faults test-extended test-slow simulate chaos soak
 .PHONY: check $(CHECKS) check-typescript docs format bench lock clean
 
 help:  ## show this list
@@ -98,6 +100,9 @@ simulate: $(STAMP)  ## play whole clusters under faults, a seed a history
 
 chaos: $(STAMP)  ## break real nodes in simulated zones for three minutes
 	$(BIN)/python -m chaos run $(CHAOS)
+
+soak: $(STAMP)  ## keep three full nodes under load for an hour, through upgrades and failovers
+	$(BIN)/python -m bench soak $(SOAK)
 
 TYPESCRIPT := sdk/typescript
 

@@ -52,6 +52,8 @@ from bench.large_ledger.nodes import Code
 from bench.maintenance import run as maintenance
 from bench.maintenance.session import Plan as MaintenancePlan
 from bench.peer import Peer
+from bench.soak import run as soak
+from bench.soak.record import Plan as SoakPlan
 from bench.stele import NODES, Stele
 from chaos.lab import builds
 from stele.client import SteleError
@@ -331,6 +333,43 @@ def maintenance_command(
     phases = maintenance.chosen(only)
     plan = MaintenancePlan(documents, phases, commit, rate_per_s, seconds, away_s, log_retained_mib, wait_s)
     _with_folder(lambda folder: uvloop.run(maintenance.run(plan, folder.resolve(), _show)), data)
+
+
+@app.command(name="soak")
+def soak_command(
+    *,
+    documents: Documents = limits.MAINTENANCE_DOCUMENTS,
+    minutes: Annotated[float, Parameter(validator=validators.Number(gt=0))] = limits.SOAK_MINUTES,
+    rate_per_s: Rate = limits.SOAK_RATE_PER_S,
+    previous: str = limits.SOAK_PREVIOUS_RELEASE,
+    output: Path = Path("var/soak/soak.md"),
+    port: Annotated[int, Parameter(validator=validators.Number(gte=1024, lte=65_000))] | None = None,
+    wait_s: Annotated[float, Parameter(validator=validators.Number(gt=0))] = limits.SOAK_WAIT_S,
+    data: Path = Path("var"),
+) -> None:
+    """Keep three full nodes under load through maintenance, failovers and upgrades, and write a page.
+
+    Parameters
+    ----------
+    documents: number of documents that the cluster gets first
+    minutes: duration of the load; it lasts longer if the steps need more time
+    rate_per_s: the writer's puts a second
+    previous: commit of the release from which the cluster is upgraded
+    output: file for the page; the charts are written beside it
+    port: first of eight ports for the nodes; by default free ones
+    wait_s: longest wait for a member or an erasure
+    data: folder for the stores and logs, which stay after a failure
+    """
+    if documents < limits.MAINTENANCE_DOCUMENTS_MIN:
+        raise BenchmarkError(f"--documents must be at least {limits.MAINTENANCE_DOCUMENTS_MIN}")
+    if minutes * 60 * rate_per_s > limits.SOAK_PUTS_MAX:
+        raise BenchmarkError(
+            f"a soak takes at most {limits.SOAK_PUTS_MAX:,} puts: lower --minutes or --rate-per-s"
+        )
+    if output.is_dir():
+        raise BenchmarkError(f"--output must name a file, such as {output / 'soak.md'}")
+    plan = SoakPlan(documents, minutes, rate_per_s, previous, output, port, wait_s)
+    uvloop.run(soak.run(plan, data.resolve(), _show))
 
 
 def _keep_replaced(name: str, steps: str) -> None:

@@ -183,3 +183,18 @@ INSTRUCTIONS_WARM_UP_ROUNDS: Final = 3
 INSTRUCTIONS_PAUSE_S: Final = 0.002
 INSTRUCTIONS_TIMEOUT_S: Final = 900.0
 INSTRUCTIONS_STEP_TIMEOUT_S: Final = 120.0
+
+SOAK_PREVIOUS_RELEASE: Final = "c12fb0a5"
+SOAK_MINUTES: Final = 60.0
+SOAK_RATE_PER_S: Final = 200.0
+SOAK_PUTS_MAX: Final = 4_000_000
+"""The judge holds all puts in memory."""
+SOAK_WAIT_S: Final = 600.0
+SOAK_PAUSE_S_MAX: Final = 5.0
+SOAK_READ_PERIOD_S: Final = 0.2
+SOAK_SAMPLE_PERIOD_S: Final = 1.0
+SOAK_EXPIRING_SHARE: Final = 0.05
+"""Further documents that expire, as a share of those that stay."""
+SOAK_AWAY_SHARE: Final = 0.01
+"""A killed leader is away for this share of the run."""
+SOAK_LEVEL_GROWTH_MAX: Final = 0.1

@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [all, test-slow, simulate, chaos]
+        target: [all, test-slow, simulate, chaos, soak]
     steps:
       - uses: actions/checkout@v5
         with:
@@ -40,3 +40,14 @@ jobs:
         run: |
           sudo git config --system --add safe.directory "$PWD"
           sudo env "PATH=$PATH" TEST_STRICT=1 CHAOS="--minutes 30" .ci/run "$TARGET"
+      - name: Let the runner read the soak's files
+        if: always() && matrix.target == 'soak'
+        run: sudo chown -R "$USER" var
+      - name: Keep the soak's page, and its logs after a failure
+        if: always() && matrix.target == 'soak'
+        uses: actions/upload-artifact@v4
+        with:
+          name: soak
+          path: |
+            var/soak/
+            var/soak-*/*/*/node.log

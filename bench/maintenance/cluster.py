@@ -123,8 +123,20 @@ async def metric(node: Node, name: str) -> float:
     raise BenchmarkError(f"node {node.id} does not report {name} (status {status})")
 
 
-async def fill(code: Code, documents: int, kept: Path, scratch: Path, wait_s: float) -> None:
-    """Create the folder `kept`. The clocks are two days behind, so that the documents can expire later."""
+async def fill(
+    code: Code,
+    documents: int,
+    kept: Path,
+    scratch: Path,
+    wait_s: float,
+    *,
+    loaded: int = 0,
+    port: int | None = None,
+) -> None:
+    """Create the folder `kept`. The clocks are two days behind, so that the documents can expire later.
+
+    The table LOADED gets `loaded` further documents. `port` is the first of the nodes' ports.
+    """
     library = shim.build(scratch)
     if library is None:
         raise BenchmarkError("the fill sets the nodes' clocks with a library, and needs gcc: install it")
@@ -132,14 +144,16 @@ async def fill(code: Code, documents: int, kept: Path, scratch: Path, wait_s: fl
     clock.set(-_AGE_S)
     folder = Path(tempfile.mkdtemp(dir=scratch))
     new_log_key(folder)
-    (folder / _FIRST_PORT).write_text(str(processes.free_ports(*range(2 * NODES))))
-    async with _opened(code, folder, wait_s) as cluster:
+    (folder / _FIRST_PORT).write_text(str(port or processes.free_ports(*range(2 * NODES))))
+    async with opened(code, folder, wait_s) as cluster:
         await cluster.start(*cluster.nodes, clock=clock.environment)
         await cluster.client.create_ledger(LEDGER)
         for table in (FILLED, LOADED, WRITTEN):
             await cluster.ledger.create_table(table)
         for first in range(0, documents, limits.MAINTENANCE_FILL_STREAM_DOCUMENTS):
             await cluster.load(FILLED, min(limits.MAINTENANCE_FILL_STREAM_DOCUMENTS, documents - first))
+        if loaded:
+            await cluster.load(LOADED, loaded)
         await cluster.until_back(*cluster.nodes)
         await cluster.rest()
         await cluster.stop(*cluster.nodes)
@@ -153,12 +167,13 @@ async def copied(code: Code, kept: Path, scratch: Path, wait_s: float) -> AsyncI
     with tempfile.TemporaryDirectory(dir=scratch) as name:
         shutil.copytree(kept, name, dirs_exist_ok=True)
         sync(Path(name))
-        async with _opened(code, Path(name), wait_s) as cluster:
+        async with opened(code, Path(name), wait_s) as cluster:
             yield cluster
 
 
 @asynccontextmanager
-async def _opened(code: Code, folder: Path, wait_s: float) -> AsyncIterator[Cluster]:
+async def opened(code: Code, folder: Path, wait_s: float) -> AsyncIterator[Cluster]:
+    """A cluster on the stores in `folder`. Its nodes do not run yet."""
     first_port = int((folder / _FIRST_PORT).read_text())
     with ExitStack() as stack:
         nodes = []

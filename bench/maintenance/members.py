@@ -27,24 +27,29 @@ async def restart(session: Session, cluster: Cluster, row: Row) -> None:
     row.notes.append(f"back after {', '.join(f'{each:.1f}' for each in times_s)} s")
 
 
-async def new_member(session: Session, cluster: Cluster, row: Row) -> None:
-    first, name = cluster.nodes[0], f"n{len(cluster.nodes)}"
+async def join(cluster: Cluster, new: Node) -> None:
+    """Start an empty node, and make it a voter."""
 
     async def is_promoted() -> bool:
         try:
-            return await new.is_ready() and (await cluster.client.promote_member(name)).voter
+            return await new.is_ready() and (await cluster.client.promote_member(new.id)).voter
         except Conflict:  # The learner has not caught up.
             return False
 
+    raft, http = (f"{each.host}:{each.port}" for each in (new.raft, new.http))
+    cluster.nodes.append(new)
+    await new.start(join=True, peers=[each.peer for each in cluster.nodes])
+    await cluster.client.add_member(new.id, zone=f"zone-{new.id}", raft=raft, http=http)
+    await until(is_promoted, f"{new.id} to become a voter", cluster.wait_s)
+    await cluster.until_back(new)
+
+
+async def new_member(session: Session, cluster: Cluster, row: Row) -> None:
+    first, name = cluster.nodes[0], f"n{len(cluster.nodes)}"
     with Node(first.code, cluster.folder / name, first.log_key_file, name) as new:
-        raft, http = (f"{each.host}:{each.port}" for each in (new.raft, new.http))
         async with session.writing(cluster, row):
             began_s = perf_counter()
-            cluster.nodes.append(new)
-            await new.start(join=True, peers=[each.peer for each in cluster.nodes])
-            await cluster.client.add_member(name, zone=f"zone-{name}", raft=raft, http=http)
-            await until(is_promoted, f"{name} to become a voter", cluster.wait_s)
-            await cluster.until_back(new)
+            await join(cluster, new)
             session.new_member_s = perf_counter() - began_s
         row.notes += [f"a voter after {session.new_member_s:.1f} s", f"snapshots: {new.snapshots()}"]
         await cluster.client.remove_member(name)

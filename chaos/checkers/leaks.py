@@ -96,7 +96,7 @@ def check(samples: Iterable[Sample]) -> list[Anomaly]:
         ):
             if len(values) < SAMPLES_MIN:
                 continue
-            before, after = _quarters(values)
+            before, after = quarters(values)
             if after - before > growth_max:
                 grown = f"{node} (pid {pid}): from {before:,.0f} to {after:,.0f} {what}"
                 found.append(Anomaly("nothing leaks", grown))
@@ -125,6 +125,7 @@ def check_rest(before: Mapping[str, AtRest], after: Mapping[str, AtRest]) -> lis
     return found
 
 
-def _quarters(values: Sequence[int]) -> tuple[float, float]:
+def quarters(values: Sequence[float]) -> tuple[float, float]:
+    """The medians of the second and the last quarter."""
     quarter = len(values) // 4
     return median(values[quarter : 2 * quarter]), median(values[-quarter:])

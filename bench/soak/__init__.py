@@ -1,0 +1,1 @@
+"""A long, steady load on three full nodes, through maintenance, failovers and upgrades."""

@@ -1,0 +1,46 @@
+"""Judges a soak by its journal, its pauses and its resources."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import pairwise, zip_longest
+
+from bench import limits
+from bench.documents import key
+from bench.soak.record import Record
+from chaos.checkers import ledger
+from chaos.checkers.anomaly import Anomaly
+from chaos.checkers.journal import Journal, Revision
+from chaos.history import Operation
+
+
+def gaps_s(history: Sequence[Operation], record: Record) -> Iterator[tuple[float, float]]:
+    """The start and length of each time without an acknowledged write, also at both ends of the run."""
+    times_s = [record.at_s(each.completed_ns) for each in history if each.outcome == "ok"]
+    return (
+        (began_s, ended_s - began_s)
+        for began_s, ended_s in pairwise(sorted([0.0, *times_s, record.elapsed_s]))
+    )
+
+
+def check_service(history: Sequence[Operation], record: Record) -> Iterator[Anomaly]:
+    """Finds long pauses and failed puts."""
+    for began_s, length_s in gaps_s(history, record):
+        if length_s > limits.SOAK_PAUSE_S_MAX:
+            yield Anomaly("writes pause only briefly", f"{length_s:.1f} s at minute {began_s / 60:.1f}")
+    yield from (Anomaly("every put succeeds", each.error) for each in history if each.outcome != "ok")
+    if not record.verified_reads:
+        yield Anomaly("reads are verified", "none was")
+
+
+def check_writes(history: Sequence[Operation], revisions: Iterable[Revision]) -> list[Anomaly]:
+    """Finds lost, repeated and reordered puts."""
+    return ledger.check(history, Journal(revisions))
+
+
+def check_filled(revisions: Iterable[Revision], documents: int, erased_keys: set[str]) -> list[Anomaly]:
+    """Each of the first documents must have contents once, unless it was erased."""
+    stored = sorted(each.key for each in revisions if each.data is not None)
+    kept = (each for each in map(key, range(documents)) if each not in erased_keys)
+    for found, expected in zip_longest(stored, kept):
+        if found != expected:
+            return [Anomaly("the filled documents stay", f"found {found} instead of {expected}")]
+    return []

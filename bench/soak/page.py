@@ -1,0 +1,97 @@
+"""Writes the result of a soak as a page of the manual, with its charts beside it."""
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator, Sequence
+
+from bench import limits
+from bench.connection import Measurement
+from bench.soak.chart import chart
+from bench.soak.judge import gaps_s
+from bench.soak.record import Plan, Record, Usage
+from chaos.checkers import leaks
+from chaos.history import Operation
+from stele.common.files import write_whole
+
+_LATENCY_INTERVALS = 240
+_RESOURCES: dict[str, tuple[str, Callable[[Usage], float]]] = {
+    "memory": ("Memory without workers, MB", lambda each: each.process.memory_bytes / 1e6),
+    "descriptors": ("Open descriptors", lambda each: each.descriptors),
+    "disk": ("Data directory, MB", lambda each: each.disk_bytes / 1e6),
+}
+
+
+def write(plan: Plan, notes: Sequence[str], record: Record, history: Sequence[Operation]) -> None:
+    """`notes` describe the machine and the commit."""
+    options = f"--documents {plan.documents} --minutes {plan.minutes:g} --rate-per-s {plan.rate_per_s:g}"
+    failures = Counter(" ".join(str(each).replace("`", "'").split()) for each in record.failures)
+    gaps = list(gaps_s(history, record))
+    lines = [
+        "# Soak test\n",
+        f"Three nodes with {plan.documents:,} documents ran under a steady load",
+        f"for {record.elapsed_s / 60:.1f} minutes.",
+        f"**The run {'failed' if failures else 'passed'}.**",
+        f"The nodes acknowledged {sum(each.outcome == 'ok' for each in history):,} of {len(history):,} puts,",
+        f"and a client verified {record.verified_reads:,} reads under a trust policy.",
+        f"The longest pause of writes was {max(length_s for _, length_s in gaps):.1f} seconds.",
+        "Nodes and clients shared one machine, without TLS or access control.\n",
+        *(f"- {each}" for each in notes),
+        f'- Command: `make soak SOAK="{options} --previous {plan.previous}"`',
+        "\n## Failures\n",
+        *(f"- `{what}`" + (f" ({times:,} times)" if times > 1 else "") for what, times in failures.items()),
+        *([] if failures else ["None. The journal verified, and has each acknowledged write once."]),
+        "\n## Events\n",
+        "| minute | event | seconds | longest pause, s | result |\n|--:|:--|--:|--:|:--|",
+    ]
+    for name, began_s, ended_s, result in record.events:
+        pause_s = max(length_s for at_s, length_s in gaps if began_s - length_s <= at_s <= ended_s)
+        lines.append(f"| {began_s / 60:.1f} | {name} | {ended_s - began_s:.1f} | {pause_s:.2f} | {result} |")
+    lines += ["\n## Growth\n", *growth(record.usage), "\n## Charts"]
+    for name, drawing in _charts(record, history):
+        file = plan.output.with_name(f"{plan.output.stem}-{name}.svg")
+        write_whole(file, drawing.encode())
+        lines.append(f"\n![A chart of {name} during the run]({file.name})")
+    write_whole(plan.output, "\n".join([*lines, ""]).encode())
+
+
+def growth(usage: Sequence[Usage]) -> Iterator[str]:
+    """Lines that say whether the resources of the longest-lived process level off."""
+    lives = defaultdict(list)
+    for each in usage:
+        lives[each.process.node, each.process.pid].append(each)
+    life = max(lives.values(), key=len, default=[])
+    if len(life) < leaks.SAMPLES_MIN:
+        yield "No node ran long enough to show whether its resources level off."
+        return
+    minutes = (life[-1].at_s - life[0].at_s) / 60
+    yield f"Node {life[0].process.node} ran for {minutes:.1f} minutes without a restart."
+    yield "The table compares its medians in two quarters of that time."
+    yield f"A resource levels off if it grew by at most {limits.SOAK_LEVEL_GROWTH_MAX:.0%}.\n"
+    yield "| resource | second quarter | last quarter | levels off |\n|:--|--:|--:|:--|"
+    rows = {title: [*map(value, life)] for title, value in _RESOURCES.values()}
+    rows["Descriptors without the store's table files"] = [
+        each.descriptors - each.table_files for each in life
+    ]
+    for title, values in rows.items():
+        before, after = leaks.quarters(values)
+        is_level = after <= before * (1 + limits.SOAK_LEVEL_GROWTH_MAX)
+        yield f"| {title} | {before:,.0f} | {after:,.0f} | {'yes' if is_level else 'no'} |"
+
+
+def _charts(record: Record, history: Sequence[Operation]) -> Iterator[tuple[str, str]]:
+    width_s, intervals = (
+        max(1, record.elapsed_s / _LATENCY_INTERVALS),
+        defaultdict[float, Measurement](Measurement),
+    )
+    for put in history:
+        began_s = record.at_s(put.invoked_ns) // width_s * width_s
+        intervals[began_s].latencies_s.append((put.completed_ns - put.invoked_ns) / 1e9)
+    latencies = {
+        name: [(at_s, intervals[at_s].percentile_ms(percent)) for at_s in sorted(intervals)]
+        for name, percent in (("highest", 100), ("p99", 99), ("median", 50))
+    }
+    yield "latency", chart("Latency of a put, ms", latencies, record, is_log=True)
+    for name, (title, value) in _RESOURCES.items():
+        by_node = defaultdict(list)
+        for each in record.usage:
+            by_node[each.process.node].append((each.at_s, value(each)))
+        yield name, chart(title, by_node, record)

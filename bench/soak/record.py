@@ -1,0 +1,71 @@
+"""The options of a soak, and what it has observed."""
+
+import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+from time import monotonic_ns
+from typing import NamedTuple
+
+from chaos.checkers.anomaly import Anomaly
+from chaos.checkers.leaks import Sample
+
+_logger = logging.getLogger(__name__)
+
+
+class Plan(NamedTuple):
+    """The options of the command."""
+
+    documents: int
+    minutes: float
+    rate_per_s: float
+    previous: str
+    output: Path
+    port: int | None
+    wait_s: float
+
+
+class Event(NamedTuple):
+    name: str
+    began_s: float
+    ended_s: float
+    result: str
+
+
+class Usage(NamedTuple):
+    """A node's resources at one moment. `descriptors` includes the open `table_files`."""
+
+    at_s: float
+    process: Sample
+    descriptors: int
+    table_files: int
+    disk_bytes: int
+
+
+@dataclass
+class Record:
+    """Times in seconds count from the start of the load."""
+
+    began_ns: int = field(default_factory=monotonic_ns)
+    elapsed_s: float = 0.0
+    verified_reads: int = 0
+    erased_keys: set[str] = field(default_factory=set)
+    events: list[Event] = field(default_factory=list)
+    usage: list[Usage] = field(default_factory=list)
+    failures: list[Anomaly] = field(default_factory=list)
+
+    def at_s(self, time_ns: int) -> float:
+        return (time_ns - self.began_ns) / 1e9
+
+    def now_s(self) -> float:
+        return self.at_s(monotonic_ns())
+
+    @contextmanager
+    def attempt(self, name: str) -> Iterator[None]:
+        """Record any exception as a failure, so that the run continues and writes its page."""
+        try:
+            yield
+        except Exception as error:
+            _logger.exception("%s failed", name)
+            self.failures.append(Anomaly(f"{name} succeeds", f"{type(error).__name__}: {error}"))

@@ -1,0 +1,105 @@
+"""Fills a cluster of the previous release, takes it through the schedule, and checks what it leaves."""
+
+import asyncio
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+
+from bench import limits
+from bench.connection import BenchmarkError
+from bench.large_ledger.run import code_of
+from bench.maintenance.cluster import FILLED, LEDGER, WRITTEN, fill, opened
+from bench.report import machine
+from bench.soak import judge, load, page
+from bench.soak.record import Event, Plan, Record
+from bench.soak.steps import SCHEDULE, Soak
+from chaos.checkers import leaks, replicas
+from chaos.checkers.anomaly import Anomaly, verdict
+from chaos.history import read_history
+from chaos.lab import builds
+
+_HISTORY, _EXPORT = "history.jsonl", "journal.ndjson"
+
+
+async def run(plan: Plan, data: Path, report: Callable[[str], None]) -> None:
+    """Write the page. After any failure, keep the run's folder in `data`, and raise BenchmarkError."""
+    for each in (data, plan.output.parent):
+        each.mkdir(parents=True, exist_ok=True)
+    folder, record, commit = Path(tempfile.mkdtemp(prefix="soak-", dir=data)), Record(), _commit()
+    notes = [*machine(folder), f"Commit: {commit}"]
+    (folder / _HISTORY).touch()
+    previous, current = (code_of(each, folder, folder)[0] for each in (plan.previous, None))
+    for code in (previous, current):
+        builds.compile_packages(code.python_path)
+    stores = folder / "cluster"
+    with record.attempt("the run"), ExitStack() as added:
+        report(f"filling {stores}")
+        expiring = int(plan.documents * limits.SOAK_EXPIRING_SHARE)
+        await fill(previous, plan.documents, stores, folder, plan.wait_s, loaded=expiring, port=plan.port)
+        async with opened(previous, stores, plan.wait_s) as cluster:
+            soak = Soak(plan, record, cluster, previous, current._replace(name=commit), added)
+            await cluster.start(*cluster.nodes)
+            await soak.spared.stele("policy", "make", LEDGER, "-o", soak.policy)
+            async with load.running(soak, folder / _HISTORY):
+                await _play(soak, report)
+            await _audit(soak, folder / _EXPORT, report)
+    history, export = list(read_history(folder / _HISTORY)), folder / _EXPORT
+    record.failures += [
+        *verdict("the puts", lambda: judge.check_writes(history, replicas.revisions_of(export, WRITTEN))),
+        *verdict(
+            "the fill",
+            lambda: judge.check_filled(
+                replicas.revisions_of(export, FILLED), plan.documents, record.erased_keys
+            ),
+        ),
+        *judge.check_service(history, record),
+        *leaks.check(each.process for each in record.usage),
+    ]
+    page.write(plan, notes, record, history)
+    if record.failures:
+        raise BenchmarkError(f"the soak has failed: see {plan.output}, and the logs in {stores}")
+    shutil.rmtree(folder)
+    report(f"the soak has passed: see {plan.output}")
+
+
+async def _play(soak: Soak, report: Callable[[str], None]) -> None:
+    record, duration_s = soak.record, soak.plan.minutes * 60
+    for share, step in SCHEDULE:
+        await asyncio.sleep(max(0, share * duration_s - record.now_s()))
+        await _revive(soak)
+        name, began_s, result = step.__name__.replace("_", " "), record.now_s(), "FAILED"
+        where = f"{name} at minute {began_s / 60:.1f}"
+        with record.attempt(f"the {where}"):
+            result = await step(soak)
+        record.events.append(Event(name, began_s, record.now_s(), result))
+        report(f"{where}: {result}")
+        with record.attempt(f"saving a checkpoint after the {where}"):
+            await soak.spared.stele("checkpoint", "save", soak.checkpoints, LEDGER, "--policy", soak.policy)
+    await asyncio.sleep(max(0, duration_s - record.now_s()))
+    await _revive(soak)
+
+
+async def _revive(soak: Soak) -> None:
+    """Record and start the nodes that have ended by themselves, or in a failed step."""
+    if ended := [each for each in soak.cluster.nodes if not each.is_running]:
+        what = f"{', '.join(each.id for each in ended)} had ended by minute {soak.record.now_s() / 60:.1f}"
+        soak.record.failures.append(Anomaly("every node keeps running", what))
+        with soak.record.attempt("a restart"):
+            await soak.cluster.start(*ended)
+
+
+async def _audit(soak: Soak, export: Path, report: Callable[[str], None]) -> None:
+    report("verifying the journal and the stores")
+    with soak.record.attempt("the verification of the journal"):
+        await soak.spared.stele("export", LEDGER, "-o", export)
+        await soak.spared.stele("verify", LEDGER, "--policy", soak.policy, "--checkpoints", soak.checkpoints)
+    await soak.cluster.stop(*soak.cluster.nodes)
+    soak.record.failures += replicas.check_disks({each.id: each.data for each in soak.cluster.nodes}, report)
+
+
+def _commit() -> str:
+    command = ["git", "-C", str(Path(__file__).parent), "describe", "--always", "--dirty", "--exclude=*"]
+    return subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip() or "unknown"

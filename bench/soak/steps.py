@@ -1,0 +1,138 @@
+"""What happens to the cluster during a soak. Each step returns its result in words, or raises."""
+
+import asyncio
+import random
+import signal
+from collections.abc import Awaitable, Callable
+from contextlib import ExitStack
+from dataclasses import dataclass
+from pathlib import Path
+
+from bench import limits
+from bench.documents import key
+from bench.large_ledger.nodes import Code, Node
+from bench.maintenance.cluster import FILLED, LOADED, Cluster, until
+from bench.maintenance.members import join
+from bench.maintenance.upkeep import until_complete
+from bench.soak.record import Plan, Record
+from bench.stele import NODES
+
+
+@dataclass
+class Soak:
+    """A running soak. `added` ends the nodes that steps have started."""
+
+    plan: Plan
+    record: Record
+    cluster: Cluster
+    previous: Code
+    current: Code
+    added: ExitStack
+
+    @property
+    def spared(self) -> Node:
+        """The node that only upgrades restart, so that a leak has time to show."""
+        return self.cluster.nodes[0]
+
+    @property
+    def policy(self) -> Path:
+        return self.cluster.folder / "policy"
+
+    @property
+    def checkpoints(self) -> Path:
+        return self.cluster.folder / "checkpoints"
+
+
+async def upgrade(soak: Soak) -> str:
+    return await _restart_with(soak.cluster, soak.current)
+
+
+async def rollback(soak: Soak) -> str:
+    return await _restart_with(soak.cluster, soak.previous)
+
+
+async def _restart_with(cluster: Cluster, code: Code) -> str:
+    for node in cluster.nodes:
+        await cluster.stop(node)
+        node.code = code
+        await cluster.start(node)
+    return f"all nodes run {code.name}"
+
+
+async def backup(soak: Soak) -> str:
+    place = soak.cluster.folder / "backups"
+    await soak.spared.stele("backup", "create", place)
+    await soak.spared.command("stele.cli", "backup", "verify", place)
+    return "verified"
+
+
+async def erasure(soak: Soak) -> str:
+    erased = soak.record.erased_keys
+    chosen = key(random.Random(len(erased)).randrange(soak.plan.documents))
+    erased.add(chosen)
+    done = await soak.cluster.ledger.erase(FILLED, chosen, "all", reason="soak")
+    await until_complete(soak.cluster, done.seq)
+    return "complete on all nodes"
+
+
+async def expiry(soak: Soak) -> str:
+    cluster = soak.cluster
+    left = before = await cluster.documents(LOADED)
+
+    async def has_advanced() -> bool:
+        return await cluster.documents(LOADED) < left
+
+    # For the nodes, the two days since the fill may look like a step of the clock.
+    await cluster.client.resume_expiry()
+    await cluster.ledger.set_retention(LOADED, keep_days=0, erase_after_days=1)
+    while left:
+        await until(has_advanced, f"{left:,} documents to expire", cluster.wait_s)
+        left = await cluster.documents(LOADED)
+    return f"{before:,} documents expired"
+
+
+async def replacement(soak: Soak) -> str:
+    cluster, old, name = soak.cluster, soak.cluster.nodes[-1], f"n{NODES}"
+    port = soak.plan.port
+    ports = (port + 2 * NODES, port + 2 * NODES + 1) if port else (0, 0)
+    new = soak.added.enter_context(Node(old.code, cluster.folder / name, old.log_key_file, name, ports))
+    await join(cluster, new)
+    await cluster.client.remove_member(old.id)
+    cluster.nodes.remove(old)
+    await cluster.stop(old)
+    await soak.spared.stele("policy", "update", soak.policy, "-o", soak.policy)
+    return f"{name} replaced {old.id}"
+
+
+async def handover(soak: Soak) -> str:
+    leader, target, *_ = await soak.cluster.by_role()
+    return f"from {leader.id} to {await soak.cluster.client.transfer_leadership(target.id)}"
+
+
+async def killed_leader(soak: Soak) -> str:
+    if (await soak.cluster.by_role())[0] is soak.spared:
+        await handover(soak)
+    leader = (await soak.cluster.by_role())[0]
+    await asyncio.to_thread(leader.stop, signal.SIGKILL)
+    await asyncio.sleep(soak.plan.minutes * 60 * limits.SOAK_AWAY_SHARE)
+    await soak.cluster.start(leader)
+    return f"{leader.id} is back"
+
+
+SCHEDULE: tuple[tuple[float, Callable[[Soak], Awaitable[str]]], ...] = (
+    (0.02, backup),
+    (0.05, upgrade),
+    (0.09, erasure),
+    (0.13, rollback),
+    (0.17, erasure),
+    (0.21, upgrade),
+    (0.26, replacement),
+    (0.36, killed_leader),
+    (0.42, expiry),
+    (0.55, backup),
+    (0.62, handover),
+    (0.70, erasure),
+    (0.78, killed_leader),
+    (0.86, backup),
+)
+"""Each step begins at this share of the run, or when the step before it has ended."""
