@@ -190,6 +190,7 @@ SOAK_RATE_PER_S: Final = 200.0
 SOAK_PUTS_MAX: Final = 4_000_000
 """The judge holds all puts in memory."""
 SOAK_WAIT_S: Final = 600.0
+SOAK_COMMAND_TIMEOUT_S: Final = 3600.0
 SOAK_PAUSE_S_MAX: Final = 5.0
 SOAK_READ_PERIOD_S: Final = 0.2
 SOAK_SAMPLE_PERIOD_S: Final = 1.0

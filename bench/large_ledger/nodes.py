@@ -105,7 +105,7 @@ class Node:
         program = ("-m", "node.cli.main") if clock is None else ("-c", _SERVE_AND_EXPIRE)
         command = [sys.executable, "-P", *program, "serve", "--config", str(file)]
         self._process = processes.start(
-            command, self.log, environment=self._environment() | {**(clock or {})}
+            command, self.log, environment=self._environment(self.code) | {**(clock or {})}
         )
 
     async def is_ready(self, *, joins: bool = False) -> bool:
@@ -138,18 +138,24 @@ class Node:
                 self.command_memory_bytes = processes.memory_bytes(process.pid)[1]
             await asyncio.sleep(0.02)
 
-    async def command(self, module: str, *arguments: object) -> str:
-        """Like `stele`, for any program of the node's commit."""
+    async def command(
+        self,
+        module: str,
+        *arguments: object,
+        code: Code | None = None,
+        timeout_s: float = limits.LARGE_LEDGER_WAIT_S,
+    ) -> str:
+        """Like `stele`, for any program of the node's commit, or of `code`."""
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-P", "-m", module, *map(str, arguments)),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
-            env=self._environment(),
+            env=self._environment(code or self.code),
         )
         watching = asyncio.create_task(self._watch_memory(process))
         try:
-            async with asyncio.timeout(limits.LARGE_LEDGER_WAIT_S):
+            async with asyncio.timeout(timeout_s):
                 output, errors = await process.communicate()
         finally:
             watching.cancel()
@@ -160,10 +166,10 @@ class Node:
             raise CommandFailed(f"{errors.decode()} (exit code {process.returncode})")
         return output.decode()
 
-    def _environment(self) -> dict[str, str]:
+    def _environment(self, code: Code) -> dict[str, str]:
         """The caller's settings could name another cluster or data directory."""
         kept = {name: value for name, value in os.environ.items() if not name.startswith("STELE")}
-        return kept | {"PYTHONPATH": self.code.python_path, "STELE_STATE_DIR": str(self.folder / "state")}
+        return kept | {"PYTHONPATH": code.python_path, "STELE_STATE_DIR": str(self.folder / "state")}
 
     def processor_s(self) -> float:
         """Of the node and its workers, including those that have ended."""

@@ -37,8 +37,10 @@ def write(plan: Plan, notes: Sequence[str], record: Record, history: Sequence[Op
         *(f"- {each}" for each in notes),
         f'- Command: `make soak SOAK="{options} --previous {plan.previous}"`',
         "\n## Failures\n",
+        "Each line names a broken promise, and what happened.\n"
+        if failures
+        else "None. The journal verified, and has each acknowledged write once.",
         *(f"- `{what}`" + (f" ({times:,} times)" if times > 1 else "") for what, times in failures.items()),
-        *([] if failures else ["None. The journal verified, and has each acknowledged write once."]),
         "\n## Events\n",
         "| minute | event | seconds | longest pause, s | result |\n|--:|:--|--:|--:|:--|",
     ]
@@ -65,6 +67,7 @@ def growth(usage: Sequence[Usage]) -> Iterator[str]:
     minutes = (life[-1].at_s - life[0].at_s) / 60
     yield f"Node {life[0].process.node} ran for {minutes:.1f} minutes without a restart."
     yield "The table compares its medians in two quarters of that time."
+    yield "Each put adds a document, so the data directory and its table files grow with the ledger."
     yield f"A resource levels off if it grew by at most {limits.SOAK_LEVEL_GROWTH_MAX:.0%}.\n"
     yield "| resource | second quarter | last quarter | levels off |\n|:--|--:|--:|:--|"
     rows = {title: [*map(value, life)] for title, value in _RESOURCES.values()}

@@ -68,4 +68,4 @@ class Record:
             yield
         except Exception as error:
             _logger.exception("%s failed", name)
-            self.failures.append(Anomaly(f"{name} succeeds", f"{type(error).__name__}: {error}"))
+            self.failures.append(Anomaly(f"{name} must succeed", f"{type(error).__name__}: {error}"))

@@ -42,7 +42,7 @@ async def run(plan: Plan, data: Path, report: Callable[[str], None]) -> None:
         async with opened(previous, stores, plan.wait_s) as cluster:
             soak = Soak(plan, record, cluster, previous, current._replace(name=commit), added)
             await cluster.start(*cluster.nodes)
-            await soak.spared.stele("policy", "make", LEDGER, "-o", soak.policy)
+            await soak.stele("policy", "make", LEDGER, "-o", soak.policy)
             async with load.running(soak, folder / _HISTORY):
                 await _play(soak, report)
             await _audit(soak, folder / _EXPORT, report)
@@ -77,7 +77,7 @@ async def _play(soak: Soak, report: Callable[[str], None]) -> None:
         record.events.append(Event(name, began_s, record.now_s(), result))
         report(f"{where}: {result}")
         with record.attempt(f"saving a checkpoint after the {where}"):
-            await soak.spared.stele("checkpoint", "save", soak.checkpoints, LEDGER, "--policy", soak.policy)
+            await soak.stele("checkpoint", "save", soak.checkpoints, LEDGER, "--policy", soak.policy)
     await asyncio.sleep(max(0, duration_s - record.now_s()))
     await _revive(soak)
 
@@ -94,8 +94,8 @@ async def _revive(soak: Soak) -> None:
 async def _audit(soak: Soak, export: Path, report: Callable[[str], None]) -> None:
     report("verifying the journal and the stores")
     with soak.record.attempt("the verification of the journal"):
-        await soak.spared.stele("export", LEDGER, "-o", export)
-        await soak.spared.stele("verify", LEDGER, "--policy", soak.policy, "--checkpoints", soak.checkpoints)
+        await soak.stele("export", LEDGER, "-o", export)
+        await soak.stele("verify", LEDGER, "--policy", soak.policy, "--checkpoints", soak.checkpoints)
     await soak.cluster.stop(*soak.cluster.nodes)
     soak.record.failures += replicas.check_disks({each.id: each.data for each in soak.cluster.nodes}, report)
 

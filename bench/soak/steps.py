@@ -42,6 +42,13 @@ class Soak:
     def checkpoints(self) -> Path:
         return self.cluster.folder / "checkpoints"
 
+    async def stele(self, *arguments: object) -> None:
+        """Run a command of this checkout, whichever code the nodes run. Raises CommandFailed."""
+        options = ("--endpoints", self.spared.http.url, "--timeout-s", self.plan.wait_s)
+        await self.spared.command(
+            "stele.cli", *arguments, *options, code=self.current, timeout_s=limits.SOAK_COMMAND_TIMEOUT_S
+        )
+
 
 async def upgrade(soak: Soak) -> str:
     return await _restart_with(soak.cluster, soak.current)
@@ -100,12 +107,12 @@ async def replacement(soak: Soak) -> str:
     await cluster.client.remove_member(old.id)
     cluster.nodes.remove(old)
     await cluster.stop(old)
-    await soak.spared.stele("policy", "update", soak.policy, "-o", soak.policy)
+    await soak.stele("policy", "update", soak.policy, "-o", soak.policy)
     return f"{name} replaced {old.id}"
 
 
 async def handover(soak: Soak) -> str:
-    leader, target, *_ = await soak.cluster.by_role()
+    leader, *_, target = await soak.cluster.by_role()
     return f"from {leader.id} to {await soak.cluster.client.transfer_leadership(target.id)}"
 
 
