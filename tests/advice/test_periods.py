@@ -11,9 +11,11 @@ from stele.format.note import SigningKey
 from stele.format.signed_write import ApprovalRule
 from stele.period.listing import Overtaken, SeriesList
 from tests.advice.following import advised, losing_responses, succeeds, written
-from tests.period.conftest import dated, log, stele
+from tests.period.conftest import log, serve_dated, stele
 
-__all__ = ["dated", "log", "stele"]
+__all__ = ["log", "stele"]
+
+dated = pytest.fixture(serve_dated, scope="module")
 
 
 def make_equal(log, error):

@@ -9,6 +9,7 @@ from tests.house.tree import relative, repository_files
 PRODUCT = ("sdk/stele/", "node/", "storage/", "consensus/")
 PARSER = "sdk/stele/format/names.py"
 NOT_TABLE_IDS = ('"@" not in name', ".netloc", '"@" in host', '"@" in given')  # Addresses and URLs.
+NOT_TABLE_IDS += ('value.partition("@")[0] not in names', "{ledger}@{used")  # Values of --accept-fork.
 
 by_hand = re.compile(
     r"""\.r?(partition|split|find|index)\(["']@["']|["']@["'] (not )?in """

@@ -78,10 +78,13 @@ class Log:
         return [finding.result for finding in self.findings(exports)]
 
 
-@pytest.fixture(scope="package")
-def dated(tmp_path_factory):
+def serve_dated(tmp_path_factory):
     with ServedNode(tmp_path_factory.mktemp("periods"), ANY_TIME) as node:
         yield node, Calendar(node)
+
+
+# Other packages make their own fixture. If they imported this one, its node would outlive their tests.
+dated = pytest.fixture(serve_dated, scope="package")
 
 
 @pytest.fixture

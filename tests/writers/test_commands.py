@@ -11,12 +11,12 @@ from stele.cli import main as stele
 from stele.client import BlockingClient
 from tests.node.served import ServedNode
 from tests.node.trust.test_timestamping import Authority
-from tests.period.conftest import dated
+from tests.period.conftest import serve_dated
 from tests.writers.site import Site
 from tests.writers.steps import DIE, FILL_DISK
 from tests.writers.table import NOT_RUN, ROWS, WRITE_NO_FILE
 
-__all__ = ["dated"]
+dated = pytest.fixture(serve_dated, scope="module")
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 
