@@ -427,8 +427,9 @@ def test_a_recorded_deletion_of_another_history_is_not_regular(desk):
 @pytest.mark.usefixtures("node")
 def test_the_example_verifier_reads_crlf_and_suspects_other_keys(desk):
     policy, example = desk.folder / "policy", Path(__file__).parents[2] / "examples/verify_export.py"
-    command = [sys.executable, example, desk.export("export")[1], "--policy", policy]
+    command = [sys.executable, example, desk.folder / "export", "--policy", policy]
     desk.run("policy", "make", "books", "-o", policy)
+    desk.run("export", "books", "-o", desk.folder / "export", "--policy", policy)  # Waits for cosignatures.
     policy.write_bytes(policy.read_bytes().replace(b"\n", b"\r\n"))
     subprocess.run(command, check=True)
     with desk.serving("other"):

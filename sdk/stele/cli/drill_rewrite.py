@@ -48,7 +48,7 @@ def _record(sandbox: Sandbox) -> str:
         "out of the operator's reach."
     )
     _pay(sandbox, _TRUE_AMOUNT)
-    sandbox.run("stele receipt get books payments bob -o bob.receipt")
+    sandbox.run("stele receipt get books payments bob -o bob.receipt --policy public.keys")
     sandbox.run("stele checkpoint save vault books")
     original = _verify(sandbox)
     _show(sandbox, original)
