@@ -207,7 +207,7 @@ class DiskSpace:
             return None
         return (
             f"{'; '.join(_described(*each) for each in short.items())}. Nothing was written. Writes continue "
-            "when there is room: enlarge the disk, or erase contents, or delete a ledger that nobody needs"
+            "when there is room: enlarge the disk, or erase contents, or delete a ledger that is not needed"
         )
 
 

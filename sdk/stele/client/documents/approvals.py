@@ -173,7 +173,7 @@ class Approvals:
         rules the present ones. Raises VerificationFailed, Conflict, NotFound, and Invalid for a request to
         put without its document: long lists omit that, so get the request with `approval`.
 
-        An erasure covers only the versions in its request. `warn` is told of later ones that stay readable.
+        An erasure covers only the versions in its request. `warn` reports later, readable versions.
         """
         statement = statement_of(approval)
         shown = table_name(approval.table_id), approval.ledger_id, approval.statement

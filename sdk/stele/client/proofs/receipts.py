@@ -66,7 +66,7 @@ class Receipts:
         erased it.
 
         Without `data`, the receipt of the current document withholds the content. The role auditor can only
-        get such receipts. `warn` is told if an absent `key`, taken as primary key values, gives another key.
+        get such receipts. `warn` reports if an absent `key`, taken as primary key values, gives another key.
 
         The receipt holds for everyone with the same trust policy. If that names no cosigners, the call waits
         a few seconds for a majority of the replicas, and logs a warning if they do not cosign.

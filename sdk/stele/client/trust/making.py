@@ -36,7 +36,7 @@ class Policies:
 
         As with `stele policy make`, the keys are what the nodes state, even if this client has a policy:
         compare them with those that the operators publish. `required`: how many replicas must have cosigned;
-        by default a majority. `ml_dsa`: name their ML-DSA-44 keys. `warn` is told if former keys are left
+        by default a majority. `ml_dsa`: name their ML-DSA-44 keys. `warn` is called if former keys are left
         out. Raises Invalid, and Unavailable if a voter has no key.
         """
         log = parse_key((await self._session.info()).verifier_key)
