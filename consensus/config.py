@@ -172,9 +172,10 @@ class ReplicaConfig:
         return Membership(tuple(sorted(members, key=lambda each: each.id)))
 
     def addresses(self, *memberships: Membership) -> dict[str, Address]:
-        """Addresses of the other members of `memberships`, and of peers not retired there.
+        """Addresses by node id of the other members of `memberships`, and of the configured `peers`.
 
-        A peer's address takes precedence: it is set on this node, and can be corrected when a server moves.
+        A configured peer that was removed from the cluster is left out. A configured address takes
+        precedence: it is set on this node, and can be corrected when a server moves.
         """
         found = {each.id: Address(each.host, each.port) for known in memberships for each in known.members}
         retired = {each for known in memberships for each in known.retired}
@@ -222,10 +223,10 @@ class MemberStatus:
 
 @dataclass(frozen=True, slots=True)
 class ReplicaStatus:
-    """A replica at one moment.
+    """The Raft state of a replica at one moment.
 
-    `membership_index` is the entry that says who the `members` are, 0 for the peers of an empty log;
-    `change_pending`, whether that entry is not yet known to be committed.
+    `membership_index` is the log entry that lists the `members`; 0 while they come from the configuration.
+    `change_pending` is true until that entry is known to be committed.
     """
 
     node_id: str

@@ -9,7 +9,7 @@ BATCH_SIZE_BYTES_MAX = 1 << 20
 
 IN_FLIGHT_BATCHES_MAX = 64
 IN_FLIGHT_SIZE_BYTES_MAX = 8 << 20
-"""Append messages sent to one follower and not yet answered."""
+"""The most bytes of unanswered append messages that the leader sends to one follower."""
 
 COMMIT_NOTICE_INTERVAL_S = 0.01
 """Minimum interval between telling a follower a commit index, and telling it a newer one without entries."""
@@ -23,8 +23,9 @@ READS_WAITING_MAX = 65_536
 
 SYNCED_AT_ONCE_SIZE_BYTES_MAX = 128 << 10
 SYNCED_AT_ONCE_S_MAX = 0.002
-"""A write up to this size is synced on the event loop, while the last sync took at most this long: a thread
-would cost as much. Other writes are synced on a thread."""
+"""The event loop itself syncs a write of up to SYNCED_AT_ONCE_SIZE_BYTES_MAX if the previous sync took at
+most this long: using a thread would cost as much. Other writes are synced on a thread.
+"""
 
 MESSAGES_WAITING_MAX = 4_096
 MESSAGES_WAITING_SIZE_BYTES_MAX = 64 << 20
@@ -55,8 +56,9 @@ LOG_SCAN_ENTRIES_MAX = 4_096
 
 LOG_RETAINED_ENTRIES = 4_096
 LOG_RETAINED_ENTRIES_SIZE_BYTES_MAX = 4 << 20
-"""Entries kept although every member has them, so that a late message still finds its predecessor. Entries
-that are deleted before the store flushes them are never written to its table files."""
+"""The most bytes of log entries kept after every member has them, so that a late message still finds its
+previous entry. Entries that are deleted before the store flushes them are never written to its table files.
+"""
 
 LOG_COMPACTION_STEP_ENTRIES = 4_096
 """Deletions smaller than this are not worth a range tombstone."""
@@ -74,16 +76,16 @@ ERASURE_WAIT_S = 3_600.0
 """Default time for which a requested compaction waits for an absent member."""
 
 COMPACTION_REQUESTS_MAX = 64
-"""Log compaction requests that wait for an absent member are merged into about this many."""
+"""Roughly how many compaction requests may wait for an absent member. Requests close in time are merged."""
 
 CATCH_UP_STALLED_S = 600.0
 """The log is kept for a member that catches up until it has made no progress for this long."""
 
 LAST_RESORT_ELECTIONS = 3
-"""Election timeouts without a leader after which a member that should not lead campaigns."""
+"""A member that leads only as a last resort campaigns after this many election timeouts without a leader."""
 
 LOG_COMPACTION_STEP_SIZE_BYTES = 4 << 20
-"""Deletions of this size are worth a range tombstone, however few entries they are."""
+"""Compaction runs once it can delete this many bytes, even in few entries: enough for a range tombstone."""
 
 CATCH_UP_RATE_BYTES_S = 32 << 20
 """Bytes per second that a leader sends to all members that are far behind, together."""
@@ -98,7 +100,7 @@ time. Under steady writes, catching up takes at most half as long as the absence
 """
 
 CATCH_UP_WRITTEN_BYTES_S_MIN = 16 << 10
-"""Clients that write less than this do not slow down catching up."""
+"""Clients must write this many bytes per second before the leader throttles a lagging member's catch-up."""
 
 SNAPSHOT_PACE_FACTOR = 8
 """Snapshots are sent this many times as fast as entries, because they take less processor time."""

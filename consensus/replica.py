@@ -2,8 +2,9 @@
 
 Joins RaftCore, its driver and the TCP transport.
 
-The core handles no message during a sync, so it cannot step down while its disk hangs. The replica therefore
-looks at the waiting messages. Once they show a later leader, it gives way without the core.
+RaftCore handles no message during a sync, so it cannot step down while its disk hangs. Replica therefore
+inspects the queued messages. If they show a newer leader, Replica fails pending requests and reports that
+leader, without waiting for RaftCore.
 """
 
 from __future__ import annotations
@@ -138,7 +139,7 @@ class Replica:
         self._driver: Driver | None = None
         self._proposed: set[asyncio.Future[object]] = set()
         self._later_leader: _Leader | None = None
-        """A leader whose messages wait for a long sync, so that the core does not know it yet."""
+        """A newer leader that RaftCore has not seen, because its messages are queued behind a slow sync."""
         self._was_leader = False
         self._had_leader = False
         self._stopped = False
@@ -184,7 +185,10 @@ class Replica:
             await self._driver.close()
 
     def report_installing(self, report: Installing) -> None:
-        """Asks the leader to keep the log for this member. Repeat it: the leader may change."""
+        """Tells peers that a snapshot is being installed here, so that the leader keeps the later entries.
+
+        Call it periodically, because the leader may change.
+        """
         for peer_id in self.peers_with(revision=1):
             self._transport.send(peer_id, [report])
 
@@ -257,7 +261,7 @@ class Replica:
         self._link_callbacks.append(callback)
 
     def peers_with(self, revision: int) -> list[str]:
-        """The connected peers that read this revision of messages and notices."""
+        """Ids of the connected peers that understand the given revision of the message format."""
         return self._transport.peers_with(revision)
 
     def on_notice(self, callback: Callable[[str, bytes], None]) -> None:
@@ -330,9 +334,9 @@ class Replica:
         self._started().state.is_last_resort = is_last_resort
 
     def needs(self, snapshot: Snapshot) -> bool:
-        """Whether this member, stopped or not, needs the snapshot in its sink.
+        """Whether this member must still install a snapshot that it has received. Also works after `stop`.
 
-        Ask again after `stop`: until then, the log may advance without the snapshot.
+        Only the result after `stop` is final: until then, the log may catch up without the snapshot.
         """
         return self._driver is not None and self._driver.core.needs(snapshot)
 

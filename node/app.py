@@ -55,7 +55,7 @@ DRAIN_TIMEOUT_S = 5.0
 
 LAST_CONNECTIONS_S = 0.1
 LAST_CONNECTIONS_ROUNDS_MAX = 10
-"""The most rounds of LAST_CONNECTIONS_S in which a stopping node accepts pending connections."""
+"""How often, at most, a stopping node waits LAST_CONNECTIONS_S for pending connections to be accepted."""
 
 LISTEN_BACKLOG = 1_024
 

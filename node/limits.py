@@ -53,7 +53,7 @@ ENTRIES_IN_FLIGHT_MAX = 2
 """Raft entries that may be proposed and not applied yet."""
 
 COMMIT_DELAY_S = 0.008
-"""After a large group, the longest wait for further commands to join the next one."""
+"""After a Raft entry with many commands, the longest wait for more commands to join the next entry."""
 
 PENDING_COMMANDS_MAX = 8_192
 
@@ -87,7 +87,7 @@ BULK_IDLE_TIMEOUT_S = 300.0
 # --- erasure ----------------------------------------------------------------------------------
 
 ERASURE_VERSIONS_MAX = 1_000
-"""Versions that one request may name; "all" erases as many as storage takes at once."""
+"""The most versions that one erasure request may list. For "all", the storage layer's limit applies."""
 
 FILES_PER_DOCUMENT_MAX = 1_000
 """Files and unfinished uploads of one document, unless they are erased."""
@@ -102,7 +102,7 @@ ERASURE_REASON_LENGTH_MAX = 1_000
 
 UPKEEP_INTERVAL_S = 0.25
 UPKEEP_IDLE_S = 5.0
-"""How often background tasks look for new work: while entries are applied, and otherwise."""
+"""How often background tasks look for work on an idle node; UPKEEP_INTERVAL_S while entries are applied."""
 
 INDEX_POLL_S = 0.25
 """How often the build of an index is retried, or checked for its end."""
@@ -110,8 +110,7 @@ INDEX_POLL_S = 0.25
 # --- scrub ------------------------------------------------------------------------------------
 
 TIME_TRUSTED_AHEAD_S = 60.0
-"""How far the time that an erasure relies on may be ahead of a replica's clock. Beyond it, the replica
-stops."""
+"""A replica stops if an erasure is allowed only by a timestamp more than this far ahead of its own clock."""
 
 TIMESTAMP_INTERVAL_S = 3600.0
 TIMESTAMP_RETRY_S = 30.0
@@ -223,7 +222,7 @@ TABLE_LOCK_S_MAX = 2.0
 
 QUERY_PAGE_ROWS = 250
 QUERY_PAGE_SIZE_BYTES = 512 << 10
-"""Rows and bytes read for a query in one step: about a millisecond of the event loop."""
+"""Bytes read for a query in one step, of at most QUERY_PAGE_ROWS rows: about 1 ms of the event loop."""
 
 # --- web console ------------------------------------------------------------------------------
 
@@ -244,7 +243,7 @@ further megabyte takes seconds."""
 QLDB_LEDGER_EXPORTS_MAX = 2
 QLDB_LEDGER_STREAMS_MAX = 5
 QLDB_JOBS_RUNNING_MAX = 32
-"""The most exports and streams that run at a time in the cluster. Limits per ledger are QLDB's."""
+"""The most exports and streams that run at a time in the cluster. Amazon QLDB's limits apply per ledger."""
 
 QLDB_JOBS_KEPT_MAX = 500
 QLDB_EXPORT_RETRY_S_MAX = 3_600.0

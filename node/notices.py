@@ -34,7 +34,7 @@ class Cosigned(Struct, frozen=True, tag=1, array_like=True, forbid_unknown_field
 
 
 class Wanted(Struct, frozen=True, tag=2, array_like=True, forbid_unknown_fields=True, gc=False):
-    """The sender lacks cosignatures of this tree."""
+    """Asks other nodes for their cosignatures on the checkpoint of `ledger` at `size` blocks."""
 
     ledger: LedgerId
     size: Size
@@ -77,7 +77,7 @@ class DiskLow(Struct, frozen=True, tag=8, array_like=True, forbid_unknown_fields
 
 
 class AccessRequired(Struct, frozen=True, tag=9, array_like=True, forbid_unknown_fields=True, gc=False):
-    """The cluster has access control (access/cluster_wide.py)."""
+    """A message that tells the receiving node to enforce access control (access/cluster_wide.py)."""
 
 
 class VersionKnown(Struct, frozen=True, tag=10, array_like=True, forbid_unknown_fields=True, gc=False):

@@ -24,7 +24,7 @@ OWN_NODE_POLL_S = 0.1
 T = TypeVar("T")
 
 _PASSES_SOON = ("starting", "no-leader", "leader-not-ready")
-"""Problems that end with a start or an election. Nothing was written."""
+"""Temporary errors that stop once the node has started or a leader is ready. Nothing was written."""
 
 
 class NotDone(Exception):
@@ -94,9 +94,9 @@ async def _ask(
 
 
 def _own_certificate_only(config: Config) -> aiohttp.Fingerprint | bool:
-    """Trust the node's own certificate, whichever hosts it names.
+    """aiohttp's `ssl` argument that pins the node's own certificate, whichever hosts it names.
 
-    Raises CredentialsInvalid.
+    Returns True, aiohttp's default, if the node has no certificate. Raises CredentialsInvalid.
     """
     if config.http_certificate_file is None:
         return True

@@ -214,7 +214,9 @@ _CAVEATS = {
     "ledger-importing": ". Delete it only if you still have the export or the original. If it is the copy of "
     "a move, `stele ledger move --abort` must succeed first; otherwise repeat the move"
 }
-"""Added to texts of the state machine, which must stay the same in all releases of a format."""
+"""Advice to append to the state machine's error messages, by error type. The messages themselves must stay
+the same in all releases of a format.
+"""
 
 
 class Problem(Exception):

@@ -24,9 +24,9 @@ from consensus.membership_history import MembershipEntry, MembershipHistory
 
 
 class DurableLog:
-    """Entries first_index..last_index, the newest of them cached in memory.
+    """The Raft log on disk: entries first_index..last_index, with the newest cached in memory.
 
-    Opening it checks every record; raises LogCorrupt. `memberships` holds those of its entries.
+    Opening the log checks every record; raises LogCorrupt. `memberships` tracks the log's membership entries.
     Only the log itself changes its attributes.
     """
 

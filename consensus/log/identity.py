@@ -1,7 +1,7 @@
-"""Identity of a node's disk: its incarnation, and its promise not to vote.
+"""A disk's random id (its incarnation), and how long its node refuses to vote after hearing a leader.
 
-Independent of the log's entries. The row `i`: crc32 of the rest, incarnation (16 bytes), promise in
-microseconds (8 bytes, integer big-endian).
+Both are independent of the log's entries, and stored under the key `i`: crc32 of the rest, incarnation
+(16 bytes), duration in microseconds (8 bytes, integer big-endian).
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ _BODY = struct.Struct(f">{INCARNATION_SIZE_BYTES}sQ")
 
 
 class Identity:
-    """A disk's random id (`incarnation`), and the node's promise not to vote.
+    """A disk's random id, and how long the node refuses to vote after hearing a leader.
 
-    `incarnation` (membership.py) is empty until it is generated, and then never changes. For `promise_us`
-    after hearing a leader, the node grants no vote. The promise survives a restart, because a read lease may
-    still rely on it (raft/reads.py). When `staged`, the log writes both with its next batch.
+    The id, `incarnation` (membership.py), is empty until it is generated, and then never changes. The
+    duration, `promise_us`, survives a restart, because a read lease may still rely on it (raft/reads.py).
+    `staged` means that a value has changed, and that the log must write it with its next batch.
     """
 
     def __init__(self) -> None:

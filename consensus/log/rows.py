@@ -33,7 +33,7 @@ BOUNDS_KEY = b"b"
 HARD_STATE_KEY = b"h"
 MEMBERSHIP_KEY = b"m"
 OWN_ROWS = (HARD_STATE_KEY, IDENTITY_KEY)
-"""Keys of the rows that belong to the node, whatever its log: its term, vote, incarnation and promise."""
+"""Keys of the node's state apart from log entries: term, vote, disk id, and no-vote period for leases."""
 
 _POSITION = struct.Struct(">QQ")
 _BOUNDS = struct.Struct(">BQQQ")

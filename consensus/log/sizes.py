@@ -8,9 +8,9 @@ _SEGMENT_SIZE_BYTES = 64 << 10
 
 
 class LogSizes:
-    """Sizes of the entries of a log, summed over segments of 64 KiB or one entry.
+    """Tracks the size of a log in segments: runs of entries that end once they reach 64 KiB.
 
-    Results are exact to a segment; entries truncated inside one still count until its start is dropped.
+    Results may be off by a segment. Entries truncated from a segment count until the whole segment is gone.
     """
 
     def __init__(self) -> None:
@@ -58,9 +58,9 @@ class LogSizes:
         return self._offsets[segment] - self._offsets[0]
 
     def first_within(self, size_bytes: int) -> int:
-        """The first entry from which on the log takes at most `size_bytes`.
+        """The first index of the longest tail of the log that fits in `size_bytes`; 0 if the log is empty.
 
-        At most the start of the last segment; 0 when there is no entry.
+        The tail always includes the last segment (about 64 KiB of entries), even if that does not fit.
         """
         if not self._offsets:
             return 0

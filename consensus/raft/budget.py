@@ -11,10 +11,10 @@ _PACED_S = 1.0
 
 
 class Budget:
-    """A token bucket that holds a tenth of a second's worth and may go into debt.
+    """Limits the bytes per second that a leader sends to lagging members.
 
-    While clients write, the rate is lower (`pace`): a member then stays responsive while it catches up, and
-    still needs less time than the writes that it has missed took.
+    It is a token bucket that holds a tenth of a second's worth and may go into debt. While clients write,
+    `pace` lowers the rate: a member then stays responsive, yet catches up faster than the clients wrote.
     """
 
     def __init__(self, rate_bytes_s: float, clock: Callable[[], float]) -> None:
@@ -27,10 +27,11 @@ class Budget:
         self._peak_bytes_s = 0.0
 
     def pace(self, written_bytes: int, lag_size_bytes: int) -> None:
-        """Adapt the rate once a second, given all bytes written, and those that some member lacks.
+        """Adapts the rate limit for lagging members to the clients' write rate, once a second.
 
-        The rate follows the peak of writes since the member fell behind. The current writes alone would
-        replay a missed bulk load at the pace of the few writes that follow it.
+        `written_bytes` counts all bytes ever appended; `lag_size_bytes` those that the slowest member lacks.
+        The limit follows the peak write rate since the member fell behind. Otherwise a missed bulk load would
+        be replayed at the pace of the few writes that follow it.
         """
         now = self._clock()
         elapsed_s = now - self._paced_at
@@ -55,10 +56,10 @@ class Budget:
         return self._left_bytes > 0
 
     def spend(self, size_bytes: int) -> None:
-        """Charges sent log entries to the rate limit, in full: the receiver has to apply them."""
+        """Charges sent log entries to the rate limit. Every byte counts: the receiver has to apply them."""
         self._left_bytes -= size_bytes
 
     def spend_on_files(self, size_bytes: int) -> None:
-        """Charges part of a snapshot: less than entries, because it is only written to disk."""
+        """Charges snapshot bytes to the rate limit, at a discount: the receiver only writes them to disk."""
         rate_bytes_s = min(self._rate_bytes_s_max, limits.SNAPSHOT_PACE_FACTOR * self._rate_bytes_s)
         self._left_bytes -= size_bytes * self._rate_bytes_s / rate_bytes_s

@@ -38,13 +38,13 @@ class Compaction:
         self._requests: deque[tuple[float, int]] = deque()
         self._overdue_index = 0
         self.is_space_short = False
-        """Whether the disk's space matters more than sparing a member a snapshot."""
+        """Whether disk space is low. The log is then compacted even if a member will need a snapshot."""
 
     def request(self, index: int) -> None:
-        """Compacts the log up to `index` once this member has applied a later payload.
+        """Requests deletion of the log up to `index`, once this member has applied a later command entry.
 
-        All members must hold it too, or `erasure_wait_s` must have passed. Followers wait as well, because
-        they may become the leader. A restart forgets the request.
+        All members must have that later entry too, or `erasure_wait_s` must have passed. Followers wait as
+        well, because they may become the leader. A restart forgets the request.
         """
         self._state.check_running()
         if index <= self._unwanted_index:
@@ -57,10 +57,10 @@ class Compaction:
         self._state.request_tick()
 
     def advance(self) -> None:
-        """Deletes the oldest entries in one atomic batch (F6).
+        """Deletes the oldest log entries in one atomic batch (F6 in docs/internals/consensus.md).
 
-        These are entries that every member has, entries beyond the retained size (members that lack them get
-        a snapshot), and entries that `request` names, however few.
+        These are entries that every member has, and entries beyond the retained size (members that lack them
+        get a snapshot). A small deletion is postponed, unless it was asked for through `request`.
         """
         log, state = self._log, self._state
         held = min(state.retain_index, state.last_applied)

@@ -182,7 +182,7 @@ class RaftCore:
     def membership_changed(self) -> None:
         """Sends the newest committed membership to connected peers, after a change or commit.
 
-        A member that has an outdated address of the leader does not learn the new address from the leader.
+        Followers send it too: a member with an outdated address of the leader depends on them for the update.
         """
         for peer_id in sorted(self.state.connected):
             self._send_contacts(peer_id)
@@ -277,9 +277,9 @@ class RaftCore:
     # Output.
 
     def ready(self) -> Iterator[Outgoing]:
-        """Stores new state, then advances; yields the messages of each step.
+        """Persists new state, then commits, applies and replicates; yields the messages to send.
 
-        There are two or three steps. The driver sends each before it asks for the next, and asks for all.
+        There are two or three batches. The caller must send each before taking the next, and must take all.
         """
         state, log = self.state, self._log
         state.check_running()
@@ -348,7 +348,10 @@ class RaftCore:
             self.reads.advance()
 
     def _tick(self) -> None:
-        """Advances, and also checks timeouts, compaction and membership. Safety never depends on a tick."""
+        """Does the periodic work: checks timeouts, compaction and membership, and also commits and applies.
+
+        Raft's safety never depends on a tick.
+        """
         state, log = self.state, self._log
         now, term = state.clock(), state.term
         self._excuse_stall(now)
@@ -411,10 +414,10 @@ class RaftCore:
     def _begin_leadership(self) -> None:
         """Appends a no-op, so that earlier entries can commit (thesis sections 3.4, 6.4).
 
-        The cluster's first leader also appends the first membership entry, before any entry of a client. It
-        records the members' incarnations. It changes no vote, so unlike other changes it need not wait for
-        the no-op (F9). Synced at once: in a cluster of one, the commit rule runs in this tick and counts this
-        node.
+        The cluster's first leader also appends the first membership entry, before any entry of a client. That
+        entry records the members' disk ids and keeps the same voters, so it need not wait for the no-op to
+        commit (F9 in docs/internals/consensus.md). The log is synced immediately: in a cluster of one, the
+        commit rule runs in this tick and counts this node.
         """
         state, log = self.state, self._log
         self.reads.begin_leadership()

@@ -33,7 +33,7 @@ class Ballot:
 
 
 class Election:
-    """When this member campaigns and votes. With `leases`, it lets leaders hold read leases (reads.py)."""
+    """Decides when this member campaigns and votes. `leases` lets leaders hold read leases (reads.py)."""
 
     def __init__(self, state: State, roles: Roles, rng: random.Random, *, leases: bool) -> None:
         self._state = state
@@ -82,7 +82,7 @@ class Election:
         self.reset_timer()
 
     def idle_until(self) -> float:
-        """Until when a follower needs no tick: its leader has then missed a heartbeat."""
+        """When a follower next needs a tick: at its election timeout, or once a heartbeat is overdue."""
         return min(self._deadline, self._heard_at + 2 * self._timing.heartbeat_s)
 
     def leader_lost(self) -> None:
@@ -102,7 +102,7 @@ class Election:
         return self._state.leads or self._bound_until is not None or (heard_lately and keeps)
 
     def _promised(self) -> bool:
-        """Whether a leader may hold a lease based on this member's promise (reads.py)."""
+        """Whether a leader's read lease may still rely on this member refusing to vote (reads.py)."""
         return (self._leases or self._bound_until is not None) and self._trusts_leader()
 
     # Campaigning.

@@ -63,7 +63,7 @@ class Follower:
         state.outbox.put(sender_id, response)
 
     def on_install_snapshot(self, sender_id: str, message: InstallSnapshot) -> None:
-        """Stores a chunk if the snapshot is needed (F1, F4, F5).
+        """Stores a snapshot chunk if the snapshot is needed (F1, F4, F5 in docs/internals/consensus.md).
 
         The snapshot has no effect until it is complete and the node has restarted with it.
         """
@@ -185,11 +185,11 @@ def check_chunk(message: InstallSnapshot) -> None:
 
 
 def held_of(log: DurableLog, commit_index: int, snapshot: Snapshot) -> int | None:
-    """Last index up to which this log is the leader's; None if it needs `snapshot`.
+    """The index up to which `log` is known to match the leader's log; None if it needs `snapshot`.
 
-    F5: a snapshot older than the commit index would undo committed entries. F4: a log with the snapshot's
-    last entry has all entries before it (Log Matching, thesis section 3.5). Later ones may have been
-    acknowledged, so they are kept.
+    A snapshot older than the commit index would undo committed entries. A log with the snapshot's last entry
+    has all earlier entries (Log Matching, thesis section 3.5). Later entries may have been acknowledged, so
+    they are kept. See F5 and F4 in docs/internals/consensus.md.
     """
     if snapshot.index <= commit_index:
         return commit_index

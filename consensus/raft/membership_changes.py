@@ -85,7 +85,7 @@ class MembershipChanges:
             raise MembershipRefused("not-ready", "the leader was just elected, or is transferring leadership")
 
     def _counted_on(self) -> set[str]:
-        """Members that are likely to acknowledge: connected, heard lately, with their own disk."""
+        """Ids of the members likely to acknowledge: connected, recently heard from, disk not replaced."""
         state, progress = self._state, self._replication.progress
         since = state.clock() - state.timing.leader_fallback_s
         answering = {
@@ -135,7 +135,7 @@ class MembershipChanges:
         self._state.request_tick()
 
     def advance(self) -> None:
-        """Makes the automatic changes: new incarnations, votes taken or given back, new addresses."""
+        """Makes automatic membership changes: records new disks and addresses, demotes or restores voters."""
         state = self._state
         if not state.membership_committed or not state.committed_in_term or self._gives_way:
             return
@@ -172,16 +172,16 @@ class MembershipChanges:
             del state.locations[member_id]
 
     def _return_own_vote(self) -> bool:
-        """Gives this leader its own vote back, if it had lost it.
+        """Makes this leader a voter again after an automatic demotion; returns whether the change began.
 
-        Members that did not know of the loss have elected it. It has everything committed (leader
+        Members that did not know of the demotion have elected it. It has all committed entries (leader
         completeness, section 3.6.3).
         """
         own = self._state.membership[self._state.node_id]
         return own.incarnation == self._state.incarnation and self._return_vote(own.id)
 
     def _return_vote(self, member_id: str) -> bool:
-        """Gives a vote back; False while the new quorum could not commit the change."""
+        """Makes a demoted member a voter again; False while the new quorum could not commit the change."""
         promoted = self._state.membership.promoted(member_id)
         if not promoted.has_quorum(self._counted_on()):
             return False
@@ -189,10 +189,11 @@ class MembershipChanges:
         return True
 
     def _take_vote(self, member: Member) -> bool:
-        """Takes the vote of a member whose disk was restored from an old copy.
+        """Demotes a voter whose disk was restored from an old copy; returns whether the change began.
 
-        Such a disk has forgotten promises like a lost one (membership.py), but has the same incarnation. Only
-        the leader to which it acknowledged more can tell. False while the others could not commit the change.
+        Like a new disk, the copy lacks votes and acknowledged entries (membership.py), but its id is the
+        same. Only a leader that got those acknowledgements can tell. The change is not made while the other
+        members could not commit it.
         """
         if not member.voter:
             self._replication.add(member.id)
@@ -223,7 +224,7 @@ class MembershipChanges:
         return successor_id is not None or now >= self._departs_by
 
     def _successor(self) -> str | None:
-        """A connected voter that has the whole log, once all of it is applied here."""
+        """A connected voter with the whole log, to lead next. None until this node has applied its log."""
         state, progress = self._state, self._replication.progress
         last_index = state.log.last_index
         if state.last_applied < last_index:

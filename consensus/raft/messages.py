@@ -30,7 +30,8 @@ Revision 1 adds Installing, the last two fields of Append, and the last field of
 class RequestVote(Struct, frozen=True, tag=10, array_like=True, forbid_unknown_fields=True, gc=False):
     """A candidate asks for a vote (thesis section 3.4) and shows the end of its log (section 3.6.1).
 
-    `transfer`: the leader told the candidate to campaign (section 3.10), so members that hear it vote, too.
+    `transfer` means that the leader told the candidate to campaign (section 3.10). Members then vote even if
+    they are still in contact with the leader.
     """
 
     term: Count
@@ -120,8 +121,8 @@ class TimeoutNow(Struct, frozen=True, tag=16, array_like=True, forbid_unknown_fi
 class Contacts(Struct, frozen=True, tag=17, array_like=True, forbid_unknown_fields=True, gc=False):
     """The sender's newest committed membership: sent first on a connection, and when it changes.
 
-    `index` is that of its entry. A member with an older one learns the addresses of the others. Quorums do
-    not depend on it.
+    `index` is the membership's log index. A receiver with an older membership learns the other members'
+    addresses. This message never affects quorums.
     """
 
     index: Count
@@ -155,10 +156,10 @@ class SnapshotResponse(Struct, frozen=True, tag=19, array_like=True, forbid_unkn
 
 
 class Installing(Struct, frozen=True, tag=20, array_like=True, forbid_unknown_fields=True, gc=False):
-    """The sender has stopped to install the snapshot of entry `index`, and will need the later entries.
+    """Reports that the sender is installing the snapshot at `index`, and will need the later entries.
 
-    It has `done` of `total` items of its current `step`. `pulses` rises while it works, also in a step that
-    counts no items. The message acknowledges nothing (F1).
+    It has finished `done` of `total` items of its current `step`. `pulses` rises while it works, also in a
+    step that counts no items. The message acknowledges no entries (F1 in docs/internals/consensus.md).
     """
 
     index: Count

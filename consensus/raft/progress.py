@@ -107,10 +107,10 @@ class Progress:
             self.next_index = max(self.next_index, self.match_index + 1)
 
     def denies(self, read_round: int) -> None:
-        """Records that the follower refused a message, as if it lacked acknowledged entries.
+        """Records a rejection which suggests that the follower has lost entries that it acknowledged.
 
-        A message of a round that began after the acknowledgement was sent after it: its refusal is true. A
-        refusal of an earlier round may have been overtaken by the acknowledgement.
+        `read_round` is the heartbeat round of the rejected message. If that round began after the
+        acknowledgement, the loss is certain. Otherwise the rejection may only have arrived out of order.
         """
         self.denied = True
         self.forgotten = self.forgotten or read_round > self.matched_round
@@ -118,7 +118,7 @@ class Progress:
     def in_doubt(self, read_round: int) -> bool:
         """Whether it is still unclear if the follower has lost entries that it acknowledged.
 
-        Its refusal may only have arrived late. A message of a round after `read_round` will tell.
+        It rejected an append, but that reply may be stale. A heartbeat round after `read_round` will decide.
         """
         return self.denied and read_round <= self.matched_round
 

@@ -101,11 +101,11 @@ class Reads:
         return self._has_quorum(attrgetter("confirmed_round"))
 
     def _promised(self) -> bool:
-        """Whether a majority answered the open read round with a promise long enough for a lease."""
+        """Whether a majority, in this heartbeat round, promised not to vote for the duration of a lease."""
         return self._has_quorum(attrgetter("promised_round"))
 
     def _has_quorum(self, round_of: Callable[[Progress], int]) -> bool:
-        """Whether this leader and the followers that reached the open round are a majority of the voters.
+        """Whether a majority of the voters, counting this leader, has answered the current heartbeat round.
 
         A follower that has lost entries does not count: it may also have forgotten a later leader.
         """

@@ -72,7 +72,10 @@ def begin_log(store: LogStore, applied_index: int, term: int, members: Membershi
 
 
 def copy_later_entries(damaged: LogStore, log: DurableLog) -> None:
-    """Stage the entries that continue `log`, in its term. Raises at the first entry that is unreadable."""
+    """Append to `log` the entries of `damaged` that follow its end, without syncing.
+
+    The copies get the term of the last entry of `log`. Raises at the first entry that is unreadable.
+    """
     while True:
         index = log.last_index + 1
         key = rows.entry_key(index, log.last_term)

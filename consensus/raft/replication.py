@@ -25,8 +25,8 @@ logger = logging.getLogger(__name__)
 class Replication:
     """Replicates the log to the followers in `progress`, which is empty unless this node leads.
 
-    Without `streams`, no snapshots are sent. An answer must promise at least `promise_us` to count for a
-    lease (reads.py). `retained_size_bytes` is the size of the log that is kept for any follower.
+    If `streams` is None, no snapshots are sent. A follower counts towards a read lease only if it promises
+    not to vote for at least `promise_us` (reads.py). `retained_size_bytes` of log are kept for any follower.
     """
 
     def __init__(
@@ -237,16 +237,19 @@ class Replication:
         progress.sent(last_index, sum(map(len, records)), message.commit_index, self._clock())
 
     def _serve_last(self, peer_id: str) -> None:
-        """Moves a follower that used the budget behind the others.
+        """Moves a follower to the end of the sending order, after it has used the shared rate limit.
 
-        Otherwise one that never catches up, because its disk is full or broken, would use up the budget.
+        Otherwise a follower that never catches up (its disk is full or broken) would starve the others.
         """
         self.progress[peer_id] = self.progress.pop(peer_id)
 
     # Answers.
 
     def on_append_response(self, sender_id: str, message: AppendResponse) -> None:
-        """Handles an answer; one to an older leadership acknowledges nothing (F3, section 3.6.2)."""
+        """Updates a follower's progress from its response to an append.
+
+        A response from another term is ignored (thesis section 3.6.2; F3 in docs/internals/consensus.md).
+        """
         progress = self.progress.get(sender_id)
         if progress is None or message.term != self._state.term or not message.log_index:
             return
@@ -315,7 +318,7 @@ class Replication:
         return message.conflict_index
 
     def any_in_doubt(self) -> bool:
-        """Whether a new round would show if a follower lacks entries that it acknowledged."""
+        """Whether a follower may have lost acknowledged entries, so that a heartbeat round must check."""
         for each in self.progress.values():  # noqa: SIM110 (a generator is slower, and every pass asks)
             if each.denied and each.in_doubt(self._state.read_round):
                 return True
@@ -342,9 +345,9 @@ class Replication:
     def _send_snapshot(
         self, peer_id: str, progress: Progress, streams: SnapshotStreams, *, heartbeat: bool
     ) -> None:
-        """Sends chunks, and heartbeats that ask for the snapshot's last entry.
+        """Sends snapshot chunks to a follower, and with `heartbeat` also an empty append.
 
-        The follower has that entry once the snapshot is installed.
+        The append follows the snapshot's last entry, so the follower accepts it once it has the snapshot.
         """
         if heartbeat:
             snapshot = streams.snapshot
@@ -420,7 +423,7 @@ class Replication:
         return progress.match_index if progress.recovering and self._answers(progress) else None
 
     def needed_index(self, last: int) -> int:
-        """Lowest index, at most `last`, from which followers heard lately need the log."""
+        """The lowest log index that a recently active follower still needs, capped at `last`."""
         since = self._clock() - limits.SNAPSHOT_ABANDONED_S
         awaited = [
             each.match_index
@@ -433,7 +436,7 @@ class Replication:
 def _denies(progress: Progress, refusal: AppendResponse) -> bool:
     """Whether a refusal shows that the follower lacks entries that it acknowledged.
 
-    It has another entry there, or its log ends before.
+    The follower either has a different entry at an acknowledged index, or its log ends before that index.
     """
     log_ends_before = not refusal.conflict_term and refusal.conflict_index <= progress.match_index
     return refusal.log_index <= progress.match_index or log_ends_before

@@ -82,9 +82,9 @@ class SnapshotSink(Protocol):
         ...
 
     def offset(self, snapshot: Snapshot, /) -> int:
-        """Size stored of `snapshot`, in bytes; deletes any other snapshot.
+        """Prepares to store `snapshot`, deleting any other; returns how many of its bytes are stored.
 
-        Called before each `write`. Raises SnapshotFailed when there is no room for it.
+        Called before each `write`. Raises SnapshotFailed when there is no room for the snapshot.
         """
         ...
 

@@ -81,8 +81,10 @@ class SnapshotIntake:
         self._unneeded = self._holds
 
     def advance(self) -> Iterator[Answered]:
-        """Yield the answers that are due, and submit the next job. Raises what the sink raises, except
-        SnapshotFailed."""
+        """Yield the responses for snapshot chunks that have been handled, and start the next disk job.
+
+        Raises what the SnapshotSink, which stores the chunks, raises, except SnapshotFailed.
+        """
         if self._sink is None:
             return
         while self._job is None or self._job.done():

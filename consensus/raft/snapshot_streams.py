@@ -26,7 +26,7 @@ logger = logging.getLogger(__name__)
 
 @dataclass(slots=True)
 class SnapshotStream:
-    """How much of the snapshot `digest` a follower has. Bytes between the offsets are in flight."""
+    """A follower's progress with snapshot `digest`. Bytes `acknowledged` to `next_offset` are in flight."""
 
     digest: bytes = b""
     acknowledged: int = 0
@@ -73,7 +73,10 @@ class SnapshotStreams:
         return self._pinned if self.snapshot is None else self.snapshot.index
 
     def advance(self, applied_index: int) -> None:
-        """Takes a snapshot of `applied_index` or later, unless the log continues from the current one."""
+        """Keeps a snapshot ready to send: if there is none, takes one at `applied_index` or later.
+
+        The current snapshot is released once the log has been compacted past it.
+        """
         if self.snapshot is not None:
             if self._log.term_at(self.snapshot.index) is None:
                 self.release()
@@ -111,7 +114,7 @@ class SnapshotStreams:
         self._pinned = self.snapshot = None
 
     def may_send(self, stream: SnapshotStream) -> bool:
-        """Whether to send something before the next heartbeat."""
+        """Whether a snapshot chunk or probe may be sent now, without waiting for the next heartbeat."""
         snapshot = self.snapshot
         if snapshot is None:
             return False

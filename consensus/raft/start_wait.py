@@ -44,7 +44,10 @@ class StartWait:
         return True
 
     def holds_back(self, granted: set[str]) -> bool:
-        """Whether a majority of pre-votes, this member's and `granted`, is not enough yet."""
+        """Whether a campaign must wait for more than a majority of pre-votes, as voters have just started.
+
+        `granted` has the ids of the other members that have granted their pre-vote.
+        """
         if self._until is None:
             return False
         state = self._state

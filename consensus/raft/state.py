@@ -20,7 +20,7 @@ logger = logging.getLogger(__name__)
 
 
 class State:
-    """State shared by the rules.
+    """One member's Raft state, shared by the modules for elections, replication, reads and membership.
 
     `bootstrap` is the membership of an empty log; it is empty for a server that waits to be added. `clock`
     gives monotonic seconds.
@@ -71,7 +71,7 @@ class State:
         self._reported: dict[str, bytes] = {}
 
     def request_tick(self) -> None:
-        """Makes the next pass a tick, after an event that elections, membership or compaction depend on."""
+        """Makes the Raft loop check elections, membership and compaction in its next iteration."""
         self.tick_at = -math.inf
 
     @property
@@ -124,10 +124,10 @@ class State:
 
     @property
     def has_joined(self) -> bool:
-        """Whether the applied entries name this disk as a member, or its id as that of a removed one.
+        """Whether the applied membership includes this node with its present disk, or lists it as removed.
 
-        Before that, a server that joins applies the past of its cluster, which may have had another id
-        (recovery.py).
+        Until then, a joining node is replaying old entries, from a time when the cluster may have had another
+        id (recovery.py).
         """
         applied = self.log.memberships.at(self.last_applied)
         if applied is None:
@@ -178,7 +178,7 @@ class State:
             self._contacts = message
 
     def may_have_committed(self, last_index: int) -> bool:
-        """Whether a log that ends at `last_index` may hold every known committed entry.
+        """Whether a log that ends at `last_index` reaches the newest committed membership that peers sent.
 
         A founding member with an empty disk hears of its cluster before it has the log. Without this check,
         several such members could found a second cluster.
@@ -187,7 +187,7 @@ class State:
 
     @property
     def membership_basis(self) -> object:
-        """A cheap value that changes whenever `known_memberships`, `departed` or `has_joined` may."""
+        """A cheap cache key for the results of `known_memberships`, `departed` and `has_joined`."""
         latest = self.log.memberships.latest
         is_applied = latest is None or latest.index <= self.last_applied
         progress = None if is_applied else (self.commit_index, self.last_applied)

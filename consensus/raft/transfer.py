@@ -52,9 +52,9 @@ class Transfer:
         state.request_tick()
 
     def _most_complete(self) -> str:
-        """The connected voter that is nearest to the end of the log, then heard last.
+        """The id of the connected voter with the most entries; in a tie, the voter heard from last.
 
-        Raises TransferFailed when none has nearly all of it: writes would stop while it catches up.
+        Raises TransferFailed if no voter has nearly the whole log: writes would stop while it catches up.
         """
         state, progress = self._state, self._replication.progress
         connected = (state.membership.voter_ids - {state.node_id}) & state.connected

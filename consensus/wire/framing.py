@@ -15,7 +15,7 @@ def frame(body: bytes) -> bytes:
 
 
 class FrameReader:
-    """Splits a stream into bodies of 1 to `size_bytes_max` bytes; the limit may change between two."""
+    """Splits a stream into frame bodies of 1 to `size_bytes_max` bytes. The limit may change per frame."""
 
     def __init__(self, size_bytes_max: int) -> None:
         self.size_bytes_max = size_bytes_max

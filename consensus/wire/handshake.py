@@ -24,7 +24,7 @@ on N or above, so a cluster can be upgraded one member at a time; the lowest ver
 later. Versions 1 and 2 were never released. `storage/command_versions.py` has the commands of each one."""
 
 STANDBY_VERSION = 13
-"""Members of older versions refuse a membership that has a standby."""
+"""The first protocol version with standby members. Older versions refuse a membership that has a standby."""
 
 RecoveryProof: TypeAlias = Callable[[str, str], bytes]
 """Computes the proof that a disaster recovery has excluded a member.
@@ -40,8 +40,8 @@ ClusterId: TypeAlias = Annotated[str, Meta(max_length=limits.CLUSTER_ID_LENGTH_M
 class KnownMembership(NamedTuple):
     """Identifies the newest membership that a member knows to be committed, for its peers.
 
-    `membership_index` is that of its log entry, 0 for none; `recovered_at` is a field of it
-    (consensus/membership.py). `cluster_id` is that of the cluster whose data the member has, or empty.
+    `membership_index` is that membership's log index, and `recovered_at` the log index of the last disaster
+    recovery; each is 0 for none. `cluster_id` identifies the cluster whose data the member has, or is empty.
     """
 
     membership_index: int = 0
@@ -67,14 +67,14 @@ class KnownMembership(NamedTuple):
 
 
 class Hello(Struct, frozen=True, tag=1, array_like=True, gc=False):
-    """First frame of the member that dials.
+    """The first frame of a connection, sent by the member that dials.
 
-    `incarnation` names its disk (consensus/membership.py). The next three fields are a KnownMembership: a
-    member to which it is news accepts the connection, to learn it from Contacts.
+    `incarnation` is the id of the sender's disk. The next three fields are a KnownMembership. If the target's
+    membership is older, the target accepts the connection, to learn the newer one from a Contacts message.
 
-    `location` is where the sender says that it is, and `dialled` the checksum of the address at which it has
-    reached the target: the frame has no room for both. So members learn that one has moved. Earlier versions
-    do not send them, nor `cluster_id`.
+    `location` is the address that the sender advertises. `dialled` is a checksum of the address at which it
+    reached the target, because two full addresses do not fit in the frame. From these fields, members learn
+    that a member has moved. Earlier versions send neither them nor `cluster_id`.
     """
 
     version_min: Count
@@ -104,9 +104,9 @@ class Welcome(Struct, frozen=True, tag=2, array_like=True, gc=False):
 
 
 class GivenUp(Struct, frozen=True, tag=3, array_like=True, gc=False):
-    """Refuses a member that a disaster recovery gave up, so that it stops.
+    """A handshake response that tells a member to stop, because a disaster recovery has excluded it.
 
-    `proof` is that of RecoveryProof. Older versions take the message for a malformed answer, and dial again.
+    `proof` authenticates the claim (see RecoveryProof). Older versions see a malformed response, and redial.
     """
 
     sender: NodeId

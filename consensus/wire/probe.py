@@ -1,4 +1,4 @@
-"""Finds out whether a member runs, for a server that is not running itself.
+"""Checks whether another member is running, without needing a running replica on this server.
 
 An open port proves nothing: a proxy or a load balancer accepts connections for a member that is gone.
 """
@@ -55,7 +55,7 @@ def probe(member: Member, *, cluster: str, node_id: str, recovered_at: int, secu
 def _shows(link: socket.socket, uri: str) -> bool:
     """Whether the other end holds the key of a certificate for `uri`.
 
-    Its authority is not checked: a member also runs if this server's files are out of date. Nothing is sent.
+    The issuer is not checked, because this server's CA files may be outdated. Only the TLS handshake is sent.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False

@@ -94,7 +94,7 @@ class MutualTls:
 
     @property
     def refused(self) -> str:
-        """Why the files, as they are now, are not in use; empty if they are."""
+        """Why the TLS certificate and key files now on disk were rejected; empty if they are in use."""
         return self._contexts.refused
 
 

@@ -44,7 +44,7 @@ class Receiver(Protocol):
         ...
 
     def peer_identified(self, peer_id: str, incarnation: bytes) -> None:
-        """From now on, this member's messages come from the server with this disk (membership.py)."""
+        """Reports the disk id (`incarnation`) of the server that sends `peer_id`'s messages from now on."""
         ...
 
     def located(self, member_id: str, location: Location | None) -> None:
@@ -55,7 +55,7 @@ class Receiver(Protocol):
     def link_down(self, peer_id: str) -> None: ...
 
     def peer_lost(self, peer_id: str) -> None:
-        """This member's inbound connection closed, and no newer one has replaced it."""
+        """Reports that the inbound connection from `peer_id` closed, and that none has replaced it."""
         ...
 
     def left_behind(self, error: LeftBehind) -> None:
@@ -129,10 +129,11 @@ class TcpTransport:
     ) -> None:
         """Replace the peer set; close connections to removed peers.
 
-        `known` is the newest membership that this member knows to be committed. A server that knows a newer
-        one may connect as well (`accepts`). Connections to members of another cluster are closed: a node
-        learns the id of a cluster that it founds only after it has connected. `given_up`: members that a
-        disaster recovery left behind.
+        `known` is the newest membership that this member knows to be committed; a server with a newer
+        membership may connect too (`accepts`). `given_up` has the members that a disaster recovery excluded.
+
+        Connections to members of another cluster are closed too. They can exist because the nodes of a new
+        cluster learn its id only after they have connected.
         """
         if self._stopped:
             return
@@ -168,9 +169,9 @@ class TcpTransport:
         return brings_news and (peer_id in self._inbound or len(self._inbound) < limits.MEMBERS_MAX)
 
     def gave_up(self, peer_id: str, known: KnownMembership) -> bool:
-        """Whether this server is of the cluster that a disaster recovery replaced.
+        """Whether the peer still belongs to the old cluster that a disaster recovery replaced.
 
-        With a majority of its former peers, it would continue that cluster beside the new one.
+        A majority of such peers could keep the old cluster running beside the new cluster.
         """
         return peer_id in self._given_up and known.recovered_at != self.known.recovered_at
 
@@ -354,7 +355,7 @@ class TcpTransport:
                 )
 
     def _locate(self, peer_id: str) -> None:
-        """Tells the receiver whether a peer was reached at the address that it advertises."""
+        """Calls `Receiver.located` with a peer's advertised address, or None if it was reached elsewhere."""
         inbound, outbound = self._inbound.get(peer_id), self._outbound.get(peer_id)
         if inbound is not None and outbound is not None:
             said = inbound.location

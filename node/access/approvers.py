@@ -18,14 +18,14 @@ from storage.store import Store
 
 
 class ApproversRefused(CommitError):
-    """One person could satisfy or block an approval rule or hold alone. Nothing was written."""
+    """An approval rule or a hold was refused: one person could satisfy or block it. Nothing was written."""
 
 
 class Approvers:
-    """Refuses rules and holds in which one person counts as several, or could block the others.
+    """Refuses approval rules and holds in which one person counts as several, or could block the others.
 
-    Replicas count keys, not names, so such rules are refused before they are written. An administrator of the
-    API cannot change the file. It is read for each change, so that a new key needs no restart.
+    Replicas count keys, not names, so such rules are refused before they are written. `approvers_file` lists
+    the permitted keys, and the API cannot change it. It is read for each change, so new keys need no restart.
     """
 
     def __init__(self, path: Path | None, store: Store) -> None:
@@ -39,7 +39,7 @@ class Approvers:
             _read(path)
 
     def alarms(self) -> list[str]:
-        """An alarm while the file cannot be used."""
+        """An alarm while `approvers_file`, the list of permitted signer keys, is unreadable or invalid."""
         try:
             if self._path is not None:
                 _read(self._path)

@@ -23,7 +23,7 @@ _RETRY_S = 1.0
 
 
 class ClusterWide:
-    """A background task that notifies all nodes of access control, until it is recorded."""
+    """A background task that tells all nodes to enforce access control, until $access records the setting."""
 
     def __init__(self, registry: Registry, replica: Replica) -> None:
         self._registry = registry

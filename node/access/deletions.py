@@ -1,8 +1,9 @@
 """Delays a ledger's deletion until all members have applied the removal of its approval rules.
 
-A deletion removes the signatures that ended the rules. A node that still has the rules, and gets a snapshot,
-cannot tell it from an attack, and stops (storage/snapshot/received_rules.py). It compares the snapshot with
-its store, so having the entries in its log is not enough.
+Deleting a ledger also deletes the signatures that approved the removal. If a node that still has the rules
+then gets a snapshot, the missing ledger looks like an attack, and the node stops
+(storage/snapshot/received_rules.py). It compares the snapshot with its store, so unapplied entries in its log
+are not enough.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ DELETION_POLL_S = 0.05
 
 
 class MembersBehind(CommitError):
-    """A ledger cannot be deleted yet: a member may still have its approval rules. Nothing was written."""
+    """A ledger was not deleted, because a node may not have applied the removal of its approval rules."""
 
 
 class _Progress(msgspec.Struct):

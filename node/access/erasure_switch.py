@@ -13,7 +13,7 @@ class ErasureNotAllowed(CommitError):
 
 
 def refuse_erasure(store: Store, command: Command) -> None:
-    """Raise ErasureNotAllowed for an erasure, for its request or approval, and for a new expiry."""
+    """Raise ErasureNotAllowed if the command erases, requests or approves an erasure, or sets an expiry."""
     if (
         isinstance(command, Erase)
         and command.table == ATTACHMENTS_TABLE

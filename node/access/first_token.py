@@ -19,7 +19,7 @@ _log = structlog.get_logger("node.access")
 
 PRINCIPAL = "admin"
 _PAUSE_S = 0.3
-"""The pause between two attempts."""
+"""The pause between attempts to register the first API token."""
 
 _VALID_US = 365 * 86_400_000_000
 

@@ -209,10 +209,10 @@ def expiry_s(certificate: Mapping[str, Any]) -> float:
 def certified_principal(
     certificate: Mapping[str, Any], cluster: str, *, may_be_expired: bool = False
 ) -> str | None:
-    """The principal that a verified client certificate names.
+    """The principal that a verified client certificate names, in the format of ssl.SSLSocket.getpeercert.
 
-    The certificate has the format of ssl.SSLSocket.getpeercert. None unless it names exactly one principal of
-    this cluster, and if it has expired since the connection was made.
+    Returns None if the certificate does not name exactly one principal of this cluster. Without
+    `may_be_expired`, also returns None if it has expired since the connection was made.
     """
     if time() >= expiry_s(certificate) and not may_be_expired:
         return None

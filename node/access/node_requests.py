@@ -42,7 +42,7 @@ class NodeRequests:
         self._clock_us = clock_us
 
     def headers(self, method: str, target: str, principal: str) -> dict[str, str]:
-        """Create the headers; none while this node lacks the log's current key."""
+        """Headers that authenticate a request to a node; empty while this node lacks the current log key."""
         said = f"{principal}:{self._clock_us() // 1_000_000}"
         macs = list(self._macs(method, target, said))
         if not macs:

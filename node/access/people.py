@@ -143,7 +143,7 @@ class People:
         return person
 
     def warning(self, token: str | None) -> str | None:
-        """Why the person of a token lacks groups; None if nothing is missing, or for other credentials."""
+        """Why a sign-in token lacks the user's groups; None if it has them, or for other credentials."""
         try:
             return self.verify_known(token).warning if token and self.is_enabled else None
         except TokenRefused:
@@ -213,7 +213,7 @@ class People:
         return session.person
 
     def _session_key(self) -> OctKey | None:
-        """The key of sessions. It depends on the settings that named the person, so a change ends them."""
+        """The key of console sessions. It derives from the OpenID settings, so a change signs users out."""
         config = self._config
         names = config.oidc_name_claim, config.oidc_groups_claim, config.oidc_trust_addresses
         purpose = ["stele console sessions", config.oidc_issuer, config.oidc_client_id, *names]

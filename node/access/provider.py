@@ -33,7 +33,7 @@ RETRY_S = 15.0
 KEYS_MAX = 100
 RSA_SIZE_BITS_MIN = 2048
 WAITING_MAX = 128
-"""Requests that may wait for a fetch of the keys."""
+"""The most requests that may wait while the OpenID provider's signing keys are fetched."""
 
 EXCHANGES_MAX = 32
 """Requests for tokens or UserInfo that may run at the same time."""
@@ -86,7 +86,10 @@ class _Error(msgspec.Struct):
 
 
 class Provider:
-    """Caches the provider's endpoints and keys while `run` runs. Raises ConfigInvalid for unusable files."""
+    """Caches the OpenID provider's endpoints and signing keys, which the task `run` refreshes.
+
+    The constructor raises ConfigInvalid if the CA file or the client secret's file is unusable.
+    """
 
     def __init__(self, config: Config) -> None:
         self._config = config
@@ -101,7 +104,7 @@ class Provider:
         self._session: aiohttp.ClientSession | None = None
         self._wanted = asyncio.Event()
         self._next_fetch = asyncio.Event()
-        """Set at the end of the next fetch that begins."""
+        """Set when the next fetch of the signing keys ends. A fetch already in progress does not count."""
 
         self._waiting = 0
         self._exchanges = 0

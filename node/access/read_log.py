@@ -57,7 +57,7 @@ class ReadLog:
     def covers(self, ledger: str, table: str) -> bool:
         """Whether reads of a table are logged, given its name or id.
 
-        Contexts and attachments hold contents of all tables of their ledger.
+        The system tables of contexts and attachments hold data of all tables, so they are logged if any is.
         """
         name = table_name(table)
         if name in SYSTEM_TABLES and not self._is_of_user(ledger, table, name):

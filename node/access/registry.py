@@ -62,7 +62,7 @@ class GrantDocument(Grant, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Membership(msgspec.Struct, frozen=True):
-    """The groups with grants that a person was in at their last request for approval."""
+    """A person's groups at the time of their last request for approval. Only groups with grants are kept."""
 
     principal: str
     groups: tuple[str, ...]
@@ -79,7 +79,7 @@ def _key_part(principal: str) -> str:
 class Registry:
     """The tokens and grants that this node has applied. The leader can change them.
 
-    `is_required` is this node's setting: the cluster has access control, even if that is not recorded yet.
+    With `is_required`, this node enforces access control even before the ledger $access records it.
     """
 
     def __init__(
@@ -183,7 +183,7 @@ class Registry:
         return Principal(name, tuple(dict.fromkeys(each for one in holders for each in one.grants)), groups)
 
     def absent(self, name: str) -> Principal:
-        """Look up a principal without its credentials. A person gets the groups from `record_groups`."""
+        """Look up a principal by name, without credentials. A person gets their last recorded groups."""
         self._catch_up()
         recorded = self._memberships.get(_key_part(name))
         return self.person(name, () if recorded is None else recorded.groups)
@@ -226,9 +226,9 @@ class Registry:
 
     @asynccontextmanager
     async def _change(self) -> AsyncIterator[None]:
-        """Serialize changes, each based on the newest state.
+        """Serialize changes to tokens and grants, so that each sees the newest state.
 
-        The first one records that the cluster has access control, so no token is older than that.
+        If access control is required but not yet recorded, record it first, so that no token predates it.
         """
         async with self._changing:
             await self._reads.strong()

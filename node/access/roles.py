@@ -53,9 +53,10 @@ _OF_SYSTEM_LEDGER = frozenset(("verify", "audit", "read"))
 
 
 def _needed(permission: Permission, ledger: str | None, table: str | None) -> Permission:
-    """The permission to check: `define` replaces `write` and `erase` on a series' list of periods.
+    """The permission to check: normally `permission`, but `define` to write or erase a series' records.
 
-    Only administrators may change that list, because its records decide on deletions.
+    These records list a series' ledgers (one per day, month or year) and decide on their deletion, so only
+    administrators may change them.
     """
     if permission not in ("write", "erase") or not (table and ledger and ledger.endswith(LIST_SUFFIX)):
         return permission
@@ -207,9 +208,10 @@ def _advice_for_documents(lacking: Permission, ledger: str | None) -> str:
 
 
 def require_for_condition(principal: Principal, ledger: str, table: str, *, is_range: bool) -> None:
-    """Raise Problem (forbidden) unless the principal may learn whether a condition holds.
+    """Raise Problem (forbidden) unless the principal may learn whether a commit condition holds.
 
-    Every write shows the version of its key. A range would also disclose keys that the writer does not know.
+    For one key, `write` permission is enough, because a write returns the key's version anyway. A range needs
+    `read`, because it discloses keys that the writer does not know.
     """
     if is_range or not principal.may("write", ledger, table):
         require(principal, "read", ledger, table)

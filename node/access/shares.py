@@ -18,7 +18,7 @@ class Shares:
         return self._held.get(principal, 0)
 
     def has_its_share(self, principal: str, capacity: int) -> bool:
-        """Whether the principal must not take another unit."""
+        """Whether the principal is at its limit: it holds at least as much of `capacity` as is still free."""
         return self._held.get(principal, 0) >= capacity - self.total
 
     def take(self, principal: str) -> None:

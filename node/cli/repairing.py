@@ -20,7 +20,7 @@ from storage.check.findings import FsckReport, Progress, no_progress
 from storage.engine import RaftRows
 
 FORCED_SEARCH_S = 10.0
-"""How long a forced repair looks for damage. The result only chooses the name of the old database."""
+"""How long a forced repair looks for damage. The result only decides what the database is renamed to."""
 
 
 class Diagnosis(NamedTuple):

@@ -52,7 +52,7 @@ def _look_alike(text: str, error: str) -> str:
 
 
 SOURCES = (Env("STELED_", command=False), _file_that_config_names, check_values)
-"""For an App's `config`: the environment overrides the file, and the command line both."""
+"""Sources of settings for an App's `config`. Precedence: command line, then environment, then file."""
 
 
 def ways_to_set(error: CycloptsError) -> str:

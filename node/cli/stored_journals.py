@@ -59,7 +59,10 @@ class _Trust(NamedTuple):
     logs: tuple[VerifierKey, ...] = ()
 
     def for_origin(self, origin: str) -> TrustPolicy:
-        """The policy for one ledger, which also accepts `logs`. Raises as `TrustPolicy.for_origin`."""
+        """One ledger's trust policy, extended by the signing keys in `self.logs` that are its cluster's.
+
+        Raises as `TrustPolicy.for_origin`.
+        """
         policy, cluster = self.policy.for_origin(origin), Origin.parse(origin).cluster
         linked = [key for key in self.logs if Origin.parse(key.name).cluster == cluster]
         logs = [*policy.logs, *(VerifierKey(origin, ED25519, key.public_key) for key in linked)]
@@ -67,7 +70,7 @@ class _Trust(NamedTuple):
 
 
 def named_ledgers(policies: Sequence[TrustPolicy]) -> set[str]:
-    """The ledgers that the policies were made for. Each policy also covers the others of its cluster."""
+    """The names of the ledgers that the policies were made for. A policy also covers its whole cluster."""
     return {Origin.parse(key.name).ledger for policy in policies for key in policy.logs}
 
 
@@ -175,7 +178,7 @@ class StoredJournals:
         return None, refusal or "no checkpoint is stored"
 
     def _verify(self, info: LedgerInfo, signed: Checkpoint | None, progress: Progress) -> None:
-        """Verify all blocks, and that `signed` has the root of the first ones. Raises VerificationError."""
+        """Verify a ledger's blocks, and that the checkpoint `signed` matches. Raises VerificationError."""
         lines = partial(_lines, self._store.journal(info.name))
         verifier = ExportVerifier(None, store=spilled_store(), reread=lines, new_rows=SpilledRows)
         # An unfinished import is a part of a journal, whose later blocks may have erased contents.

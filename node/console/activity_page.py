@@ -54,7 +54,7 @@ class ActivityQuery(Query, kw_only=True, frozen=True):
     key: _Text = ""
     by: _Text = ""
     last: Seq | UnsetType = UNSET
-    """The newest block on the page. Earlier pages have shown its first `skip` entries."""
+    """The newest block on the page. `skip` counts this block's changes that earlier pages have shown."""
     skip: Seq = 0
 
 
@@ -80,7 +80,7 @@ class _Change(Commit):
         return user if isinstance(user, str) else None
 
     def compared(self) -> Changes | None:
-        """The differences; None if content is erased, because an update would look like an insert."""
+        """The changed fields; None if content is erased, because an update would look like an insert."""
         return None if self.erased else compare_briefly(_content(self.before), _content(self.after))
 
     def progress(self) -> Progress | None:
@@ -175,7 +175,10 @@ async def _search(call: Call, api: OwnApi, query: ActivityQuery, kind: type[_Row
 
 
 def _rows(found: Sequence[_Change | Act], *, folds: bool) -> list[_Shown]:
-    """The page's entries. With `folds`, a writer's consecutive steps in a schema file become one entry."""
+    """The page's rows, as (change or event, changed fields, progress of `stele schema apply`).
+
+    With `folds`, one principal's consecutive progress records for one schema file become a single row.
+    """
     rows: list[_Shown] = []
     steps: set[tuple[str, str, int]] = set()
     for each in found:

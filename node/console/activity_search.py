@@ -49,7 +49,7 @@ class Search(Generic[_Row]):
 
     @property
     def has_left_out(self) -> bool:
-        """Whether a warning says that results were omitted. The next page would not repeat it."""
+        """Whether a warning says that results were omitted. A redirect to the next page would hide it."""
         return any(each.startswith((LEFT_OUT, FILES_UNMATCHED)) for each in self.notes)
 
     async def take(self, count: int, duration_s: float) -> list[_Row | Act]:

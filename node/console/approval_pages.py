@@ -117,7 +117,10 @@ def _ends(approval: _Approval, version: int) -> bool:
 async def _changed_rules(
     call: Call, api: OwnApi, ledger: str, table: str, wanted: msgspec.Raw
 ) -> Changes | None:
-    """Compare new rules with the present ones, by operation: a rule that is left out ends."""
+    """Compare a table's current approval rules with `wanted`; None if they are too large to compare.
+
+    Rules are matched by operation. A rule that `wanted` omits is shown as removed.
+    """
     present = await api.get(call, "ledgers", ledger, "tables", table, "approval-rules", kind=_Rules)
     return compare(_by_operation(present.rules), _by_operation(wanted))
 

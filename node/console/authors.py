@@ -15,7 +15,7 @@ from stele.client.queries.changes import quoted
 
 
 class Commit(msgspec.Struct):
-    """The time and claimed user of a block, as in changes()."""
+    """A block's time, and the user whom a PostgreSQL application named for it, as changes() returns them."""
 
     block: int
     time: str
@@ -73,7 +73,7 @@ async def commits_of(call: Call, api: OwnApi, blocks: Collection[int]) -> Author
 
 
 async def lag_warnings(call: Call, api: OwnApi, at: str) -> list[str]:
-    """The warnings if the table in the path is mirrored, and its source lagged behind at that time."""
+    """Warnings if the URL's table is a copy of a PostgreSQL table, and was lagging behind at time `at`."""
     text = f"SELECT VALUE 1 FROM {quoted(call.names[1])} AS OF TIME ? LIMIT 1"  # noqa: S608
     try:
         return (await ask(call, api, int, text, [at])).notes

@@ -23,7 +23,7 @@ _STEPS = {
     )
     for count in counts
 }
-"""The widths of a bar, by name. The last one suffices for all dates, which a source may state freely."""
+"""The time spans of a bar, by name. The widest covers all dates, as mirrored data may claim any time."""
 
 
 class Bar(NamedTuple):
@@ -38,7 +38,7 @@ class Chart(NamedTuple):
 
 
 def chart_of(times: Sequence[str]) -> Chart:
-    """Bars from the earliest to the latest time, including empty ones. `times` must not be empty."""
+    """A histogram of `times`, in equal intervals that include empty ones. `times` must not be empty."""
     offsets = [datetime.fromisoformat(each) - _MONDAY for each in times]
     first, last = min(offsets), max(offsets)
     name = next(name for name, step in _STEPS.items() if last // step - first // step < CONSOLE_BARS_MAX)

@@ -23,7 +23,7 @@ _METRIC = re.compile(rb"^(stele_disk_free_bytes|stele_clock_offset_seconds) (\S+
 @ROUTES("GET", "", "A page.", permission="public", content=HTML)
 @page
 async def show_start(call: Call, api: OwnApi) -> web.Response:
-    """Show the cluster to an operator, and their ledgers to everyone else."""
+    """Show the start page: the cluster's state to operators, and the list of ledgers to other users."""
     is_operator = (await api.principal(call)).may("operate")
     return await (_cluster_page if is_operator else _ledgers_page)(call, api)
 

@@ -55,7 +55,7 @@ def forget_attempt(response: web.Response) -> None:
 
 
 async def authorization_url(config: Config, provider: Provider, attempt: Attempt) -> str:
-    """The provider's page for an attempt. Raises Problem."""
+    """The URL of the OpenID provider's sign-in page, to which the browser is sent. Raises Problem."""
     if not config.oidc_client_id:
         raise Problem("unsupported", "this node has no company sign-in: it lacks the setting oidc_client_id")
     try:
@@ -76,7 +76,10 @@ async def authorization_url(config: Config, provider: Provider, attempt: Attempt
 
 
 def returned(call: Call, config: Config, query: str) -> tuple[Attempt, dict[str, str]]:
-    """The browser's attempt, and the provider's response to it. Raises Problem (unauthenticated)."""
+    """Check the redirect back from the OpenID provider. Raises Problem (unauthenticated).
+
+    Returns (the sign-in attempt stored in the browser's cookie, the redirect's query parameters).
+    """
     unknown = Problem("unauthenticated", "this sign-in did not begin here, or took too long: sign in again")
     try:
         response = dict(parse_qsl(query, max_num_fields=limits.CONSOLE_FIELDS_MAX))

@@ -1,4 +1,4 @@
-"""The documents of a declared table as cells. assets/cells.js compares them with their proofs."""
+"""Formats documents as table rows, a cell per declared field. assets/cells.js checks cells against proofs."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ def _inside(value: list[Any] | dict[str, Any], separator: str) -> Iterator[str |
 
 
 def _nested(value: Any) -> Iterator[str | Linked]:
-    """A value on one line. Text keeps its quotes, so that it cannot pass for further members."""
+    """Yield a nested value as pieces of one line. Text is quoted, so that it cannot imitate more fields."""
     if type(value) in (list, dict):
         begin, end = ("[", "]") if type(value) is list else ("{", "}")
         yield begin

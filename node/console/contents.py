@@ -16,7 +16,7 @@ CONSOLE_CHANGES_MAX = 100
 """Differences between two revisions that a page lists."""
 
 CONSOLE_HISTORY_CHARACTERS_MAX = 4 << 10
-"""Characters of the differences that a list of revisions shows for each."""
+"""The most characters of differences that are shown for one revision in a list of revisions."""
 
 
 class Document(msgspec.Struct):
@@ -83,10 +83,10 @@ def _beginning(data: msgspec.Raw, size_bytes: int) -> str:
 def compare(
     before: msgspec.Raw, after: msgspec.Raw, characters_max: int = 3 * CONSOLE_SHOWN_SIZE_BYTES_MAX
 ) -> Changes | None:
-    """Compare two revisions; None if they are too large.
+    """List the fields that differ between two revisions; None if the revisions are too large.
 
-    Lists at most `characters_max` characters, because each difference repeats the names on its path. A text
-    that exceeds a third of them is cut.
+    Each difference repeats its full path, so the list could outgrow the documents. It is therefore limited to
+    `characters_max` characters, and each path or value to a third of that limit.
     """
     if max(len(before), len(after)) > CONSOLE_SHOWN_SIZE_BYTES_MAX:
         return None
@@ -102,7 +102,7 @@ def compare(
 
 
 def compare_briefly(before: msgspec.Raw | None, after: msgspec.Raw | None) -> Changes | None:
-    """Compare two revisions for a list. None stands for a document that does not exist."""
+    """Like `compare`, but short enough for a row of a list. Pass None for a document that does not exist."""
     nothing = msgspec.Raw(b"{}")
     return compare(before or nothing, after or nothing, CONSOLE_HISTORY_CHARACTERS_MAX)
 

@@ -14,7 +14,7 @@ _NAMES = ("stele-token", "stele-token-2", "stele-token-3", "stele-token-4")
 _PART_LENGTH = 3_600
 
 TOKEN_LENGTH_MAX = len(_NAMES) * _PART_LENGTH
-"""All cookies share one header, which must stay below HEADER_SIZE_BYTES_MAX."""
+"""The longest token that fits in the cookies, whose shared header must stay below HEADER_SIZE_BYTES_MAX."""
 
 
 def stored_token(call: Call) -> str:

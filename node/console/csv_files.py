@@ -88,7 +88,10 @@ async def query_csv(ledger: str, answered: bytes) -> web.Response:
 
 
 async def _pages(call: Call, api: OwnApi, prefix: str, block: str) -> AsyncIterator[_Documents]:
-    """All documents with the prefix, as of `block`, or else of the first page. Raises Refused, Problem."""
+    """Yield pages of the documents whose keys begin with `prefix`. Raises Refused, Problem.
+
+    All pages are read as of one block: `block`, or the newest block if that is empty.
+    """
     ledger, table = call.names
     after: str | None = ""
     while after is not None:

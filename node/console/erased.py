@@ -11,7 +11,7 @@ from stele.verify.limits import SEQ_MAX
 from stele.wire.inventory import StoredRevision, StoredRevisions
 
 CONSOLE_INVENTORY_PAGES_MAX = 60
-"""Pages of a table's revisions that one page of the console searches for erased documents."""
+"""The most API requests that one console page makes to search a table for erased documents."""
 
 
 async def erased_between(
@@ -20,7 +20,7 @@ async def erased_between(
     """List the erased documents in a key range, as of block `seq`. Raises Refused.
 
     The request's path names the table. The range begins after `after`, and ends at `last` if that is given.
-    `live` has its keys that have content. The search stops once it has found more than a page can list.
+    `live` has keys that are known not to be erased. The search stops once it has more than a page can list.
     """
     ledger, table = call.names
     if after > prefix and not after.startswith(prefix):
@@ -54,5 +54,5 @@ async def erased_between(
 
 
 def _behind(key: str) -> str:
-    """The inventory cursor that skips all revisions of a document."""
+    """The `after` cursor for GET …/inventory/{table} that skips all revisions of the document `key`."""
     return f"{SEQ_MAX}/0/{key}"

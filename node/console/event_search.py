@@ -24,7 +24,7 @@ from stele.query.values.names import COMMITTED
 from stele.rules.declaration import Field
 
 BELOW_TIMES, ABOVE_TIMES = "0", ":"
-"""The keys between these two begin with a digit."""
+"""Bounds of the keys that may begin with a timestamp: every key between them begins with a digit."""
 
 _LEADING_FIELDS = (
     *("severity", "level", "priority", "user", "actor", "action", "verb", "event"),
@@ -117,7 +117,7 @@ async def newest(call: Call, api: OwnApi, ledger: str, table: str, query: Events
 
 
 def _spellings(field: str) -> list[str]:
-    """The paths that a typed field can mean: each dot is a step, or part of a name. Raises Problem."""
+    """The query paths that user input can mean: `a.b` is `"a"."b"` or `"a.b"`. Raises Problem."""
     first, *rest = parts = field.strip().replace('"', "").split(".")
     if len(rest) > _DOTS_MAX or not all(parts):
         detail = f"A field is a name, or up to {_DOTS_MAX + 1} names with dots between them."
@@ -134,7 +134,7 @@ async def preceding(call: Call, api: OwnApi, ledger: str, table: str, key: str, 
 
 
 def tabulated(documents: Sequence[Document | Match], searched: str) -> tuple[list[Field], list[Event]]:
-    """The columns, beginning with that of the searched field, and the events."""
+    """Lay out documents as a table; return (columns, a row per document). The `searched` field is first."""
     present = {name for document in documents for name in _field_names(document.data)}
     names = [name for name in sorted(present) if f"{searched}.".startswith(f"{name}.") and name]
     names += [name for field in _LEADING_FIELDS for name in (field, field.title(), field.upper())]

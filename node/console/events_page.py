@@ -68,7 +68,10 @@ async def _erased(call: Call, api: OwnApi, listed: Documents, low: str, high: st
 
 
 async def _untimed(call: Call, api: OwnApi, ledger: str, table: str) -> list[str]:
-    """Cursors (`after`) for the table's page, to show keys that sort before or after all timestamps."""
+    """Find keys that do not begin with a timestamp; return `after` cursors for links that list them.
+
+    There is one cursor if such keys sort before the digits, and one if such keys sort after the digits.
+    """
     below = await preceding(call, api, ledger, table, BELOW_TIMES, 1)
     last = await preceding(call, api, ledger, table, "", 1)
     last_key = last.documents[0].key if last.documents else last.next or ""

@@ -15,7 +15,9 @@ from node.console.contents import Changes, compare_briefly
 from node.console.own_api import OwnApi, Refused
 
 HISTORY_LIMIT = limits.CONSOLE_PAGE_REVISIONS + 1
-"""Revisions read for a page. The last one is only compared with its successor, unless it is version 0."""
+"""Revisions read for a history page: one more than is shown, to compute the changes of the oldest shown.
+The extra revision is itself shown only if it is version 0.
+"""
 
 
 class _Revision(msgspec.Struct):

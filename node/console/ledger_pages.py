@@ -20,7 +20,7 @@ from node.console.source_state import source_state_of
 from stele.rules.contexts import SOURCE_TABLE
 
 CONSOLE_PROTECTIONS_MAX = 200
-"""Tables whose retention and holds the list of tables shows. Each takes a request."""
+"""A ledger's page shows retention and holds for at most this many tables, because each takes a request."""
 
 ROUTES = Routes("console", ROOT)
 

@@ -42,7 +42,7 @@ CONSOLE_PAGES_PER_PRINCIPAL_MAX = 12
 """Pages of ledgers that one principal loads at once. Each may hold several answers of the API in memory."""
 
 CONSOLE_ANSWER_TIMEOUT_S = 60.0
-"""How long a page waits for this node's API; a query takes half of it, unless it asks for more."""
+"""How long a console page waits for this node's API: twice the default timeout of a query."""
 
 CONSOLE_MEMBER_TIMEOUT_S = 2.0
 """How long a page waits for the status of another member."""
@@ -91,7 +91,7 @@ class OwnApi:
 
     @asynccontextmanager
     async def admitted(self, call: Call) -> AsyncIterator[None]:
-        """Count a page towards the limit of its reader. Raises Refused, Problem."""
+        """Hold one of the user's slots for concurrent page loads. Raises Refused, Problem."""
         principal = (await self.get(call, "access", "whoami"))["principal"]
         if self._loading[principal] >= CONSOLE_PAGES_PER_PRINCIPAL_MAX:
             count = CONSOLE_PAGES_PER_PRINCIPAL_MAX
@@ -216,9 +216,9 @@ class OwnApi:
             self._waiting -= 1
 
     def _credentials(self, call: Call, method: str, target: str, token: str | None) -> Mapping[str, str]:
-        """The Authorization header: the token, or this node's own for a certificate.
+        """The headers that authenticate an API request as the console's user.
 
-        A client certificate itself cannot be forwarded.
+        They carry the user's token. A client certificate cannot be forwarded, so this node vouches for it.
         """
         if token:
             return {"Authorization": f"Bearer {token}"}

@@ -91,7 +91,7 @@ _templates.filters["table_name"] = table_name
 
 
 _MARKUP = re.compile("(<title>[^<]*</title>|<textarea[^<]*</textarea>|<[^>]*>)")
-"""Tags, and elements that hold only text. Values cannot hold any: in them, < and > are escaped."""
+"""Matches HTML tags, and whole title and textarea elements. Data cannot match: its < and > are escaped."""
 
 _TO_THE_LEFT = "\u0590-\u08ff\ufb1d-\ufdff\ufe70-\ufefc\U00010800-\U00010fff\U0001e800-\U0001efff"
 _PHRASE_TO_THE_LEFT = re.compile(f"[{_TO_THE_LEFT}](?:[ .,-]*[{_TO_THE_LEFT}])*")
@@ -142,9 +142,9 @@ def _character(character: str) -> str:
 
 
 def render(template: str, status: int = 200, *, signed: bool = False, **values: Any) -> web.Response:
-    """Render a page without a request to the API.
+    """Render a template with only the given `values`, as an HTML response.
 
-    `signed` says that readers sign what the page shows: no character may then be invisible.
+    Set `signed` if the user will sign the displayed data, as in an approval: no character is then invisible.
     """
     pieces = _templates.get_template(template).generate({"reader": None, "problem": None, **values})
     try:
@@ -166,7 +166,7 @@ async def show(call: Call, api: OwnApi, template: str, status: int = 200, **valu
 
 
 async def show_of_ledger(call: Call, api: OwnApi, template: str, **values: Any) -> web.Response:
-    """Render a page of the ledger that is first in the path. Raises Refused."""
+    """Render a page, passing the name and description of the URL's ledger to the template. Raises Refused."""
     ledger = call.names[0]
     return await show(
         call, api, template, ledger=ledger, described=await api.get(call, "ledgers", ledger), **values

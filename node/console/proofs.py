@@ -87,7 +87,7 @@ async def get_document_proof(call: Call, query: ProofQuery, api: OwnApi) -> web.
     content=_ANSWER,
 )
 async def get_history_proof(call: Call, query: HistoryQuery, api: OwnApi) -> web.Response:
-    """Get the revisions of a document's page with their proof."""
+    """Get the revisions that the console shows in a document's history, with their proof."""
     ledger, table, key = call.names
     return await _passed_on(
         call,

@@ -13,21 +13,21 @@ from stele.wire import retention as wire
 
 
 class Protection(NamedTuple):
-    """A retention in days, and holds."""
+    """The rules on erasure for a table or document: days to keep, days until expiry, and legal holds."""
 
     keep_days: int
     erase_after_days: int | None
     holds: list[wire.Hold]
 
     def kept_until(self, written_at: str) -> str:
-        """The end of the retention for content of this time."""
+        """The time until which content that was written at `written_at` must be kept."""
         return format_time(min(parse_time(written_at) + self.keep_days * DAY_US, END_OF_TIME_US))
 
 
 async def protection_of(
     call: Call, api: OwnApi, table: str, key: str | None = None, *, ledger: str = ""
 ) -> Protection | None:
-    """What protects a table, or its document `key`; by default in the ledger in the path.
+    """Fetch the retention and holds of a table, or of its document `key`. `ledger` defaults to the URL's.
 
     None if the reader may not see it, or there is no such table. Raises Refused.
     """

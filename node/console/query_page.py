@@ -121,7 +121,7 @@ async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
 
 
 async def _surroundings(call: Call, api: OwnApi) -> dict[str, Any]:
-    """Template variables of the query page. Read them first: a statement may outlast the session."""
+    """Fetch the query page's template variables. Call it before the query, as the sign-in may expire."""
     (ledger,) = call.names
     reader = await api.get(call, "access", "whoami")
     tables = await api.get(call, "ledgers", ledger, "tables")
@@ -203,7 +203,7 @@ def _table(answered: bytes) -> dict[str, Any]:
 
 
 def _cell(value: msgspec.Raw, kind: object) -> _Cell:
-    """A value as JSON, but a decimal without the quotes that it has there."""
+    """Format a result value as a cell of JSON text. A decimal, a string in JSON, loses its quotes."""
     text, whole = preview(value)
     digits = text.strip('"') if kind == "decimal" else text
     return _Cell(digits, whole, True) if _NUMBER.fullmatch(digits) else _Cell(text, whole, False)

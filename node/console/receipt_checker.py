@@ -14,7 +14,7 @@ _IMPORT_OR_EXPORT = re.compile(r"^(?:import [^;]*;|export )", re.MULTILINE)
 
 
 def checker_html() -> bytes:
-    """Join the page with the console's own verifier and style sheet."""
+    """Build the offline receipt checker: one HTML file with the console's verifier and styles inlined."""
     # A page from a file cannot import modules. The block keeps its names apart from the verifier's.
     page = _IMPORT_OR_EXPORT.sub("", "\n".join(_read("assets", each) for each in _SCRIPTS))
     script = f"{_read('assets', 'verify.js')}{{\n{page}}}\n"

@@ -38,7 +38,7 @@ class Links(NamedTuple):
     """The referenced tables with a primary key. In other tables, the referring value is the document key."""
 
     def add_to(self, members: dict[str, Any]) -> None:
-        """Replace the referring values of a document by Linked. A field keeps its first link."""
+        """Wrap a document's foreign-key values in `Linked`, in place. A field's first foreign key wins."""
         for each in self.references:
             if len(each.fields) == 1:
                 _replaced(members, each.fields[0], partial(self._linked, each.table, None))
@@ -55,7 +55,7 @@ class Links(NamedTuple):
 
 
 async def links_of(call: Call, api: OwnApi, reader: Principal, table: TableInfo, block: int | None) -> Links:
-    """The links for a table of the ledger in the path. Raises Refused."""
+    """Prepare hyperlinks for a table's foreign keys, to the tables that `reader` may read. Raises Refused."""
     ledger = call.names[0]
     references = () if table.declaration is None else table.declaration.references
     readable = [each for each in references if reader.may("read", ledger, each.table)]
@@ -74,7 +74,7 @@ def _value_at(value: Any, path: Sequence[str]) -> Any:
 
 
 def _replaced(value: Any, path: Sequence[str], link: Callable[[Any], Linked]) -> Any:
-    """Link the values at a path, which may lead through arrays. Changes containers in place."""
+    """Replace each string or integer at `path` with `link(value)`, in place. The path may cross arrays."""
     if isinstance(value, list):
         shown = slice(CONSOLE_LINKED_ELEMENTS_MAX)
         value[shown] = [_replaced(each, path, link) for each in value[shown]]

@@ -8,7 +8,7 @@ import msgspec
 
 
 class Progress(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A file's record, exactly as a deployment writes it."""
+    """The document in which `stele schema apply` records how much of one schema file it has executed."""
 
     file: str
     turn: int
@@ -22,7 +22,7 @@ _DECODER: msgspec.json.Decoder[Progress | None] = msgspec.json.Decoder(Progress 
 
 
 def progress_of(before: msgspec.Raw, after: msgspec.Raw) -> Progress | None:
-    """The new record, or None if the change is not a step of a deployment."""
+    """Decode the progress record `after`; None unless it is one `stele schema apply` step past `before`."""
     try:
         old, new = _DECODER.decode(before), _DECODER.decode(after)
     except msgspec.ValidationError:

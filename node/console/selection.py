@@ -42,7 +42,7 @@ class TableQuery(FilterQuery, kw_only=True, frozen=True):
     as_of: str = ""
     """The date, time or block as of which to show the table. Default: the present."""
     block: str = ""
-    """The block, if `as_of` is empty. The API validates it."""
+    """The number of the block as of which the table is shown, if `as_of` is empty. The API validates it."""
     clock: Literal["", "source"] = ""
     """With "source", a time in `as_of` is PostgreSQL's commit time."""
     sort: _Text = ""
@@ -64,7 +64,7 @@ class TableQuery(FilterQuery, kw_only=True, frozen=True):
 
 
 class Total(msgspec.Struct):
-    """A field's sum (`amount`). Of the `matching` rows, `numbers` have a number in the field."""
+    """The total of a field: how many rows match the filter, how many of them have a number, and the sum."""
 
     matching: int
     numbers: int
@@ -77,7 +77,10 @@ class Selected(msgspec.Struct):
 
 
 class Selection(NamedTuple):
-    """The matching documents of the table in the path, as of block `seq` or an earlier `source_time`."""
+    """Queries the documents that match the filter on a table's page, as of block `seq`.
+
+    For a table mirrored from PostgreSQL, `source_time` selects an earlier state by PostgreSQL's commit time.
+    """
 
     query: TableQuery
     types: Mapping[str, str]
@@ -128,7 +131,7 @@ def _path(field: str) -> str:
 
 
 def condition_of(query: FilterQuery, kind: str | None) -> tuple[str, str]:
-    """A condition with {0} for the field, and the value of its parameters. Raises Problem."""
+    """Translate a filter to (WHERE condition with {0} for the field, value for every `?`). Raises Problem."""
     operator, value = COMPARISONS[query.comparison], query.value
     if operator == "LIKE":
         return "LOWER(CAST({0} AS STRING)) LIKE LOWER(?) ESCAPE '!'", f"%{_escaped(value)}%"
@@ -148,7 +151,10 @@ def condition_of(query: FilterQuery, kind: str | None) -> tuple[str, str]:
 
 
 def _typed(text: str, kind: str | None) -> str:
-    """The text to cast. Raises ValueError, because a failed cast would match no row in silence."""
+    """Validate and normalize a filter's value for a CAST to the type `kind`.
+
+    Raises ValueError for an invalid value, because a failed CAST would silently match no row.
+    """
     text = text.strip()
     if kind == "DATE":
         return date.fromisoformat(text).isoformat()

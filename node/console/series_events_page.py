@@ -22,7 +22,7 @@ from node.console.series_page import EVENTS_TABLE, periods_of
 from node.console.statements import explained
 
 CONSOLE_SERIES_SEARCH_S = 30.0
-"""After this time, a search begins no further period."""
+"""A search through a series of ledgers does not start on another ledger after this many seconds."""
 
 ROUTES = Routes("console", ROOT)
 

@@ -1,4 +1,4 @@
-"""A series of periods: its row in the list of ledgers, and its page."""
+"""Shows a series (one ledger per day, month or year): its row in the list of ledgers, and its own page."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class SeriesQuery(Query, kw_only=True, frozen=True):
 
 
 class ListedLedger(NamedTuple):
-    """A row of the list of ledgers. With `periods`, it stands for all ledgers of the series."""
+    """A row of the list of ledgers: one ledger, or a whole `series` of dated ledgers, `periods` in number."""
 
     ledger: LedgerInfo
     series: str | None = None
@@ -62,7 +62,7 @@ class _Records(msgspec.Struct):
 
 
 class _Row(NamedTuple):
-    """A period's record in the series' list, its actual ledger, and any mismatch (`fault`)."""
+    """One ledger of a dated series: as recorded (`period`), as found (`ledger`), and any mismatch."""
 
     name: str
     period: Period | None
@@ -83,7 +83,10 @@ def series_named_by(ledger: str) -> str | None:
 
 
 def with_series(ledgers: Sequence[LedgerInfo]) -> list[ListedLedger]:
-    """The ledgers, with one row for each series. Only names and quotas decide, so this needs no request."""
+    """The rows of the list of ledgers, with each series (`audit-2027-01`, `audit-2027-02`, …) as one row.
+
+    A series is recognized by the ledgers' names and quotas alone, so this needs no request.
+    """
     rows = {ledger.name: ListedLedger(ledger) for ledger in ledgers}
     dated: dict[str, list[LedgerInfo]] = {}
     for ledger in sorted(ledgers, key=lambda ledger: ledger.name):
@@ -127,7 +130,10 @@ async def show_series(call: Call, query: SeriesQuery, api: OwnApi) -> web.Respon
 
 
 async def periods_of(call: Call, api: OwnApi) -> tuple[Series, list[_Row], Refused | None]:
-    """The series in the path, its periods from the newest, and why its list cannot be read."""
+    """Load the series of dated ledgers that the URL names.
+
+    Returns (the series, a row per ledger with the newest first, the error if its records cannot be read).
+    """
     (name,) = call.names
     ledgers = await _period_ledgers(call, api, name)
     unread = None
@@ -166,7 +172,7 @@ async def _period_ledgers(call: Call, api: OwnApi, series: str) -> dict[str, Led
 
 
 async def _listed_series(call: Call, api: OwnApi, name: str) -> Series:
-    """The series as its list describes it. Raises Refused, Problem."""
+    """Load a series of dated ledgers from the permanent ledger that lists them. Raises Refused, Problem."""
     path = ("ledgers", list_name(name), "tables", RECORDS_TABLE, "documents")
     records: list[_Record] = []
     after, seq = None, None

@@ -49,7 +49,10 @@ class _Revisions(msgspec.Struct):
 
 
 class SourceState(NamedTuple):
-    """A source's settings, and the newest revisions of its position and of its settings (`changes`)."""
+    """The state of the process that mirrors PostgreSQL into a ledger.
+
+    `positions` has the newest revisions of its replication position, and `changes` those of its `settings`.
+    """
 
     settings: _Settings
     positions: _Revisions
@@ -69,7 +72,7 @@ class SourceState(NamedTuple):
 
 
 async def has_source(call: Call, api: OwnApi) -> bool:
-    """Whether the ledger in the path has a source's table, as far as the reader may know. Raises Refused."""
+    """Whether the URL's ledger mirrors PostgreSQL; False if the user may not know. Raises Refused."""
     try:
         await api.get(call, "ledgers", call.names[0], "tables", SOURCE_TABLE)
     except Refused as refused:

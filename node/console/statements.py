@@ -14,7 +14,7 @@ from node.console.own_api import OwnApi, Refused, address
 _Row = TypeVar("_Row")
 
 _POSITION = re.compile(r"^line [0-9]+, column [0-9]+: ")
-"""Readers do not see the statement, so a position in it does not help them."""
+"""Matches the position in a query's error message. It is removed, because users do not see the statement."""
 
 
 class Answer(msgspec.Struct, Generic[_Row]):

@@ -137,7 +137,7 @@ async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response
 async def _rows_of(
     call: Call, api: OwnApi, listed: Sequence[Selected], seq: int, columns: Sequence[Field], links: Links
 ) -> list[_Row]:
-    """Read documents as they are stored, because badges compare them with their proofs. Raises Refused."""
+    """Build rows from the stored documents, since the browser checks rows against proofs. Raises Refused."""
     path, rows = ("ledgers", call.names[0], "tables", call.names[1], "documents"), []
     for each in listed:
         document = await api.get(call, *path, each.id, kind=Document, version=each.version, as_of_seq=seq)
@@ -189,7 +189,7 @@ async def _with_erased(
 
 
 def _key_column(columns: Sequence[Field], rows: Sequence[_Row]) -> Field | None:
-    """The column that only repeats the keys. A number keeps its column, because it sorts differently."""
+    """The column that only repeats the keys, if any. Never a numeric column, which sorts differently."""
     for place, column in enumerate(columns):
         repeats = [row.cells[place] == Cell([(row.document.key, None)]) for row in rows if row.cells]
         if repeats and all(repeats) and column.type not in ("INT", "DECIMAL", "FLOAT"):

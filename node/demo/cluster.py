@@ -409,7 +409,10 @@ class DemoCluster:
                 return
 
     async def _is_loaded(self, session: aiohttp.ClientSession, step: sample.Step) -> bool:
-        """Whether a step's first revision exists. Earlier releases used other idempotency keys."""
+        """Whether a transaction of the sample data is committed, judged by the first revision that it writes.
+
+        Its idempotency key cannot tell, because data from earlier releases has other keys.
+        """
         first = step.operations[0]
         path = f"/v1/ledgers/{sample.LEDGER}/tables/{first['table']}/documents/{quote(first['key'])}"
         try:

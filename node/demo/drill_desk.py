@@ -129,9 +129,9 @@ class DrillDesk:
             return {"refused": str(error) or type(error).__name__}
 
     async def _alter(self, asked: _Asked) -> dict[str, Any]:
-        """Stop the node, alter its data, and start it without its scrub.
+        """Stop the node, alter its data, and restart it with its background integrity check (scrub) off.
 
-        So other nodes and clients can look for the damage first.
+        This gives other nodes and clients the chance to find the damage first.
         """
         self._check(asked.node)
         (self._data / asked.node / _MARKER).touch()
@@ -172,7 +172,7 @@ class DrillDesk:
         return {}
 
     def _look(self) -> dict[str, Any]:
-        """The exit codes of the altered node since its last start, and its logged errors."""
+        """The exit codes (`ends`) and logged errors (`said`) of the tampered node since its last start."""
         if self._altered is None:
             raise DrillRefused("nothing is altered")
         with self._log(self._altered).open("rb") as file:

@@ -111,7 +111,7 @@ def steps() -> Iterator[Step]:
 
 
 def declared_steps() -> Iterator[Step]:
-    """The transactions for the declared tables."""
+    """The transactions that load the sample's typed tables, `sales` and `owners`."""
     puts = _puts(declared_lines())
     yield Step("sales", "billing", {"reason": "invoices of the dealers"}, puts[:_SALES])
     yield Step("owners", "accounting", {"reason": "closing of the half-year"}, puts[_SALES:])
@@ -148,7 +148,7 @@ def lines() -> Iterator[bytes]:
 
 
 def declared_lines() -> Iterator[bytes]:
-    """The NDJSON for the declared tables: each sale of `lines`, then each owner's totals."""
+    """The NDJSON for the tables `sales` and `owners`: each sale of a vehicle, then each owner's totals."""
     chance = random.Random(_SEED)
     owners: dict[str, str] = {}
     totals: dict[str, dict[str, Decimal]] = defaultdict(lambda: {"spent": Decimal(0), "earned": Decimal(0)})

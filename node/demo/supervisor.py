@@ -70,8 +70,7 @@ class Supervisor:
         self._given_up: set[str] = set()
         self._held: set[str] = set()
         self.ends: dict[str, list[int]] = {node.node_id: [] for node in nodes}
-        """Exit codes of each node's processes since it was last released, except those that `hold`
-        stopped."""
+        """Exit codes by node id. `release()` clears them; deliberate stops by `hold()` are not recorded."""
         self._arguments: dict[str, tuple[str, ...]] = {}
         self._stopping = False
         self._log_starts: dict[str, int] = {}
@@ -120,7 +119,7 @@ class Supervisor:
             await asyncio.wait({watcher}, timeout=DEMO_HOLD_POLL_S)
 
     async def release(self, node_id: str, *arguments: str) -> None:
-        """Start a held node, with additional arguments for `steled serve`."""
+        """Restart a node that `hold()` has stopped, with additional arguments for `steled serve`."""
         self._held.discard(node_id)
         self._given_up.discard(node_id)
         self._arguments[node_id] = arguments

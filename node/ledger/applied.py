@@ -99,7 +99,7 @@ class News:
             await asyncio.wait([self._next], timeout=timeout_s)
 
     def reader(self, timeout_s: float) -> Idle:
-        """A function that waits for a notification after its previous return, or for the timeout."""
+        """Return a function that waits up to `timeout_s` for a notification, missing none between calls."""
         count = self.count
 
         async def wait() -> None:

@@ -51,17 +51,19 @@ GROUP_SIZE_BYTES_MAX = 384 << 10
 load, and make other writes wait longer."""
 
 STREAMED_ENTRY_S_MAX = 0.25
-"""When an entry takes longer to be applied, the next ones carry fewer bytes of bulk loads. Other writes wait
-for up to three entries, and on slow or busy machines full ones take seconds."""
+"""If a Raft entry takes longer than this to be applied, later entries carry less bulk-load data. Other writes
+wait for up to three entries, and on slow or busy machines full-size entries take seconds.
+"""
 
 GROUP_AHEAD_SIZE_BYTES_MIN = 64 << 10
 _GROUP_AHEAD_COMMANDS_MIN = 32
-"""With an entry in flight, another one is proposed only with this many bytes or commands."""
+"""While a Raft entry is in flight, the next needs this many commands, or GROUP_AHEAD_SIZE_BYTES_MIN bytes."""
 
 _DELAYED_AFTER_COMMANDS_MIN = 8
 _EXPECTED_SHARE = 0.97
-"""The share of clients just answered that are expected to write again. Below 1, so that groups shrink when
-clients do not wait for answers."""
+"""A group commit waits for this fraction of the previous group's commands, as those clients will likely write
+again. It is below 1, so that the target falls when clients write without waiting for responses.
+"""
 
 _STREAMED_SIZE_BYTES_MAX = 2 * GROUP_SIZE_BYTES_MAX
 """The most bytes of bulk streams in the commit queue: enough for the next Raft entries.
@@ -70,7 +72,7 @@ Further commands wait in their stream, so that hundreds of streams take turns.
 """
 
 _CLOCK_POLL_S = 0.01
-"""How often a new leader checks whether it knows enough clocks."""
+"""How often a new leader checks whether it has compared its clock with enough other nodes to propose."""
 
 SWEEP_S = 0.1
 """How often expired commands are looked for."""
@@ -152,7 +154,7 @@ class EntryClock(Protocol):
 
 
 class OwnClock:
-    """The wall clock, without comparison."""
+    """This node's wall clock, trusted without comparing it with the clocks of other nodes."""
 
     def entry_time_us(self) -> int:
         return time.time_ns() // 1000
@@ -171,7 +173,7 @@ class _Pending(Struct, eq=False):
     streamed: bool
     key: str | None
     command: Command | None = None
-    """The command, kept during a wait for a table lock so that it can be converted again."""
+    """The command, kept while it waits for a table lock, to re-encode it with the table's new field types."""
     link: Link | None = None
     """The command's position in a chain of ordered writes (series.py)."""
     documents: int = 1
@@ -183,8 +185,8 @@ class _Pending(Struct, eq=False):
 class Committer:
     """Commits commands on the leader, and returns their outcomes.
 
-    `admit(command)` is called for every command, and may raise CommitError to refuse it. So may
-    `convert(command)`, whose result is queued; it is called again after a wait for a lock.
+    `admit(command)` checks every command. `convert(command)` returns the command to queue, with its documents
+    in their stored form; it is called again after a wait for a lock. Both may raise CommitError to refuse it.
     `on_group(commands, size_bytes)` is called for every entry proposed, and `on_queued` with the future
     outcome of every command. Belongs to one event loop.
     """
@@ -257,9 +259,9 @@ class Committer:
     def submit(self, command: Command) -> asyncio.Future[Outcome]:
         """Queue a command; the future gives its Outcome.
 
-        Raises NotLeader, Overloaded, CommandTooLarge, ShuttingDown or what `admit` raises at once; the future
-        fails with NotLeader or Overloaded (nothing written) or CommitUnknown. In a series, it may also
-        fail with StreamInterrupted.
+        Raises NotLeader, Overloaded, CommandTooLarge, ShuttingDown or the `admit` callback's error at once.
+        The future fails with NotLeader or Overloaded (nothing written) or CommitUnknown. In a chain of
+        ordered writes (series.py), it fails with StreamInterrupted if an earlier write has failed.
         """
         queue = self._blocked if self._locked and self._is_blocked(command) else self._single
         link = CURRENT_LINK.get()
@@ -273,10 +275,10 @@ class Committer:
     def submit_first(
         self, command: Command, following: Callable[[int], Sequence[Command]]
     ) -> asyncio.Future[Outcome]:
-        """Queue a command that begins an entry, once all earlier entries are applied. Raises as `submit`.
+        """Queue a command to be first in a Raft entry that is proposed once all earlier entries are applied.
 
-        `following` gets the entry's time, and sees the very state to which the command will be applied. It
-        returns a few small commands for the same entry, whose outcomes are dropped.
+        The callback `following(entry_time_us)` sees exactly the state to which the command will be applied.
+        It returns a few small commands to add to the entry; their outcomes are dropped. Raises as `submit`.
         """
         outcome = self._submit(command, self._first)
         self._first[-1].following = following
@@ -333,8 +335,8 @@ class Committer:
         Commands of other clients go first. `after` is the future of the stream's previous command: if that
         failed, this one raises StreamInterrupted. `check` is called after the wait, and may raise as well.
 
-        Streams use at most half of the queue, so that they never block single writes, and no more than the
-        next entries can carry. Beyond that, each stream waits with one command, and they take turns.
+        Streams use at most half of the queue, so that they never block single writes, and queue only about
+        two Raft entries' worth of bytes. Beyond that, each stream waits with one command, in turn.
         """
         await self.pacing.wait_for_stores()
         if self._is_blocked(command):
@@ -425,9 +427,9 @@ class Committer:
             self._schedule()
 
     def _release(self, item: _Pending) -> None:
-        """Convert and queue a command that has waited for a table lock.
+        """Re-encode and queue a command that has waited for a table lock.
 
-        The table may have been declared during the wait.
+        The table may have got field types during the wait, which change how its documents are stored.
         """
         command, item.command = item.command, None
         self._pending_size_bytes -= len(item.encoded)
@@ -484,7 +486,7 @@ class Committer:
         return self._are_many(_GROUP_AHEAD_COMMANDS_MIN)
 
     def _streamed_commands_max(self) -> int:
-        """How many commands of streams the next entry may have, if they fit."""
+        """The most bulk-load commands that the next Raft entry may take, before size limits apply."""
         if not self._streamed or not self.pacing.is_yielding:
             return len(self._streamed)
         if self._holds_streams():
@@ -527,7 +529,7 @@ class Committer:
             self._sweep = self._loop.call_later(SWEEP_S, self._expire)
 
     def _expects_more(self) -> bool:
-        """Whether to wait for the expected number of commands, at most for the delay."""
+        """Whether to delay the next Raft entry so that more commands can join; if so, set a flush timer."""
         if self._in_flight or self._are_many(self._expected):
             return False
         if self._gathering is None:
@@ -570,10 +572,10 @@ class Committer:
         self._wake_next_stream()
 
     def _gather(self) -> tuple[list[_Pending], int]:
-        """Take the commands for one entry.
+        """Dequeue the commands for one Raft entry; return them and their total size in bytes.
 
         The entry gets at least one command of each queue that is not empty, unless two commands do not fit
-        together, or a series must wait for an earlier entry.
+        together, or an ordered write (series.py) must wait for the outcome of an earlier entry.
         """
         group: list[_Pending] = []
         linked: set[asyncio.Future[Outcome] | None] = {None}
@@ -635,7 +637,7 @@ class Committer:
             self._flush()
 
     def _adapt(self, took_s: float) -> None:
-        """Adapt the share of bulk loads to the time that an entry took."""
+        """Halve the bytes of bulk loads allowed per Raft entry after a slow entry; else add a quarter."""
         size_bytes = self._streamed_part_size_bytes
         size_bytes = size_bytes // 2 if took_s > STREAMED_ENTRY_S_MAX else size_bytes * 5 // 4
         self._streamed_part_size_bytes = min(

@@ -30,7 +30,7 @@ class Converting:
     store: Store
 
     def converted(self, command: Command) -> Command:
-        """The command with converted documents. Raises CommandTooLarge."""
+        """The command, with its documents converted to their tables' field types. Raises CommandTooLarge."""
         if isinstance(command, Transact):
             return self._transaction(command)
         if isinstance(command, RequestApproval) and isinstance(command.wanted, Transact):

@@ -1,8 +1,8 @@
-"""Commits acts on whole ledgers, each with a record of its author in $access.
+"""Creates, changes, imports, moves and deletes ledgers (an "act"), and records who did so in $access.
 
-These commands have no author, and a deletion leaves no journal. So the record is a second command in the
-same Raft entry, and both are applied or neither. The act is the first command after all that the leader has
-applied. The leader therefore knows whether it will be refused, and the last root of a deleted ledger.
+These commands have no field for a principal, and a deletion leaves no journal. So the record is a second
+command in the same Raft entry, and both are applied or neither. The act directly follows the last command
+that the leader has applied, so the leader knows whether it will be refused, and a deleted ledger's last root.
 """
 
 from __future__ import annotations
@@ -52,12 +52,13 @@ class LedgerActs:
 
     def __post_init__(self) -> None:
         self._removed_ids: deque[str] = deque(maxlen=LEDGERS_MAX)
-        """Ledgers whose end has a record, which a concurrent step of their import must not repeat."""
+        """Ids of ledgers whose removal is recorded in $access, so that an import does not record it again."""
 
     async def submit(self, command: LedgerAct, by: str) -> Outcome:
-        """Commit an act; return its outcome, also if it was refused. Only a change leaves a record.
+        """Commit a command on a whole ledger, such as its deletion; return the outcome, even a refusal.
 
-        Raises what Reads.strong and Committer.submit raise.
+        If the command changes anything, $access records it with the principal `by`. Raises what Reads.strong
+        and Committer.submit raise.
         """
         # Many clients may do this at their start, and each act takes a Raft entry of its own.
         if self._changes_nothing(command):
@@ -83,7 +84,8 @@ class LedgerActs:
     async def submit_import(self, command: Import, by: str, check: Callable[[], None]) -> Outcome:
         """Commit a step of an import, as Committer.commit_step does.
 
-        `apply` removes a copy that contradicts its own seal. That cannot be foreseen, so its record follows.
+        The state machine deletes an imported ledger whose data contradicts a state root in its own journal.
+        The leader cannot predict that, so it records such a deletion in $access afterwards.
         """
         info, first_id = self.store.ledger(command.ledger), id_to_import(command)
         ledger_id = None if info is None else info.id.hex()
@@ -108,7 +110,7 @@ class LedgerActs:
         return info is not None and isinstance(command, CreateLedger)
 
     def _record(self, command: LedgerAct) -> Record:
-        """Describe an act that `apply` will accept; empty if it changes nothing."""
+        """The audit record for an acceptable command on a whole ledger; empty if it changes nothing."""
         if isinstance(command, CreateLedger):
             protected = command.deletion_protection
             return {"act": "create", "ledger_id": command.id.hex(), "deletion_protection": protected}
@@ -132,7 +134,10 @@ class LedgerActs:
         return record | {"act": "change", **changed} if changed else {}
 
     def _writing(self, ledger: str, by: str, record: Record) -> list[Command]:
-        """The commands that store a record. Its key says nothing, because more roles see keys."""
+        """The commands that store an audit record in $access.
+
+        The record's key is only a transaction id, because some roles may see keys but not contents.
+        """
         stamps, commands = self.stamps, list[Command]()
         at_us = stamps.now_us()
         if self.store.ledger(ACCESS_LEDGER) is None:

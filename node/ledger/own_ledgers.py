@@ -12,7 +12,7 @@ SYSTEM_LEDGER = "$system"
 """Signed statements about the cluster's keys. Every client may read it."""
 
 ACCESS_LEDGER = "$access"
-"""API tokens, grants, and acts on whole ledgers."""
+"""The name of the ledger that stores API tokens, grants, and who created, changed or deleted each ledger."""
 
 LEDGERS_TABLE = "ledgers"
 """The table of $access that records who created, changed and deleted ledgers. Auditors may read it."""
@@ -27,7 +27,7 @@ WRITTEN_BY = "stele"
 def cluster_id(store: Store) -> str:
     """The id of the cluster whose data the store has, "" before the first leader has created $system.
 
-    It is the id of $system, or after a recovery that of its copy.
+    It is the id of the ledger $system, or the new `copy_id` that a disaster recovery gave that ledger.
     """
     state = store.machine.ledgers.get(SYSTEM_LEDGER)
     return "" if state is None else state.row.copy_id or state.row.id.hex()

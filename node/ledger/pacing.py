@@ -42,7 +42,9 @@ PAUSE_S_MAX = 0.05
 LEVEL_ZERO_FILES_RAISED = 24
 LEVEL_ZERO_FILES_HIGH = 30
 LEVEL_ZERO_FILES_STALLING = 34
-"""The counts of level-0 files at which each `Backlog` begins. RocksDB's limits are in storage/limits.py."""
+"""The number of level-0 files from which the store's compaction backlog counts as stalling. The two constants
+above are the thresholds of the lower `Backlog` levels. RocksDB's limits are in storage/limits.py.
+"""
 
 BACKLOG_POLL_S = 0.05
 BACKLOG_WAIT_S_MAX = 5.0

@@ -1,8 +1,8 @@
-"""Makes answers about the past final: they never change afterwards.
+"""Ensures that the result of a read as of a past time never changes afterwards.
 
 Each block's time is later than that of every earlier block. So once a block has reached a time, reads as of
-that time are final without further work. For a later time, the leader first closes the ledger up to it, with
-a command that all replicas apply; all waiting readers share one (docs/internals/consensus.md).
+that time are final. For a later time, the leader first replicates a command that forbids new blocks up to
+that time ("closes" the ledger). One command serves all waiting readers (docs/internals/consensus.md).
 """
 
 from __future__ import annotations
@@ -96,15 +96,15 @@ class Past:
     def _latest(self) -> int:
         """The latest plausible time of a ledger, in microseconds. Later times imply a wrong clock.
 
-        The margin is half of the one for corrections, so that clocks that differ a little agree on which
-        times are wrong.
+        The margin is half of TIME_AHEAD_US, the threshold for correcting a ledger's time, so that clocks that
+        differ a little agree on which times are wrong.
         """
         return self._clock.now_us() + TIME_AHEAD_US // 2
 
     def _check_imported(self, ledger: str, at: int) -> None:
-        """Refuse a time after the last block of an unfinished import.
+        """Refuse a read as of a time after the last block of an unfinished import.
 
-        Imported blocks keep their times, so closing the ledger does not make such a time final.
+        Imported blocks keep their original times, so blocks that are still to come could change the result.
         """
         info = self._store.ledger(ledger)
         if info is None or not info.importing or self._store.seq_at(ledger, at - 1) != info.size - 1:

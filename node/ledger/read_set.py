@@ -75,7 +75,7 @@ class ReadSet:
 
     @property
     def tables_with_ranges(self) -> set[str]:
-        """The tables with a range of keys or index values, which may be merged reads of single keys."""
+        """The tables of which a key or index range was read. Merged single-key reads count as a range."""
         return {table for (table, _), reads in self._reads.items() if reads.ranges}
 
     def copy(self) -> ReadSet:

@@ -92,7 +92,7 @@ class Reads:
         await self._waiting[-1]
 
     async def _confirm(self) -> None:
-        """Pass one barrier, with one timer, for the reads that began before it. Later reads must not join."""
+        """Confirm leadership once, under one timeout, for all waiting reads. Later reads must not join."""
         waiting, self._waiting = self._waiting, []
         failure: Exception | None = ReadFailed("the node is stopping")  # If this task is cancelled.
         try:

@@ -1,7 +1,7 @@
-"""Proposes seals: within an interval after the first unsealed block.
+"""Proposes seals: blocks that record a ledger's state root, and so make earlier writes provable.
 
-A seal comes earlier when many keys have changed. The leader proposes `storage.commands.Seal`, and every
-replica recomputes the state root in it.
+A seal follows a write within a set interval, or sooner when many keys have changed. The leader proposes
+`storage.commands.Seal`, and every replica recomputes the state root in it.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ SEAL_AHEAD_PAUSE_S = 0.001
 """The delay before precomputing the next seal's hashes, so that responses are sent first."""
 
 SEALED_BY = BY_CLUSTER
-"""The principal of seals, which no client requests."""
+"""The author recorded in seal blocks: the cluster itself, because no client writes them."""
 
 
 class Sealing:
-    """Proposes seals on the leader, and waits for them on any node.
+    """Proposes seals (blocks that record the state root) on the leader, and waits for them on any node.
 
     At most one seal of each ledger is in progress. With `interval_s` 0, nothing is sealed. Belongs to one
     event loop.
@@ -129,7 +129,7 @@ class Sealing:
             self._seal_if_needed(state)
 
     def _plan_ahead(self) -> None:
-        """Schedule hashing ahead of seals, on every replica.
+        """Schedule hashing of changed keys on every replica, so that the next state root is ready sooner.
 
         It starts after a pause, because acknowledgements and answers are more urgent.
         """
@@ -145,7 +145,7 @@ class Sealing:
             self._store.machine.work_ahead(sorted(ledgers))
 
     def _seal_if_needed(self, state: LedgerState) -> None:
-        """Propose a seal now or later, if the ledger needs one."""
+        """Propose or schedule a seal (a block that records the state root), if the ledger needs one."""
         name = state.name
         sealed_size = 0 if state.sealed is None else state.sealed.size
         wanted = self._wanted.get(name)
@@ -204,7 +204,7 @@ class Sealing:
             self._seal_if_needed(state)
 
     def _failed(self, name: str, error: BaseException) -> None:
-        """Retry after the interval. Unsealed blocks stay until then."""
+        """Log a failed attempt to seal the ledger, and on the leader schedule a retry after the interval."""
         _log.debug("not sealed", ledger=name, reason=str(error))
         if not self._stopped and self._leads() and name not in self._timers:
             self._plan(name)

@@ -1,9 +1,11 @@
-"""Writes that commit in order, although each is queued before its predecessor has an outcome.
+"""Chains of writes that commit in order, although each is queued before its predecessor has an outcome.
 
-Replicas refuse a transaction as overload once its entry has used up a budget. The client then repeats it, so
-no later write of its series may commit. Signatures and conditions have such budgets, and their transactions
-hold back the next write. Updates have one too, but must be quick on a busy key: after a refused update, the
-entry refuses all later ones, so only updates may follow an update, and only in the same entry.
+Replicas limit the work per Raft entry, and refuse transactions beyond the limit as overloaded. The client
+retries such a transaction, so no later write of its chain may commit. Checks of signatures and conditions are
+limited this way, so the write after such a transaction waits for its outcome.
+
+Partial updates of documents are limited too, but must be quick on a busy key. Once an update is refused, so
+are all later updates in its entry. So only updates may follow a pending update, and only in the same entry.
 """
 
 from __future__ import annotations
@@ -28,9 +30,9 @@ class Link:
         self._previous = previous
         self._has_passed = asyncio.Event()
         self.after: asyncio.Future[Outcome] | None = None
-        """The outcome of the last transaction that earlier writes have queued."""
+        """The future outcome of the nearest earlier write in the chain that was queued for commit."""
         self._update: asyncio.Future[Outcome] | None = None
-        """The outcome of the last update that was queued in this series."""
+        """The future outcome of the last partial document update that this chain of writes has queued."""
         self.outcome: asyncio.Future[Outcome] | None = None
         self.is_broken = False
         """Whether this write or an earlier one must be repeated, so that later ones must not commit."""
@@ -44,7 +46,10 @@ class Link:
             self._update = previous._update
 
     async def wait_to_queue(self, command: Transact) -> None:
-        """Wait for the outcome of earlier updates, unless `command` is itself an update."""
+        """Wait for the outcome of the chain's earlier partial updates, which may be refused as overloaded.
+
+        Another update need not wait: in the same Raft entry, it would be refused with them.
+        """
         if self._update is not None and not isinstance(command, Updating):
             await asyncio.wait([self._update])
 
@@ -57,13 +62,13 @@ class Link:
 
     @property
     def awaits_update(self) -> bool:
-        """Whether an earlier update has no outcome yet. Only for a write that is being proposed."""
+        """Whether an earlier document update in the chain is pending. Valid only at proposal time."""
         update = None if self._previous is None else self._previous._update
         return update is not None and not update.done()
 
     @property
     def has_gap(self) -> bool:
-        """Whether an earlier transaction has failed, so that its client repeats it."""
+        """Whether an earlier write in the chain failed and will be retried, so this write must not commit."""
         return any(map(_has_failed, self._earlier_outcomes()))
 
     def _earlier_outcomes(self) -> Iterator[asyncio.Future[Outcome]]:
@@ -91,4 +96,4 @@ def _has_failed(outcome: asyncio.Future[Outcome]) -> bool:
 
 
 CURRENT_LINK: ContextVar[Link | None] = ContextVar("link", default=None)
-"""Set in the task that handles a write of a series."""
+"""The Link of the write that the current task handles; None unless it is in a chain of ordered writes."""

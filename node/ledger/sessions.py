@@ -1,7 +1,7 @@
 """Open interactive transactions, on the leader.
 
-A session is an open transaction, under the id that it keeps when it commits. It holds no RocksDB snapshot,
-only its read set, its writes and brief turns (turns.py). All sessions end when this node gains or loses the
+A session is an open transaction, and its id is the transaction's id. It holds no RocksDB snapshot, only its
+read set, its writes and short advisory locks (turns.py). All sessions end when this node gains or loses the
 leadership, because another leader may have told clients that their transactions will never be committed.
 """
 
@@ -31,7 +31,7 @@ SESSION_IDLE_TIMEOUT_S = 60.0
 """An open transaction expires after this time without a request."""
 
 SESSION_KEPT_S = 5.0
-"""When there are too many, a new transaction may replace one that has been idle for this long."""
+"""At the limit of open transactions, a new transaction may evict one that has been idle for this long."""
 
 SESSIONS_EXPIRED_KEPT = 1_000
 """Recently expired sessions that are remembered, so that their clients get 410 session-expired."""

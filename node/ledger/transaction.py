@@ -41,7 +41,7 @@ _key_of = attrgetter("key")
 
 
 class TransactionFull(Exception):
-    """A statement does not fit, and the transaction is as it was before the statement."""
+    """A statement would exceed the transaction's limits. The statement has had no effect."""
 
 
 class Document(NamedTuple):
@@ -79,8 +79,8 @@ class IndexedPage(NamedTuple):
 class Key(NamedTuple):
     """The idempotency key of a transaction.
 
-    `digest` identifies the principal and the kind of write, not what is written. With `committed_seq`, the
-    key has committed that block, and the transaction is a replay: it reads the block before.
+    `digest` identifies the principal and the kind of write, not what is written. `committed_seq` is the block
+    that an earlier attempt with this key committed, if any. The retry then reads the state before that block.
     """
 
     text: str
@@ -105,7 +105,7 @@ class Transaction:
         self.replayed_seq = None if key is None else key.committed_seq
         """In a replay, the block that the idempotency key has already committed."""
         self.replayed_numbers: dict[tuple[str, str], list[int]] = {}
-        """By table and column: the serial numbers in the replayed block that are not reused yet."""
+        """In a retry of a committed transaction: its serial numbers still to reissue, by (table, column)."""
         self.step = -1
         """The number that the client gave its last request, if it numbers them."""
         self.postgres_now_us: int | None = None
@@ -115,7 +115,7 @@ class Transaction:
         self._writes: dict[str, dict[str, bytes | None]] = {}
         """The buffered writes, by table and key. None deletes a document of the snapshot."""
         self._table_ids: dict[str, str] = {}
-        """Ids of the tables that it writes; empty for one that it creates."""
+        """Table ids by name, for the tables that the transaction writes; "" for a table that it creates."""
         self._declarations: dict[str, Declaration | None] = {}
         self._write_once: set[str] = set()
         self._replaced: tuple[str, str, bytes] | None = None
@@ -253,9 +253,10 @@ class Transaction:
         return found, end
 
     def remember_found(self, table: str, key: str) -> None:
-        """Add a key found by an index to the read set, to queue with transactions that read it by key.
+        """Add a key found through an index to the read set, as if it had been read by key.
 
-        Skipped for a large read set, because the index range already covers the document.
+        Under contention, the transaction then waits in that key's queue (turns.py). Skipped for a large read
+        set, because the index range already covers the document.
         """
         if self.waiter is not None and self.reads.entries < FOUND_ENTRIES_MAX:
             self.remember_key(table, key)
@@ -314,10 +315,10 @@ class Transaction:
     def index_totals(
         self, table: str, index: str, ranges: Sequence[tuple[bytes, bytes]]
     ) -> Iterator[tuple[int, int] | None]:
-        """Yield partial (count, sum) pairs for disjoint, ascending ranges, which enter the read set.
+        """Yield (count, sum) pairs that add up to the total of disjoint, ascending index ranges.
 
-        These are View.index_total of each range, and the difference that each write makes. After a None, the
-        documents must be read instead.
+        First comes each range's committed total, then corrections for this transaction's writes. The ranges
+        enter the read set. None means that the index cannot give the total: read the documents instead.
         """
         provable = self._provable(table, index) if table in self._writes else None
         for low, high in ranges:
@@ -435,7 +436,8 @@ class Transaction:
     def add_statement(self, text: str, sent: bytes) -> None:
         """Record a statement that was run, for the journal.
 
-        `text` has no contents. `sent` is a canonical JSON array of the original statement and its parameters.
+        `text` is the statement without its data values. `sent` is a canonical JSON array of the original
+        statement and its parameters.
         """
         self._statements.append((text, sent))
         self.grow(len(text) + len(sent))
@@ -522,7 +524,7 @@ class Transaction:
 def _addend(
     provable: Provable, ranges: Sequence[tuple[bytes, bytes]], key: str, payload: bytes, sign: int
 ) -> tuple[int, int] | None:
-    """What a document adds to the total of ranges; None for one that the commit will refuse."""
+    """A document's (count, sum) in the index `ranges`, times `sign`; None if the commit will refuse it."""
     try:
         entry, units = provable.entry(key, Members(payload))
     except RuleBroken:

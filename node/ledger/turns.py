@@ -1,7 +1,7 @@
 """Fair queues for contended documents and index ranges, on the leader.
 
-After a conflict, the transactions that read its subject take turns, first come first served. Turns only avoid
-conflicts: every commit keeps its conditions, so a turn may end at any time.
+After a conflict on a document or range, transactions that read it take turns, first come first served. A turn
+is only an advisory lock: every commit is still checked for conflicts, so a turn may end at any time.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ CONTENDED_S = 1.0
 CONTENDED_SUBJECTS_MAX = 10_000
 
 FOUND_ENTRIES_MAX = 64
-"""The largest read set with which a transaction also queues for documents found by an index."""
+"""Keys found through an index join the read set, for fair queueing, only while it is smaller than this."""
 
 Subject = tuple[str, Condition]
 """What transactions queue for: a ledger's name, and a document or range that they read."""
@@ -37,7 +37,7 @@ Subject = tuple[str, Condition]
 class Waiter:
     """A transaction's state in the queues for contended documents and ranges.
 
-    Blind writes set `shares`, and can access a document at the same time.
+    `shares` is like a shared lock: blind writes set it, so that several can access one document concurrently.
     """
 
     __slots__ = ("awaited", "held", "is_committing", "shares", "wait_left_s")
@@ -47,7 +47,7 @@ class Waiter:
         self.is_committing = False
         """Whether the transaction is committing.
 
-        Its access to contended documents then does not time out, because only the cluster can delay it.
+        Its locks on contended documents then do not time out, because a slow client can no longer hold it up.
         """
         self.wait_left_s = TURN_WAIT_S_MAX
         self.held: dict[_Queue, asyncio.TimerHandle] = {}
@@ -74,7 +74,7 @@ class Turns:
         self._sweep: asyncio.TimerHandle | None = None
 
     def __bool__(self) -> bool:
-        """Whether anything may be contended."""
+        """Whether any document or index range has a queue because of a conflict."""
         return bool(self._queues)
 
     def note_conflict(self, command: Transact, condition: int | None) -> None:
@@ -186,7 +186,7 @@ class Turns:
 
 
 def _waits_for(queue: _Queue, waiter: Waiter) -> bool:
-    """Whether a holder of the queue waits for a turn that `waiter` has, directly or through others."""
+    """Detect a deadlock: whether a holder of the queue's lock waits, even indirectly, for `waiter`."""
     seen, rest = {queue}, [queue]
     while rest and waiter.held:
         for holder in rest.pop().holders:

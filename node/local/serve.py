@@ -60,7 +60,7 @@ class LocalConfig(Config):
 
 
 class LocalNode(Node):
-    """The node of an open folder, whose lock this process holds."""
+    """A node that serves a local ledger folder on a Unix socket. This process holds the folder's lock."""
 
     def __init__(self, folder: int, identity: Identity, on_ready: Callable[[], None], config: Config) -> None:
         super().__init__(config)
@@ -128,7 +128,7 @@ class LocalNode(Node):
             self._on_fatal(StoreRemoved("the folder's database was deleted or replaced while the node ran"))
 
     async def _watch(self) -> None:
-        """Stop the node once its socket or USERS is gone. Any remaining user starts another node."""
+        """Stop the node once its socket or the file `users` is gone. A remaining client starts a new node."""
         with suppress(FileNotFoundError):
             while self._socket.exists():
                 await asyncio.sleep(WATCH_INTERVAL_S)

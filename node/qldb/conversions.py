@@ -26,7 +26,7 @@ class Conversions:
             return await self.convert(conversion)
 
     async def convert(self, conversion: Conversion) -> bytes:
-        """Return the conversion's result. Raises InvalidIon, and Problem."""
+        """Run a conversion to QLDB's format, in a worker process if large. Raises InvalidIon, Problem."""
         if _is_small(conversion):
             return conversion.execute()
 

@@ -39,14 +39,15 @@ _OF_PROBLEMS = {
     "unauthenticated": "UnrecognizedClientException",
     "forbidden": "AccessDeniedException",
 }
-"""Problems without an entry become CapacityExceededException if they are retryable, else
-BadRequestException."""
+"""Maps Stele's error types to QLDB's exception names. Other errors become CapacityExceededException if they
+are retryable, else BadRequestException.
+"""
 
 OCC_MESSAGE = "Optimistic concurrency control (OCC) failure encountered while committing the transaction"
 
 
 class QldbError(Exception):
-    """An error of QLDB's API. `members` are additional ones, such as ResourceName."""
+    """An error of QLDB's API. `members` are extra fields of its JSON body, such as ResourceName."""
 
     def __init__(self, name: str, message: str, **members: str) -> None:
         super().__init__(message)

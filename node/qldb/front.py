@@ -109,7 +109,7 @@ class Front:
         self.gate.count(call)
 
     async def check_again(self, call: Call) -> None:
-        """Check the sender of an admitted request that has waited or taken long.
+        """Check that a request's credentials are still valid, after it has waited or run for long.
 
         Raises UnknownKey, and Problem (no-leader, overloaded).
         """

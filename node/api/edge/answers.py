@@ -68,9 +68,9 @@ class StreamedAnswer(web.StreamResponse):
             self._held = []
 
     async def write(self, data: bytes | bytearray | memoryview) -> None:
-        """Send or hold back a part of the answer.
+        """Send a part of the response, or buffer it if the client must first finish sending its body.
 
-        Raises Problem (body-too-large) for HTTP/1.0 when more must be held back than fits.
+        Raises Problem (body-too-large) if that buffer overflows for an HTTP/1.0 client.
         """
         await self._call.log_reads()
         if self._held is not None:
@@ -175,7 +175,7 @@ def document_body(
 
 
 def listed_document(revision: Revision) -> bytes:
-    """One document of a list."""
+    """Encode a revision as the JSON object for one item in a list of documents."""
     return b'{"key":%b,"version":%d,"seq":%d,"at":"%b","data":%b}' % (
         encode(revision.key),
         revision.version,

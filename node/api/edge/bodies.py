@@ -68,7 +68,7 @@ class Bodies:
     ) -> None:
         self._declaration_of = declaration_of
         self._check_sender = check_sender
-        """Called after a wait for a body, or for its canonical form. May raise Problem."""
+        """Rechecks the sender's access after a wait to read or canonicalize a body. May raise Problem."""
 
         self._canonicalizer = canonicalizer
         self._left_bytes = limits.BODIES_IN_FLIGHT_BYTES_MAX
@@ -137,10 +137,11 @@ class Bodies:
         is_transaction: bool = False,
         is_document: bool = False,
     ) -> list[bytes]:
-        """Canonicalize a JSON body, and return the list from `canonical_parts`.
+        """Canonicalize a JSON body. Return `[canonical]`, or `[canonical, outline, *documents]`.
 
-        If a number is refused, retry with the tables' declared types. `table` is the default table of the
-        body's writes; None if nothing is written. Raises Problem.
+        The second form is for transactions (see `canonical_parts`). If canonical JSON cannot hold a number,
+        retry with the tables' declared field types. `table` is the default table of the body's writes; None
+        if nothing is written. Raises Problem.
         """
         read = self._canonicalizer.parts
         try:

@@ -28,7 +28,7 @@ _ANSWER_HEAD = struct.Struct(">?Q")
 """Whether the body is refused, and the size of the rest of the answer."""
 
 _OUTLINED_SIZE_BYTES_MIN = 1 << 10
-"""The documents of a smaller transaction are decoded faster than they are removed."""
+"""Above this size, a transaction is decoded without its documents. Below it, stripping them costs more."""
 
 
 class _Operation(msgspec.Struct):
@@ -55,9 +55,9 @@ def canonical_parts(
 ) -> list[bytes]:
     """Canonicalize a JSON object, and return `[canonical]`. Raises CanonicalError.
 
-    For a transaction or batch, return `[canonical, outline, *documents]`. The outline has `{}` in place of
-    each document, so it is quick to decode; that of a small body keeps the documents. `declared` gives the
-    tables' types, to retry a body that was refused for a long number.
+    For a transaction or batch, return `[canonical, outline, *documents]`. `outline` is the body with `{}` in
+    place of each document, so it is quick to decode; for a small body, it equals `canonical`. `declared` has
+    field types to convert values to first, for a body whose numbers are too long for canonical JSON.
     """
     if declared is not None:
         body = converted_body(body, declared)

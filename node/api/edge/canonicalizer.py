@@ -25,7 +25,7 @@ CANONICAL_MEDIUM_SIZE_BYTES_MAX = 256 << 10
 """Larger JSON is canonicalized by a separate process, so that smaller bodies do not wait for it."""
 
 CANONICAL_TURN_TIMEOUT_S = 10.0
-"""How long a large body waits for its turn."""
+"""How long a large request body may wait in the queue to be canonicalized."""
 
 
 class Canonicalizer:

@@ -42,7 +42,7 @@ def inherited_headers(carrier: Call) -> CIMultiDict[str]:
 
 
 class _Content:
-    """A complete body, with the methods of aiohttp's StreamReader that the edge calls for one."""
+    """A stand-in for aiohttp's StreamReader, for a request body that is already complete in memory."""
 
     __slots__ = ("_body",)
 

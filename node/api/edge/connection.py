@@ -35,10 +35,12 @@ HALF_CLOSED_POLL_S = 0.02
 """How often a half-closed connection with waiting requests is checked."""
 
 _TCP_NOTSENT_LOWAT = getattr(socket, "TCP_NOTSENT_LOWAT", 25)
-"""A Python built with old headers, such as conda-forge's, lacks the name. The number is that of Linux."""
+"""The socket option that limits unsent bytes. Linux's number is the fallback for a Python that was built with
+old headers, such as conda-forge's.
+"""
 
 _POLL_CLOSED = getattr(select, "POLLRDHUP", select.POLLHUP)
-"""macOS lacks the first event, and reports the second also for a half-closed connection."""
+"""The poll event for a half-closed connection. macOS lacks POLLRDHUP, and reports POLLHUP instead."""
 
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 """struct linger with a timeout of zero: closing the socket resets the connection."""
@@ -77,10 +79,10 @@ class Connection(RequestLoop):
         self._unread_size_bytes = 0
         self._poll = select.poll()
         self.connections_max = connections_max()
-        """The node's limit when the connection was made. Reading it takes a system call."""
+        """The node's limit on open connections, cached here because computing it takes a system call."""
 
         self.token_hashes: dict[str, str] = {}
-        """The hash of the last bearer token. Unlike `==`, a lookup does not reveal a prefix by its time."""
+        """Maps the last bearer token to its hash. Unlike `==`, a dict lookup leaks no prefix by timing."""
 
         self.unread_timeout_s = UNREAD_TIMEOUT_S
         self._was_paused = False

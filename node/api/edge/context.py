@@ -42,7 +42,7 @@ def sent_context(call: Call) -> bytes:
 
 
 def member_context(canonical: bytes) -> bytes:
-    """A transaction's member `context`, from a canonical body. Raises Problem (invalid-field)."""
+    """Return a transaction's JSON field `context`. Raises Problem (invalid-field) if it is too large."""
     return _within_limit(canonical, "invalid-field", "context")
 
 

@@ -4,7 +4,7 @@ A request is forwarded once at most. An API token goes with it, and the leader c
 certificates and signatures of Amazon's SDKs cannot be forwarded, so this node vouches for their principal.
 
 A leader that hangs keeps its connections open. So a forwarded request is given up once another node leads,
-instead of waiting until it times out. A query that has asked for time continues while the former leader
+instead of waiting until it times out. A query with an extended timeout continues while the former leader
 answers probes.
 """
 
@@ -86,7 +86,7 @@ _NOT_PASSED = frozenset(
 # Answers up to this length are forwarded in one piece; longer ones are streamed.
 _WHOLE_ANSWER_SIZE_BYTES_MAX = 64 << 10
 _RELAY_BUFFERS_SIZE_BYTES = 2 << 20
-"""What aiohttp and TLS buffer of the leader's answer before they stop reading. They do not report it."""
+"""An estimate of how much of the leader's response aiohttp and TLS buffer. They do not report the size."""
 
 _NAMED_MAX = 3
 """The most voters whose addresses an error message lists."""

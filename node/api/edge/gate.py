@@ -98,7 +98,7 @@ class Gate:
         """When the last client certificate of each principal expires."""
         self._asking = 0
         self._has_heard = False
-        """Whether a leader has confirmed since the start that there is no access control."""
+        """Whether, since this node started, a leader has confirmed that access control is off."""
         self._asking_access_mode = asyncio.Lock()
 
     @property
@@ -259,7 +259,7 @@ class Gate:
         return allowed
 
     def release(self, call: Call) -> None:
-        """End the count of a request, if it was counted."""
+        """Stop counting a request towards its principal's limit of concurrent requests."""
         if call.counted_for is not None:
             self._in_progress.release(call.counted_for)
             call.counted_for = None

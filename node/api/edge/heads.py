@@ -21,7 +21,9 @@ _PART_SIZE_BYTES = 8 << 10
 """The parser gets this much at a time, so that it is stopped soon after a limit."""
 
 _UNPARSED_SIZE_BYTES_MAX = 2 << 20
-"""More than one read returns. This bound holds even if aiohttp fails to pause the transport."""
+"""A connection with more unparsed bytes is aborted, in case aiohttp fails to pause the transport. The limit
+is larger than any single read from the socket.
+"""
 
 _WAITING_REQUESTS_MAX = 2
 """Parsing pauses once this many requests wait for the handler."""

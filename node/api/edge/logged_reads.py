@@ -1,7 +1,7 @@
 """Writes a request's reads to the read log before its response is sent.
 
-`with_reads_logged` does so for whole responses, and `StreamedAnswer` for streamed ones. This module records
-the document in the path of a route with the permission `read`. Other routes record their own reads.
+`with_reads_logged` does so for whole responses, and `StreamedAnswer` for streamed ones. If a route needs the
+permission `read` and its URL names a document, this module records that read. Other routes record their own.
 """
 
 from __future__ import annotations

@@ -311,7 +311,7 @@ def _answers(route: Route) -> dict[str, Any]:
 
 
 def _problems(route: Route) -> dict[str, Any]:
-    """Responses for every problem a route can answer with, one a status."""
+    """The OpenAPI responses for all errors that a route can return, grouped by HTTP status."""
     inputs = {*route.path.split("/"), *route.query.__struct_fields__, *(each.name for each in route.headers)}
     implied = [slug for name, slugs in _IMPLIED.items() if name in inputs for slug in slugs]
     slugs = [*_ALWAYS, *implied, *route.problems]

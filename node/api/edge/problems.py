@@ -10,7 +10,7 @@ RETRY_AFTER_S = 1
 
 CONTENT_TYPE = "application/problem+json"
 SERVER = "stele"
-"""Value of the header Server. It has no version, which only an attacker could use."""
+"""Value of the header Server. The version is left out, because it would only help attackers."""
 
 
 def problem_event(problem: Problem) -> bytes:

@@ -174,9 +174,10 @@ class RequestLoop(BoundedHeads):
         self.transport.write(data)
 
     async def _write_in_parts(self, data: bytes) -> None:
-        """Write as fast as the client reads; the rest counts as unread. Raises ConnectionError.
+        """Write `data` in parts, as fast as the client reads. Raises ConnectionError.
 
-        A TLS transport copies one large write into buffers that it neither reports nor shrinks.
+        Unwritten bytes count towards the memory that slow clients hold. One large write is avoided, because a
+        TLS transport copies it into buffers that it neither reports nor shrinks.
         """
         rest = memoryview(data)
         try:

@@ -101,7 +101,7 @@ class Call:
         """Whether to accept expired credentials. A running statement stops only for a revocation."""
 
         self.counted_for: str | None = None
-        """The principal among whose requests in progress this one counts."""
+        """The principal whose limit of concurrent requests this request counts towards, if any."""
 
         self.tx: bytes | None = None
         """The id of the request's transaction, once it is chosen."""
@@ -110,7 +110,7 @@ class Call:
         """Whether the request repeats one whose Idempotency-Key was saved in store format 5 or 6."""
 
         self.is_postgres = False
-        """Whether it is about statements in PostgreSQL's dialect, whose problems have a SQLSTATE."""
+        """Whether the request uses PostgreSQL's SQL dialect, so that its errors include a SQLSTATE."""
 
         self.cors_headers: Mapping[str, str] | None = None
         """Set by node.api.edge.web_pages, if pages of other sites may call this path."""
@@ -120,10 +120,7 @@ class Call:
         self.query: Query
 
     def shows(self, ledger_id: bytes, read_seq: int) -> None:
-        """Set the ledger and block that the answer shows, for its headers.
-
-        This includes answers that are problems.
-        """
+        """Record which ledger was read and as of which block, for the headers of any response or error."""
         self.ledger_id = ledger_id
         self.read_seq = read_seq
 
@@ -133,9 +130,9 @@ class Call:
             self.read_notes.documents(self.names[0], table, keys)
 
     async def log_reads(self) -> None:
-        """Log the noted reads now. Raises Problem (read-log-failed).
+        """Write the request's reads so far to the read log. Raises Problem (read-log-failed).
 
-        A handler calls this before a change, which a refusal of its response could not undo.
+        A handler calls this before it changes data, because a later failure to log could not undo the change.
         """
         if self.read_notes is not None:
             await self.read_notes.flush()
@@ -169,7 +166,7 @@ class Call:
             headers["Stele-Read-Seq"] = f"{self.read_seq}"
 
     def add_cors_headers(self, headers: MutableMapping[str, str]) -> None:
-        """Complete the headers of a response, which caches must then keep apart by origin."""
+        """Add the CORS headers, if any, to a response's `headers`, with `Vary: Origin` for caches."""
         if self.cors_headers is not None:
             headers.update(self.cors_headers)
             if "Origin" not in (varies := headers.get("Vary", "")):
@@ -182,7 +179,7 @@ class Call:
 
     @property
     def extra_wait_s(self) -> float:
-        """How much longer than usual the answer may take, because its statement has asked for time."""
+        """How much longer than usual the response may take, because the query requested a longer timeout."""
         return extra_wait_s(self.query.asked_timeout_s) if isinstance(self.query, TimedQuery) else 0.0
 
     @property
@@ -258,8 +255,9 @@ class Route:
     uses."""
 
     content: Content | None = None
-    """The content of an answer that has no Struct. If there is a Struct, too, the header Accept selects
-    one."""
+    """Describes a response body that no msgspec Struct defines, such as NDJSON. If the handler can also
+    return a Struct, the header Accept selects the format.
+    """
 
     answer_headers: Mapping[str, str] = field(default_factory=dict)
     headers: tuple[Header, ...] = ()
@@ -267,7 +265,7 @@ class Route:
     body_required: bool = True
     body_size_bytes_max: int = limits.SETTINGS_SIZE_BYTES_MAX
     problems: tuple[str, ...] = ()
-    """Slugs of problems besides those that follow from the other fields (openapi.py)."""
+    """Further error types (slugs) to document, beyond those that openapi.py infers from the route."""
 
     leader: Leader = "asked"
     only_reads: bool = False
@@ -277,7 +275,7 @@ class Route:
     """Whether the route may change the system ledger."""
 
     work_timeout_s: float = 0.0
-    """Extra time for the answer. The work is cancelled when the client disconnects."""
+    """Added to the timeout of a forwarded request. If set, a client's disconnect cancels the request."""
 
     streams: bool = False
     """The answer is sent in parts. Its length is not known, so HEAD is not supported."""
@@ -331,7 +329,7 @@ class Route:
 
     @cached_property
     def scope_names(self) -> slice:
-        """Selects the scope from a request's names: none, the ledger, or the ledger and the table."""
+        """Selects the path parameters for the permission check: none, ledger, or ledger and table."""
         if self.scope == "table":
             place = self.parameters["table"]  # A session's id may precede it.
             return slice(0, place + 1, place)
@@ -339,9 +337,10 @@ class Route:
 
     @cached_property
     def is_without_contents(self) -> bool:
-        """Whether the route is open while the node does not know whether there is access control.
+        """Whether the route reveals no ledger contents.
 
-        An operator needs these routes to repair a cluster without a majority.
+        Such a route is served even before the node knows whether access control is on, because an operator
+        needs it to repair a cluster without a majority.
         """
         return self.permission in ("public", "monitor") or self.shows_cluster_only
 
@@ -383,10 +382,10 @@ class Routes(list[Route]):
         permission: Permission,
         **options: Any,
     ) -> Callable[[HandlerType], HandlerType]:
-        """Declare a route.
+        """Return a decorator that registers a handler as a route.
 
-        `answers` is the meaning of a success, by status unless it is 200; `options` are fields of Route. By
-        default, the leader handles all changes of the API.
+        `answers` describes success: a text for status 200, or texts by status. `options` are fields of Route.
+        By default, the leader handles all requests under /v1 except GET.
         """
         if method != "GET" and self._path.startswith("/v1"):
             options.setdefault("leader", "always")

@@ -1,8 +1,8 @@
-"""Resolves a method and a raw path to a route and its decoded names.
+"""Resolves a method and a raw path to a route and its decoded path parameters.
 
-The path is split before it is decoded, so a percent-encoded slash is part of a name, which then refuses it,
-and never a separator. aiohttp's own dispatcher costs 40 us a request more (16,200 against 9,100 requests a
-second on one core with 20 routes).
+The path is split before it is decoded, so a percent-encoded slash is never a separator: it stays in its
+parameter, and fails validation there. aiohttp's own dispatcher costs 40 us a request more (16,200 against
+9,100 requests a second on one core with 20 routes).
 """
 
 from __future__ import annotations
@@ -195,7 +195,7 @@ class Router:
             self._known[method, before] = call.route, call.names[:-1], found[-1][0]
 
     def _walk(self, method: str, path: str) -> tuple[Route, list[tuple[str, str]]]:
-        """Return the route of a path, and the undecoded names with their parameters."""
+        """Return a path's route, and its path parameters as (name, percent-encoded value) pairs."""
         place = self._root
         found: list[tuple[str, str]] = []
         segments = path.split("/", PATH_SEGMENTS_MAX)[1:]

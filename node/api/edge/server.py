@@ -80,7 +80,7 @@ _NAMED_AND_MISSING = frozenset(("ledger-unknown", "table-unknown", "block-unknow
 
 _SHORT_QUERY_LENGTH_MAX = 64
 _parse_short_query = lru_cache(1_024)(parse_query)
-"""Most requests have no parameters, or only the id of their ledger."""
+"""`parse_query` with a cache, because most query strings are empty or have only a ledger's id."""
 
 _SMALL_INPUT_SIZE_BYTES = 8 << 10
 _FATAL = (InvariantBroken, StorageFailed, ReplicationBroken)
@@ -110,7 +110,7 @@ class Dispatcher:
     on_fatal: Callable[[BaseException], None]
     problem_page: Callable[[Call, Problem], web.Response | None]
     is_local: bool = False
-    """Whether the node serves a folder, whose owner may know the names of all ledgers."""
+    """Whether the node serves a local folder for `stele.local`. Errors may then list the ledgers' names."""
 
     def __post_init__(self) -> None:
         self._in_flight = 0
@@ -355,7 +355,7 @@ class HttpServer(web.Server):
         )
 
     def count_in(self, metrics: Metrics) -> None:
-        """Report answers that clients do not read."""
+        """Report the bytes of unread responses, and the slow clients that are disconnected, in `metrics`."""
         self._unread.on_abort = metrics.slow_readers.inc
         metrics.unread_answers.set_function(lambda: self._unread.size_bytes)
 
@@ -397,9 +397,10 @@ class HttpServer(web.Server):
     # Stopping.
 
     async def drain(self, timeout_s: float) -> bool:
-        """Close each connection after its next answer, and accept others while requests arrive.
+        """Wait for requests to stop arriving, and close each connection after its next response.
 
-        Returns False after DRAIN_QUIET_S without a request, and True if they still arrive after `timeout_s`.
+        New connections are still accepted. Returns False after DRAIN_QUIET_S without a request, and True if
+        requests still arrive after `timeout_s`.
         """
         self.is_draining = True
         clock = self._loop.time

@@ -21,7 +21,7 @@ _log = structlog.get_logger("node")
 
 REPORT_INTERVAL_S = 10.0
 START_TIMEOUT_S = 60.0
-"""systemd waits this long for the next report."""
+"""Each report of startup progress asks systemd to wait this much longer for the node to start."""
 
 
 class Opening:

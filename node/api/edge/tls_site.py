@@ -17,7 +17,7 @@ HANDSHAKES_MAX = 256
 """TLS handshakes of clients in progress. Beyond this, the oldest is cancelled."""
 
 HANDSHAKE_TIMEOUT_S = 60.0
-"""As in nginx and asyncio. Handshakes that never end are bounded by HANDSHAKES_MAX."""
+"""The time limit of a TLS handshake, as in nginx and asyncio. HANDSHAKES_MAX bounds pending handshakes."""
 
 _log = structlog.get_logger("node.http")
 

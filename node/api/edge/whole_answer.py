@@ -17,10 +17,10 @@ Shown = TypeVar("Shown", bound=msgspec.Struct)
 
 
 class WholeAnswer(Generic[Shown]):
-    """A complete answer, whose body is JSON of `Shown`.
+    """An HTTP response that is complete in memory. Its body is JSON of the type `Shown`.
 
-    It replaces aiohttp's Response, which also supports chunks, compression and cookies, and would cost a
-    fifth of all reads a second.
+    It replaces aiohttp's Response, which also supports chunks, compression and cookies, and would lower read
+    throughput by a fifth.
     """
 
     __slots__ = ("body", "headers", "status")

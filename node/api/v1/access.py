@@ -29,7 +29,9 @@ from stele.wire.access import FIRST_ROLES, AwsKey, GrantInfo, GrantList, TokenIn
 ROUTES = Routes("access", "/v1/access")
 
 SIGN_IN_VERSION = 12
-"""Older nodes know neither people and groups nor the role `backup`, and could not revoke their grants."""
+"""The first protocol version with grants to people and groups, and with the role `backup`. Older nodes could
+not revoke such grants.
+"""
 
 PrincipalName = Annotated[str, Meta(pattern=f"^{PRINCIPAL.pattern}$")]
 
@@ -215,7 +217,7 @@ def _asked(call: Call, query: ScopeQuery) -> GrantDocument:
 
 
 def _by_age(grants: list[GrantInfo]) -> tuple[list[GrantInfo], list[GrantInfo] | None]:
-    """Split grants into `grants` (roles in FIRST_ROLES) and `further_grants` (newer roles, or None)."""
+    """Split grants into (those with a role in FIRST_ROLES, all others or None if there are no others)."""
     further = [each for each in grants if each.role not in FIRST_ROLES]
     return [each for each in grants if each.role in FIRST_ROLES], further or None
 

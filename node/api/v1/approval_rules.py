@@ -90,7 +90,7 @@ async def put_approval_rules(
 
 
 def replaced(since: Since) -> int | None:
-    """Convert a request's `since` to `ChangeApprovals.replaced`: unset is None, and null is 0."""
+    """The block expected to have set the current rules: 0 for "never had rules", None for no check."""
     return None if isinstance(since, UnsetType) else since or 0
 
 

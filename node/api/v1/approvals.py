@@ -329,7 +329,7 @@ def _noted(call: Call, shown: Approval) -> Approval:
 
 
 def _check_accepted(writer: Writer, command: SignApproval | EndApproval, outcome: Outcome) -> None:
-    """Raise Problem for a refused command, with the outcome of its request if that has ended."""
+    """Raise Problem if the command was refused. If the approval request has ended, the error says how."""
     if isinstance(outcome, Refused) and outcome.reason == "approval-unknown":
         _waiting(writer, command.ledger, command.request)
     writer.accepted(command, outcome)

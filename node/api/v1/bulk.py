@@ -50,8 +50,9 @@ BULK_LOADS_MAX = 128
 """Bulk loads at once. Each keeps up to 4 MiB: the start of a line, and two chunks that are not submitted."""
 
 BULK_TOGETHER_SIZE_BYTES_MAX = 192 << 10
-"""Received lines are parsed in one step up to this size: the buffer of a connection, and the start of a line.
-Beyond it there are large documents, which another process canonicalizes one by one."""
+"""The most bytes of lines that are parsed in one step: enough for a connection's buffer plus a partial line.
+More input implies large documents, which another process canonicalizes one by one.
+"""
 
 BULK_PAUSE_S = 0.010
 """A partial chunk is committed when no input arrives for this long."""
@@ -93,7 +94,7 @@ class Loads:
 
     @contextmanager
     def admitted(self, principal: str) -> Iterator[None]:
-        """Count a load. Raises Problem (overloaded)."""
+        """Hold one of the slots for concurrent bulk loads during the `with`. Raises Problem (overloaded)."""
         if self._running.total >= BULK_LOADS_MAX:
             detail = "too many bulk loads at once; nothing was written"
             raise Problem("overloaded", detail, limit=BULK_LOADS_MAX)
@@ -174,7 +175,7 @@ class _Load:
         )
         self._failure: Problem | None = None
         self._not_submitted: Problem | None = None
-        """Why a chunk was not submitted. It refuses the later chunks while earlier ones are in flight."""
+        """Why a chunk was not submitted. Later chunks get this error while earlier chunks are in flight."""
         self._accepted = 0
         self._refused = 0
 
@@ -263,7 +264,7 @@ class _Load:
             await self._flush()
 
     async def _take(self, operations: list[Operation]) -> None:
-        """Add the operations of the next lines, one for each line."""
+        """Add operations, one per input line, to the current chunk; submit each chunk that fills up."""
         # The progress of a resumable load is a single line number, so its chunks must not have gaps.
         has_gap = self._key is not None and self._chunk.operations and self._chunk.last_line != self._line
         if has_gap or not self._chunk.takes(operations[0]):
@@ -404,7 +405,7 @@ class _Load:
     async def _settled(
         self, chunk: Chunk, commit: asyncio.Future[Outcome] | Problem | None
     ) -> tuple[bytes, int, int]:
-        """Wait for a chunk's commit; return its acknowledgements and counts.
+        """Wait for a chunk's commit; return (NDJSON acknowledgements, lines accepted, lines refused).
 
         `commit` is None for a chunk with only refused lines, and a Problem for one that was not submitted.
         """

@@ -171,7 +171,10 @@ class LineReader:
 
 
 def _puts(text: bytes) -> tuple[Sequence[_PlainPut | _Put], list[bytes]] | None:
-    """Members and canonical `data` of each line; None unless all are plain puts."""
+    """Parse NDJSON on a fast path; return (the decoded lines, each line's `data` as canonical JSON).
+
+    Returns None unless every line is a simple put, with only `key`, `data` and an optional `table`.
+    """
     # msgspec accepts any or no space between two values. Each line here begins and ends with a brace. No
     # value can span two lines, because within a value a closing brace is never followed by an opening one. So
     # each line has at least one value, and exactly one if there are as many values as lines.
@@ -278,7 +281,7 @@ class Chunk:
         self._keys: list[str] = []
 
     def submitted(self) -> None:
-        """Free the documents, and keep what acknowledgements show."""
+        """Free the submitted documents; keep only their tables and keys, for the acknowledgements."""
         self._tables = [*map(_table_of, self.operations)]
         self._keys = [*map(_key_of, self.operations)]
         self.operations = []
@@ -326,7 +329,7 @@ class Chunk:
         return bool(self.signed) and wanted not in self._documents
 
     def take_signed(self, number: int, line: SignedLine) -> None:
-        """Add a line that the chunk `takes`."""
+        """Add a signed input line to the chunk. The caller must first check `takes(line)`."""
         self._documents.add((line.operation.table, line.operation.key))
         self.take(number, [line.operation])
         self.signed.append(line.signed)

@@ -102,7 +102,9 @@ class Feed:
         tables: list[str],
         as_of_seq: int,
     ) -> None:
-        """Follow tables by their names as of block `as_of_seq`, or later; empty for all.
+        """Stream the changes to `tables` from block `next_seq` on; an empty list means all tables.
+
+        Each name means the table that had it at block `as_of_seq`, or else a table created later.
 
         Raises LedgerUnknown, TableUnknown and Problem (table-dropped).
         """
@@ -138,7 +140,7 @@ class Feed:
         self._tables = (self._tables or frozenset()) | {info.id}
 
     def _next_active(self, name: str, dropped_seq: int) -> TableInfo | None:
-        """The table that had this name next after the drop: a new one, or the same if it was undropped."""
+        """The first active table called `name` after block `dropped_seq`, new or undropped; else None."""
         view = self._store.view(self._ledger)
         found, version = None, None
         while version != 0:
@@ -170,7 +172,7 @@ class Feed:
         return self.journal.shared_size > self._next_seq or self._has_ended
 
     def next(self) -> bytes:
-        """Return the next batch of events. Raises Problem (table-dropped) at the end."""
+        """Return the next batch of events. Raises Problem (table-dropped) after a followed table's drop."""
         if self._end is not None:
             raise self._end
         events: list[bytes] = []

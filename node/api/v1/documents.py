@@ -395,7 +395,7 @@ async def get_history(
 async def _get_proved(
     call: Call, query: DocumentQuery, views: Views, proofs: Proofs
 ) -> WholeAnswer[schemas.DocumentAnswer]:
-    """A document with its proof, or the problem with a proof of absence."""
+    """Respond with a document and its proof. If the document is absent, the error has a proof of that."""
     _, table, key = call.names
     dated = query.as_of is not UNSET or query.as_of_seq is not UNSET
 

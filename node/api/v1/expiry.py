@@ -1,4 +1,4 @@
-"""The end of the pause of expiry after a restore, recovery or import."""
+"""The route that resumes expiry (automatic erasure), which a restore, recovery or import pauses."""
 
 from __future__ import annotations
 

@@ -186,7 +186,7 @@ def _verify(ledger: str, lines: list[_Parsed]) -> None:
 
 
 def _lacks_contents(writer: Writer, ledger: str) -> bool:
-    """Whether an unfinished import lacks contents, although it has all the erasures that they name."""
+    """Whether revisions were imported without content, and the blocks said to erase them did not do so."""
     state = writer.store.machine.ledgers.get(ledger)
     return state is not None and state.row.awaited > 0 and state.row.awaits < state.size
 

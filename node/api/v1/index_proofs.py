@@ -18,7 +18,7 @@ from node.service.range_proofs import RangeProof, RangeProofs
 from stele.verify.range_shape import RangeRequest
 
 RANGES_SIZE_BYTES_MAX = 2 << 20
-"""Enough for the most ranges with the longest bounds."""
+"""The largest request body for an index proof: room for the maximum of ranges, with the longest bounds."""
 
 ROUTES = Routes("indexes", "/v1/ledgers/{ledger}/tables/{table}/indexes")
 

@@ -1,4 +1,4 @@
-"""Reports of clients' jobs, whose results a node cannot see. Each kind has its own permission."""
+"""Routes for clients to report jobs that a node cannot see, such as backups. Each has its own permission."""
 
 from __future__ import annotations
 

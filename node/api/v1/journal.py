@@ -78,7 +78,7 @@ class CheckpointsQuery(LedgerQuery, kw_only=True, frozen=True):
 class ExportQuery(ReadQuery, kw_only=True, frozen=True, rename={"start": "from", "end": "to"}):
     start: Annotated[int, Meta(ge=0, le=NUMBER_MAX, description="First block.")] = 0
     end: Size | UnsetType = UNSET
-    """Exclusive."""
+    """The number of the block before which the export ends."""
     cosignatures: Cosignatures = 0
     cosigners: Cosigners = ""
     witnesses: Witnesses = ""
@@ -364,9 +364,9 @@ def _check_order(start: int, end: int | UnsetType) -> None:
 async def _checkpoint_at_end(
     views: Views, proofs: Proofs, info: LedgerInfo, query: ExportQuery
 ) -> tuple[Sealed | None, str | None]:
-    """The seal at the end of an export, and its cosigned checkpoint.
+    """Return (the seal block at the end of an export, its cosigned checkpoint).
 
-    None when the export ends with another block, or when there is no seal and no cosignatures were requested.
+    Both are None if the last block is not a seal, or if no seal exists and no cosignatures were requested.
     """
     ledger = info.name
     if query.end is not UNSET:

@@ -221,9 +221,9 @@ async def delete_ledger(call: Call, query: LedgerQuery, writer: Writer, deletion
 
 
 async def _check_now(clocks: Clocks, text: str) -> None:
-    """Raise Problem unless the operator's clock and the leader's agree.
+    """Raise Problem unless the operator's time, `text`, agrees with the leader's clock.
 
-    A correction by a wrong clock would do more harm.
+    Correcting a ledger's time from a wrong clock would be worse than leaving it uncorrected.
     """
     try:
         now_us = parse_time(text)

@@ -202,7 +202,7 @@ def _unfinished_imports(store: Store) -> list[str]:
 
 
 def _unused_databases(config: Config) -> list[str]:
-    """Alarms for former databases, which keep what is erased from the present one."""
+    """An alarm for each old database left in the data directory, because erasures do not reach it."""
     return [
         f"{each} is a former database or a part of one, and keeps contents that are erased: compare it with "
         "the cluster before you delete it, because it may be the only copy of some writes "

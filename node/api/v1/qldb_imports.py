@@ -251,7 +251,7 @@ class _Importing:
         await self._writer.act(Import(self.ledger, (ImportedBlock(header, information),)), self._by)
 
     def check_strand(self) -> None:
-        """Raise Problem if the ledger belongs to another journal."""
+        """Raise Problem unless the existing ledger was imported from the same QLDB journal (strand)."""
         information = self._writer.store.journal(self.ledger).block(0).information
         if self._strand.encode() not in information:
             detail = (

@@ -28,8 +28,7 @@ def as_repeat(
 ) -> Transact | None:
     """Rewrite a retry that was refused for a reused idempotency key, so that it gets its first outcome.
 
-    Returns None unless the same transaction was committed by the other route: alone, or in a batch.
-
+    Returns None unless the transaction was committed alone and is now retried in a batch, or the reverse.
     `canonical` is the transaction's text in the request.
     """
     if not isinstance(outcome, Refused) or outcome.reason != "idempotency-key-reused":

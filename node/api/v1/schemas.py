@@ -495,7 +495,10 @@ class StatementBody(QueryBody, kw_only=True, frozen=True):
     new_keys: Annotated[tuple[Hex32, ...], Meta(max_length=OPERATIONS_PER_TRANSACTION_MAX)] = ()
 
     def __post_init__(self) -> None:
-        """Allow `now` only if signed. Raises ValueError, to which msgspec adds the field's path."""
+        """Reject an unsigned statement that sets its own time, `now`.
+
+        Raises ValueError, to which msgspec adds the field's path.
+        """
         if self.now_us is not None and not self.signed:
             raise ValueError("now: only a signed statement can have another time")
 

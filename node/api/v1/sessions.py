@@ -244,7 +244,10 @@ async def begin_session(
 
 
 def _proposed_id(call: Call, writer: Writer) -> bytes | None:
-    """Reserve the id that the client proposes, if it is free. Raises Problem (invalid-header)."""
+    """Reserve and return the transaction id that the client proposes in a header.
+
+    Returns None if there is no such header, or the id is not available. Raises Problem (invalid-header).
+    """
     text = call.header(PROPOSED_ID)
     if text is None:
         return None

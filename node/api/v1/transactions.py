@@ -165,7 +165,7 @@ def accepted(writer: Writer, command: Transact, outcome: Outcome) -> Committed:
 
 
 def committed_body(store: Store, command: Transact, block: Committed, *, has_values: bool = True) -> bytes:
-    """The JSON of `wire.Committed`."""
+    """The JSON response to a commit (`wire.Committed`): transaction id, block, time and new revisions."""
     revisions = [
         b'{"table":"%b","key":%b,"version":%d%b}'
         % (

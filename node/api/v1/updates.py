@@ -1,4 +1,4 @@
-"""Updates in requests and responses."""
+"""Partial updates of documents: validates the requested changes, and encodes the results for responses."""
 
 from __future__ import annotations
 

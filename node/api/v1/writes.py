@@ -33,7 +33,7 @@ _NOT_REPEATED = frozenset(("Content-Type", "Connection", "Server"))
 
 
 class Dispatch:
-    """The node's request handler. It is set after the routes are bound, because it contains them."""
+    """Holds the node's request handler, which is set later because it is built from the bound routes."""
 
     answer: Callable[[Request], Awaitable[Response]]
 
@@ -100,7 +100,7 @@ def _parsed(body: bytes) -> Writes:
 
 
 def _of_ledger(write: SingleWrite, ledger_id: bytes) -> SingleWrite:
-    """Add `?ledger_id=…` to a write's target, unless it has a query. No other parameter is valid."""
+    """Add `?ledger_id=…`, the only valid parameter, to a write's URL, unless the URL has a query string."""
     if write.target.partition("?")[2]:
         return write
     return msgspec.structs.replace(write, target=f"{write.target.rstrip('?')}?ledger_id={ledger_id.hex()}")

@@ -1,4 +1,4 @@
-"""Reads blocks with all that exports and streams show of them."""
+"""Reads a journal block with all the data that QLDB-compatible exports and streams need."""
 
 from __future__ import annotations
 
