@@ -109,7 +109,7 @@ class Records:
 
     @contextmanager
     def open(self) -> Iterator[Source]:
-        """Open the file for `lines`. The source has the size and the position for a progress bar."""
+        """Open the input file and yield a Source to pass to `lines()`. It also reports reading progress."""
         with ExitStack() as stack:
             source = stack.enter_context(opened(self._path, self._options.encoding, cure=ENCODING_CURE))
             if self._options.sheet is not None and source.container != "xlsx":
@@ -124,7 +124,7 @@ class Records:
             check_unchanged(source.raw)
 
     def lines(self, source: Source) -> Iterator[Line]:
-        """One line for each record of the open file."""
+        """Convert each record of the open file to one line of a bulk load request."""
         self._rule = key_rule(self._options.key, self._options.key_template, self._target.declaration)
         if self._options.key is None and not self._is_table(source) and self._has_envelopes(source):
             self._rule = key_rule(None, self._options.key_template)
@@ -201,7 +201,10 @@ class Records:
         return False
 
     def _document_in(self, text: bytes, target: BulkTarget) -> dict[str, Any] | None:
-        """The exact document that a JSON record writes to the table, if any. Raises ValueError."""
+        """Parse the document in a JSON record, without rounding numbers. Raises ValueError.
+
+        Returns None for an empty record, a deletion, or a write to another table.
+        """
         if not text:
             return None
         value = exact_json(text.decode())
@@ -262,7 +265,10 @@ class Records:
             )
 
     def _json_lines(self, source: Source) -> Iterator[Line]:
-        """JSON values in any layout: documents with a key rule, otherwise {"key", "data", …}."""
+        """Convert the values of a JSON file, in any layout, to bulk load lines.
+
+        If a rule derives the keys, each value is a document. Otherwise it is {"key": …, "data": …, …}.
+        """
         if source.rewindable:
             self._check_json(source)
         declaration = self._target.declaration

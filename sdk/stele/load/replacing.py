@@ -1,4 +1,4 @@
-"""Keep a file whose keys have {#} from replacing the documents of another file. Pure."""
+"""Keep a load whose keys use the record number, {#}, from overwriting another file's documents. Pure."""
 
 from __future__ import annotations
 

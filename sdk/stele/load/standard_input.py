@@ -46,7 +46,10 @@ class _Interruptible(io.RawIOBase):
 
 @contextmanager
 def standard_input() -> Iterator[BinaryIO]:
-    """Standard input. A pipe is left as it is on Windows, and outside the main thread."""
+    """Yield binary standard input, wrapping a pipe so that Ctrl-C always interrupts a read.
+
+    The wrapper is not used on Windows or outside the main thread.
+    """
     try:
         descriptor = sys.stdin.fileno()
     except OSError:  # Replaced by an object in memory.

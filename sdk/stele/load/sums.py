@@ -33,7 +33,7 @@ class Sums:
         self._starts.append((self._count, self._sums))
 
     def groups(self) -> Iterator[tuple[int, list[float]]]:
-        """Yield the count and column sums since the start of each recent group, and then of all records."""
+        """Yield (row count, column sums) since each recent `start_group()` call, then for all rows."""
         for count, sums in reversed(self._starts):
             yield self._count - count, list(map(sub, self._sums, sums))
         yield self._count, self._sums

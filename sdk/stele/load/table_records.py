@@ -164,7 +164,7 @@ class TableRecords:
         return profiles_of(rows, names, options.null, dates_of(options), marks)
 
     def _survey_pipe(self) -> list[Profile]:
-        """Look at the first rows. If there are no more, treat them like a file."""
+        """Profile the columns from a pipe's first rows. If that is all the input, check it like a file."""
         table, sample = self.table, list(islice(self.table.rows, SAMPLE_ROWS_MAX))
         if len(sample) == SAMPLE_ROWS_MAX:
             self._sample = sample
@@ -174,7 +174,7 @@ class TableRecords:
         return self._survey()
 
     def _survey(self) -> list[Profile]:
-        """Read the whole file, which also detects errors and totals before anything is loaded."""
+        """Profile each column over the whole file, finding errors and total rows before the load starts."""
         profiles = self._profiles(self.table.rows)
         self._warn_of_totals()
         self.table = self._read(_ignore)  # Totals do not count for the types of a sheet.

@@ -128,7 +128,10 @@ class _Padding:
     """Tells a row with more or fewer empty cells at its end from one whose cells have shifted."""
 
     def __init__(self, sample: Sequence[list[str]], needed: int, width: int) -> None:
-        """Learn the usual row length from `sample`. Columns `needed` to `width` are unnamed and empty."""
+        """Learn the usual row length from `sample`.
+
+        The table has `width` columns. The columns after the first `needed` are unnamed and empty.
+        """
         self._needed, self._width = needed, width
         full = [row for row in sample if len(row) >= width]
         full = [row for row in full if not any(map(label_of, row))] or full
@@ -146,7 +149,10 @@ class _Padding:
         return all(map(self._is_usual, range(needed), row, [*row[1:], ""]))
 
     def _is_usual(self, place: int, cell: str, following: str) -> bool:
-        """Whether a cell is like others of its column. The 1 of an unquoted 1,200.00 is unlike 4.50."""
+        """Whether `cell` resembles the sampled cells of column `place`. `following` is the next cell.
+
+        This detects shifted cells: an unquoted 1,200.00 leaves "1" in a column of values such as "4.50".
+        """
         if not _has_cells([cell]) or _kind(cell) in self._kinds[place]:
             return True
         if not self._kinds[place]:  # A shift would have moved the cell here from the left.
@@ -186,7 +192,10 @@ def given_names(options: LoadOptions) -> list[str]:
 def _doubts_of_header(
     name: str, line: int, header: list[str], sample: Sequence[list[str]], options: LoadOptions
 ) -> list[str]:
-    """Notices about a header that may be a record. Raises InputError if --columns would drop a likely one."""
+    """Return a warning if the row taken as the header may really be data.
+
+    Raises InputError if the row has numbers or dates and --columns would discard it.
+    """
     given = given_names(options)
     if {each.casefold() for each in given} & {each.casefold() for each in header}:
         return []
@@ -252,7 +261,7 @@ def _repeated(names: Iterable[str]) -> str | None:
 
 
 def without_last(lines: Iterator[_Line], count: int, is_filled: Callable[[_Line], object]) -> Iterator[_Line]:
-    """Leave out the last `count` lines, and the empty ones after them."""
+    """Drop trailing empty lines, and then the last `count` lines that remain."""
     held: deque[_Line] = deque()
     for line in lines:
         held.append(line)

@@ -14,7 +14,7 @@ from stele.rules.declaration import Declaration
 
 TITLE_ROWS_MAX = 100
 SAMPLE_ROWS = 2 * TITLE_ROWS_MAX
-"""The rows that `header_place` needs."""
+"""The number of leading rows to read in order to find the header."""
 
 _RECORDS_COMPARED = 20
 _has_date = re.compile(r"\w[-/. ]\w+[-/.]\d").search
@@ -71,7 +71,10 @@ def header_place(rows: Sequence[Row], options: LoadOptions, known: Collection[st
 
 
 def _follows_records(rows: Sequence[Row], place: int) -> bool:
-    """Whether a row above a header has its dates and numbers where the first record has them."""
+    """Whether there are data rows above the header, which is row `place`.
+
+    A row counts as data if it has dates and numbers in the same columns as the row below the header.
+    """
     shapes = [
         {(column, bool(_has_date(cell))) for column, cell in enumerate(row) if is_value(cell)}
         for _, row in rows[: place + 2]
@@ -102,7 +105,7 @@ def _names_values(cells: Sequence[Sequence[str]], place: int) -> list[str]:
 
 
 def _follows_titles(rows: Sequence[Row], cells: Sequence[Sequence[str]], place: int) -> bool:
-    """Whether row `place` is a header below title lines, rather than a record without its numbers."""
+    """Whether row `place` is a header below title lines, rather than a data row that has only text."""
     header, above = cells[place], cells[:place]
     names = _names_values(cells, place)
     if not names or sum(map(bool, header)) < 2:

@@ -18,7 +18,7 @@ _PORTION_ROWS = 500
 _FOOTER_ROWS_MAX = 50
 _ROWS_NAMED_MAX = 20
 _SMALL_MAX = 99
-"""The largest sum that counts as small. Records often match such a sum by chance, as in 1 + 1 = 2."""
+"""The largest sum that an ordinary row often equals by chance, as in the rows 1, 1, 2."""
 
 _ID_DIGITS_MIN = 4
 _ROUND_DIGITS_MAX = 2
@@ -38,11 +38,11 @@ class _Judge:
         self._others = [place for place in range(width) if place not in summed]
         self._above = [""] * width
         self._same, self._filled = [0] * width, [0] * width
-        """For each column, how many of the last records have the same cell, and how many have any."""
+        """For each column, the lengths of the current runs of equal cells and of non-empty cells."""
         self._has_subtotals = False
 
     def verdicts(self, rows: Sequence[list[str]]) -> dict[int, bool]:
-        """True for the index of each total, and False for a row in doubt."""
+        """Map a row's index to True if the row sums earlier rows, or to False if that is uncertain."""
         columns = list(zip(*rows, strict=True))
         values = [numbers_of(columns[place], self._has_comma) for place in self._summed]
         has_number = list(map(any, zip(*(columns[place] for place in self._summed), strict=True)))
@@ -157,7 +157,7 @@ class _Found:
 
 
 class Totals:
-    """Finds the totals of one table in its first reading, and remembers their lines for later readings."""
+    """Finds a table's total and subtotal rows on the first pass, and remembers them for later passes."""
 
     def __init__(self, options: LoadOptions, keys: Collection[str], *, may_leave_out: bool) -> None:
         self._options, self._may_leave_out = options, may_leave_out

@@ -144,7 +144,10 @@ class Sheet:
                     self._typed_in.add(place)
 
     def _mixed_currencies(self) -> dict[Place, str]:
-        """Each cell's currency in the columns that mix currencies. Empty if a column names the currencies."""
+        """Map each cell to its currency, in the columns that mix currencies.
+
+        Returns {} if the sheet has a separate currency column.
+        """
         rows, found = self._values[self._above :], defaultdict(set)
         for (row, column), currency in self._survey.currencies.items():
             if self._above <= row < len(self._values):

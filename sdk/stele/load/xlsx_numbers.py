@@ -12,7 +12,7 @@ _ERROR_SHARE_MAX = 1e-12
 
 _DECIMALS = (2, 3, 4)
 _ZEROS_MIN = 4
-"""The zeros required between an amount's decimals and the digits that count as noise."""
+"""Digits count as float error only after this many zeros beyond an amount's decimals, as in 1.2500003."""
 
 _REMAINDER_BITS_MAX = 40
 """The limit of significant bits up to which a tiny value counts as a rounding error.
@@ -29,7 +29,8 @@ def is_computed(value: float) -> bool:
 def amount_near(value: float, largest: float) -> Decimal | None:
     """Remove the rounding error from a computed value: 1000.10 - 1000 gives 0.1.
 
-    `largest` is the largest possible operand. Returns None if no short amount is close enough.
+    `largest` bounds the numbers that `value` was computed from, and so the tolerated error. Returns None if
+    no number with at most four decimals is close enough.
     """
     for decimals in _DECIMALS:
         rounded = round(value, decimals)

@@ -31,7 +31,7 @@ _reference = re.compile(r"([A-Z]{1,3})([0-9]{1,7})").fullmatch
 
 @dataclass
 class Survey:
-    """The special cells of one sheet."""
+    """A sheet's size, and the cell details that the xlsx reader omits, such as errors and formulas."""
 
     height: int = 0
     width: int = 0
@@ -44,7 +44,7 @@ class Survey:
     misread: dict[Place, float] = field(default_factory=dict)
     """Numbers in a format such as 0.00 USD, whose letters calamine takes for parts of a date."""
     negative: set[Place] = field(default_factory=set)
-    """Negative numbers that have a format. As times of day, calamine makes them positive."""
+    """Negative cells with a number format. The xlsx reader loses the sign if it is a time format."""
     currencies: dict[Place, str] = field(default_factory=dict)
     """The currency of each cell whose number format shows one."""
     merged: str | None = None

@@ -43,7 +43,10 @@ def back_up(folder: Path, place: str, *, with_keys: bool) -> str:
 
 
 def _missing_keys(source: Path, destination: Path) -> dict[Path, bytes]:
-    """The files to write. None is ever replaced, because it may be the last copy of another key."""
+    """Return the key files that `destination` lacks, as {path to write: content}.
+
+    Existing files are never overwritten, because they may be the last copies of another ledger's keys.
+    """
     wanted = {destination / each.name: each.read_bytes() for each in source.iterdir() if each.is_file()}
     for path, content in wanted.items():
         if path.exists() and not path.name.startswith(".") and path.read_bytes() != content:

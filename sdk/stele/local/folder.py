@@ -35,7 +35,10 @@ class Identity(msgspec.Struct, frozen=True):
 
 
 def read_identity(folder: int, file: Path = IDENTITY) -> Identity | None:
-    """The identity in an open folder, or None. Raises OSError and FolderUnusable."""
+    """Read a folder's cluster name, default ledger and public keys; None if the file is missing.
+
+    `folder` is a directory descriptor. Raises OSError and FolderUnusable.
+    """
     try:
         with open(file, "rb", opener=partial(os.open, dir_fd=folder)) as opened:
             return msgspec.json.decode(opened.read(), type=Identity)

@@ -25,7 +25,10 @@ _OUTPUT_SIZE_BYTES_MAX = 2000
 
 
 class FolderUser:
-    """Connects to the node of one folder, also after a rename. Its methods raise FolderUnusable."""
+    """Connects to the server process of a local ledger's folder, even if the folder is renamed.
+
+    Its methods raise FolderUnusable.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -34,7 +37,7 @@ class FolderUser:
         self._first_seen: tuple[int, int, files.Identity] | None = None
 
     def close(self, _close: Callable[[int], None] = os.close) -> None:
-        """Let the node end. A later call opens the path again."""
+        """Release the folder so that its server may exit. Using this object again reopens the folder."""
         # This uses no global name: at the interpreter's exit, modules may be cleared before __del__ runs.
         held = self._users_lock, self._folder
         self._users_lock = self._folder = None
@@ -89,7 +92,7 @@ class FolderUser:
             raise FolderUnusable("it was renamed; open it by its new name")
 
     async def prepare(self, new_ledger: str, *, convert: bool) -> files.Identity:
-        """Create the folder if necessary, and see that its node serves."""
+        """Create the folder and start its server if necessary. Returns the folder's identity record."""
         with self._explained():
             self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
             if convert or files.read_identity(self._opened()) is None:
@@ -138,7 +141,7 @@ class FolderUser:
         return self._folder
 
     def _identity(self) -> files.Identity:
-        """Refuse a folder without a ledger, or with another ledger than at first."""
+        """Read the folder's identity file. Raises FolderUnusable if it is missing or has been replaced."""
         exists = self._folder is not None or self.path.exists()
         if exists and (identity := files.read_identity(self._opened())):
             found = os.fstat(self._opened())
@@ -188,7 +191,7 @@ class FolderUser:
 
 
 async def _report_of(command: list[str], folder: int, output: int, timeout_s: float | None) -> bytes | None:
-    """What a launcher reports: nothing if it has died, and None if it has timed out."""
+    """Run a server's start command and return its status message: b"" if it died, None on timeout."""
     own, theirs = socket.socketpair()
     with own, theirs, _launch(command, folder, theirs, output) as child:
         theirs.close()

@@ -26,7 +26,7 @@ FIRST_TABLE = "events"
 
 
 def define_first(target: BlockingLedger) -> None:
-    """Create the write-once table `events` in a series' first period. Existing tables are kept."""
+    """Create the write-once table `events` in the first ledger of a rotating series, if it is missing."""
     if FIRST_TABLE not in {table.name for table in _active_tables(target)}:
         target.create_table(FIRST_TABLE, write_once=True)
 
@@ -84,7 +84,7 @@ def copy_definitions(
 
 
 def copy_grants(client: BlockingClient, source: str, target: str, observer: Observer) -> None:
-    """Repeat the grants on a ledger and its tables for another ledger, and warn of its further grants."""
+    """Copy ledger and table grants from `source` to `target`, and warn of grants that only `target` has."""
     grants = client.grants()
     copied = {(grant.principal, grant.role, grant.table) for grant in grants if grant.ledger == source}
     for grant in grants:
@@ -146,7 +146,8 @@ def _copy_retention(
 ) -> None:
     """Copy a table's retention rule to the next period, without shortening `target`'s retention.
 
-    A retention of `reset_days` is not inherited. The series' `keep_days` is applied separately, by `Plan`.
+    A source retention that equals `reset_days` is not copied; this implements --reset-retention.
+    `Plan` separately applies `keep_days`, the retention of the whole series.
     """
     rules, present = source.retention(table, verify=False), target.retention(table, verify=False)
     inherited_days = keep_days if reset_days and rules.keep_days == reset_days else rules.keep_days

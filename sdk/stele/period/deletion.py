@@ -1,4 +1,4 @@
-"""Delete periods after their retention."""
+"""Delete periods (ledgers for one day, month or year) whose retention has expired."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from stele.verify.export import ExportReport
 _DRAFTS = re.compile(r"\.(?P<stem>[^.]+\.\w+)\..*")
 """The temporary folders of releases up to 0.5.0."""
 _NO_EXPORT = "nowhere"
-"""The export name recorded for a missing period. In a series with exports, version 0.4.0 requires a name."""
+"""The placeholder export name for a lost ledger. Version 0.4.0 requires a name if exports are enabled."""
 
 
 @dataclass(frozen=True)
@@ -137,7 +137,10 @@ def obstacle_of(info: LedgerInfo, ledger: BlockingLedger) -> str | None:
 def delete_period(
     client: BlockingClient, listed: SeriesList, period: Period, archive: Archive | None, observer: Observer
 ) -> Step:
-    """Export, verify and delete an ended period, unless something keeps it. Raises as `Archive.store`."""
+    """Export, verify and delete a past period's ledger. Raises as `Archive.store`.
+
+    Returns a "kept" step with the reason if, for example, a hold or retention rule forbids the deletion.
+    """
     ledger = client.ledger(period.name)
     if (reason := why_kept(client, listed, period, ledger, archive)) is not None:
         return _kept(period, reason)
@@ -164,7 +167,10 @@ def delete_period(
 
 
 def deletion_of_missing(client: BlockingClient, listed: SeriesList, name: str) -> Deletion | None:
-    """The record for a period that was deleted by hand; None if it has a record. Raises Conflict."""
+    """Build the deletion record for a period's ledger that was deleted by hand.
+
+    Returns None if the deletion is already recorded. Raises Conflict.
+    """
     period = listed.series.periods.get(name)
     if period is None or period.ledger_id in {info.id for info in client.ledgers()}:
         raise Conflict(f"{name} is not a missing period of the series: see stele period list")

@@ -48,7 +48,7 @@ class ExportFolder(Place):
 
     @contextmanager
     def fetched(self, name: str) -> Iterator[Path]:
-        """The file itself, or a temporary copy of the object."""
+        """Yield a local path to export `name`, using a temporary download if it is in an object store."""
         if self.path is not None:
             yield self.path / name
             return
@@ -65,7 +65,7 @@ class ExportFolder(Place):
                 (self.path / name).unlink(missing_ok=True)
 
     def warn_of_unrecorded(self, series: Series, observer: Observer) -> None:
-        """Name the exports of a series that its list does not have, as after a restore."""
+        """Warn of the series' export files that no deletion record names, as happens after a restore."""
         recorded = {period.deletion.export for period in series.periods.values() if period.deletion}
         is_own = re.compile(rf"{re.escape(series.name)}-\d{{4}}(-\d\d)*\.").match
         for name in self.names():

@@ -1,7 +1,7 @@
-"""Holds that prevent erasure in all periods of a series.
+"""Legal holds that prevent erasure in every ledger of a daily, monthly or yearly series.
 
-Each is placed on the ledger that lists the periods, and copied to every period. The original's reason text
-names the held table, and each copy's reason text names the original.
+A hold is placed on the ledger that lists the series' periods, and copied to each period's ledger. The
+original's `reason` field names the held table. A copy's `reason` field has the id of the original.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ class SeriesHold:
         return (copy_mark(self.hold.id) + self.reason)[:HOLD_REASON_LENGTH_MAX]
 
     def has_copy(self, found: Hold) -> bool:
-        """Whether `found` is a period's copy of this hold.
+        """Whether `found`, a hold in one ledger, is a copy of this series-wide hold.
 
-        Keys are not compared, because a table with a primary key encodes them.
+        The held document keys are not compared, because a table with a primary key stores keys encoded.
         """
         return (
             found.reason == self.copy_reason
@@ -42,7 +42,10 @@ class SeriesHold:
         )
 
     def place(self, period: BlockingLedger, table: str, warn: Callable[[str], None] = lambda _: None) -> Hold:
-        """Place a copy of this hold on a period's table. Most periods have no document with the held key."""
+        """Copy this hold to `table` in the ledger `period`.
+
+        Warnings are ignored by default, because most ledgers have no document with the held key.
+        """
         return period.place_hold(
             table,
             reason=self.copy_reason,
@@ -60,7 +63,7 @@ def list_reason(table: str, reason: str) -> str:
 
 
 def copy_mark(hold_id: int) -> str:
-    """The prefix of the reason in each period's copy of hold `hold_id`."""
+    """The prefix of a hold's `reason` field that marks it as a copy of series-wide hold `hold_id`."""
     return f"series hold {hold_id}: "
 
 
@@ -82,7 +85,7 @@ def table_ids(period: BlockingLedger) -> list[str]:
 
 
 def holds_in(period: BlockingLedger) -> list[Hold]:
-    """All holds of a period, without proof."""
+    """Read the legal holds on all tables of the ledger `period`, without verifying proofs."""
     names = sorted({table_name(each) for each in table_ids(period)})
     return [hold for name in names for hold in period.retention(name, verify=False).holds]
 

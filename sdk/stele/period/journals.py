@@ -1,4 +1,4 @@
-"""Check the journal of a period against the list, in its cluster or in an export."""
+"""Verify one ledger of a series, live or exported, against the sizes and root hashes recorded for it."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class Tally:
         self.writes = 0
         self.written_at: datetime | None = None
         self.changed_at: datetime | None = None
-        """The time of the last counted revision in any table, even the catalogue, except index roots."""
+        """The time of the last change from `from_seq` on, in any table but those of index root hashes."""
         self.erasures = 0
         self.erased: list[tuple[datetime, datetime]] = []
         """When contents were written and erased, for each erasure in a table without expiry."""
@@ -83,7 +83,10 @@ class Tally:
 
 
 def tally_from(ledger: BlockingLedger, from_seq: int, *, until_write: bool = False) -> Tally:
-    """Read the blocks from `from_seq` on, without proof. `until_write`: stop at the first document."""
+    """Count the document writes and erasures from block `from_seq` on, without verifying proofs.
+
+    With `until_write`, stop after the first block that writes a document.
+    """
     inventory = inventory_of(ledger)
     tally = Tally(from_seq, system=[table.id for table in inventory.tables if table.system])
     if from_seq <= inventory.read_seq:
@@ -97,7 +100,10 @@ def tally_from(ledger: BlockingLedger, from_seq: int, *, until_write: bool = Fal
 def check_ledger(
     period: Period, ledger: BlockingLedger, observer: Observer, sizes: Iterable[int] = ()
 ) -> tuple[ExportReport, Tally]:
-    """Verify a period in its cluster. Raises VerificationFailed and VerificationError."""
+    """Verify a live ledger's journal, and compare it with the root hashes recorded in `period`.
+
+    Returns (verification report, write and erasure counts). Raises VerificationFailed and VerificationError.
+    """
     tally = _tally_of(period, sizes)
     _check_id(period, ledger.name, ledger.info().id)
     report = verify_journal(ledger, observer=observer, on_block=tally.read)
@@ -108,9 +114,10 @@ def check_ledger(
 def check_export(
     period: Period, path: Path, identities: Identities, observer: Observer
 ) -> tuple[ExportReport, Tally]:
-    """Verify a period in a file. Raises as `check_ledger`, and InputError.
+    """Verify an export file against the root hashes recorded in `period`.
 
-    The roots in the list prove the blocks, so the keys that have signed the file do not matter.
+    These hashes prove the blocks, so the keys that signed the file do not matter. Returns and raises as
+    `check_ledger`, and also raises InputError.
     """
     export, tally = VerifiedExport(path, None, observer=observer, identities=identities), _tally_of(period)
     report = export.report

@@ -1,4 +1,4 @@
-"""Create, read and extend the list of a series in its cluster."""
+"""Create, read and append to a series' list: the ledger that records its settings and periods."""
 
 from __future__ import annotations
 
@@ -18,7 +18,11 @@ inventory_of = blocking(Ledger._inventory)
 
 
 class Step(NamedTuple):
-    """What a rotation has done with a ledger: "opened", "ended", "deleted", "kept", "closed", "removed"."""
+    """An action that a rotation took on a ledger, for reporting.
+
+    `action` is, for example, "opened", "ended" (its end was recorded), "closed" (writes were blocked again),
+    "deleted" (after its retention), "kept" (deletion was refused) or "removed" (it was never used).
+    """
 
     ledger: str
     action: str
@@ -38,7 +42,7 @@ def refuse_erased(ledger: str, count: int) -> None:
 
 
 class SeriesList:
-    """The list of a series. `series` is its state when it was last read, without proof."""
+    """The ledger that records a series' settings and periods. `series` caches the last read, unverified."""
 
     def __init__(self, client: BlockingClient, name: str) -> None:
         check_series_name(name)
@@ -59,7 +63,10 @@ class SeriesList:
         return self.series
 
     def create(self) -> None:
-        """Create the list, or complete it. Raises Conflict if another ledger has its name."""
+        """Create the ledger that lists the periods, and its tables, where they are missing.
+
+        Raises Conflict if an unrelated ledger has the same name.
+        """
         self._client.create_ledger(self._ledger.name)
         if {table.name for table in self._ledger.tables()} - {RECORDS_TABLE, SUMMARIES_TABLE}:
             raise Conflict(

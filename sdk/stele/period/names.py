@@ -1,4 +1,7 @@
-"""The ledgers of a series: `audit-periods`, and periods such as `audit-2027`, `audit-2027-02`."""
+"""Name the ledgers of a series, which is a log split into one ledger per day, month or year.
+
+The series `audit` has periods such as `audit-2027` or `audit-2027-02`, listed in the ledger `audit-periods`.
+"""
 
 from __future__ import annotations
 
@@ -18,9 +21,9 @@ CLOSED_QUOTA_SIZE_BYTES = 1
 LIST_SUFFIX = "-periods"
 RECORDS_TABLE = "period_records"
 SUMMARIES_TABLE = "period_summaries"
-"""The table that repeats each record of a series' list as a document key, in the same block.
+"""The table whose document keys hold JSON copies of a series' records, written in the same block.
 
-The role auditor needs it, because that role sees keys and no contents.
+The auditor role needs these copies, because it can read keys but not contents.
 """
 
 Unit = Literal["day", "month", "year"]
@@ -31,7 +34,7 @@ _SERIES_LENGTH_MAX = NAME_LENGTH_MAX - len("-2027-02-14")
 
 
 def check_series_name(series: str) -> None:
-    """Raise UsageError unless the name leaves room for suffixes, and is not that of a period or a list."""
+    """Raise UsageError if the name is malformed, too long for a suffix, or ends in a date or `-periods`."""
     if not re.fullmatch(f"[A-Za-z0-9_][A-Za-z0-9_-]{{0,{_SERIES_LENGTH_MAX - 1}}}", series):
         raise UsageError(
             f"the name of a series has 1 to {_SERIES_LENGTH_MAX} characters A-Z a-z 0-9 _ -, and does not "
@@ -50,7 +53,7 @@ def period_name(series: str, unit: Unit, at: datetime) -> str:
 
 
 def is_period_name(series: str, unit: Unit, name: str) -> bool:
-    """Whether a series with this unit can have a period of this name."""
+    """Whether `name` is `series` plus a date of precision `unit`, such as `audit-2027-02` for months."""
     date = f"[0-9]{{4}}(-[0-9]{{2}}){{{_DATE_PARTS[unit] - 1}}}"
     return re.fullmatch(f"{re.escape(series)}-{date}", name) is not None
 
@@ -83,7 +86,7 @@ def periods_among(series: str, ledgers: Iterable[LedgerInfo]) -> list[LedgerInfo
 
 
 def is_open(ledger: LedgerInfo) -> bool:
-    """Whether a period's ledger accepts documents: not while it is prepared, nor after its end."""
+    """Whether a ledger accepts writes. Rotation blocks them with a quota before and after its period."""
     return ledger.quota_size_bytes != CLOSED_QUOTA_SIZE_BYTES
 
 

@@ -1,4 +1,4 @@
-"""Compare each period with its series' settings and holds, and list the changes that it needs."""
+"""List the retention rules, holds and deletion protection that each ledger of a series still lacks."""
 
 from __future__ import annotations
 
@@ -20,14 +20,17 @@ _ROTATION_DELAY_MAX = timedelta(hours=3)
 
 
 class Change(NamedTuple):
-    """One request that gives a period a protection it lacks. `text` describes it as an imperative."""
+    """A pending request that protects a ledger. `text` describes it, as in "set deletion protection"."""
 
     text: str
     apply: Callable[[], object]
 
 
 class Plan:
-    """The settings and holds of a series at the cluster's time `now`, without proof."""
+    """Computes the changes that make a ledger match the settings and legal holds of its series.
+
+    `now` is the cluster's time when the plan was made. Reads are not verified.
+    """
 
     def __init__(self, client: BlockingClient, series: Series) -> None:
         self._client, self._series = client, series
@@ -35,7 +38,7 @@ class Plan:
         self.now = SeriesList(client, series.name).cluster_time()
 
     def changes(self, period: Period, info: LedgerInfo) -> list[Change]:
-        """The difference between a period and its series. This only reads."""
+        """List the changes that would give this ledger the series' settings and holds. Applies none."""
         try:
             return list(self._changes(period, info))
         except NotFound as error:
@@ -69,7 +72,10 @@ class Plan:
                 yield Change(text, partial(ledger.set_retention, table.name, keep_days=days))
 
     def _has_outlived(self, period: Period, ledger: BlockingLedger, days: int) -> bool:
-        """Whether a retention would protect no document, and only delay the deletion."""
+        """Whether the period's end and last write are both at least `days` old.
+
+        A retention rule of `days` would then protect no document, and only delay deleting the ledger.
+        """
         since = self.now - timedelta(days=days)
         if period.end is None or period.ended_at is None or since < period.ended_at:
             return False
@@ -79,9 +85,9 @@ class Plan:
 def warn_of_long_retentions(
     client: BlockingClient, period: str, settings: Settings, observer: Observer
 ) -> None:
-    """Warn of tables that forbid erasure for longer than their series requires.
+    """Warn of tables in the ledger `period` that forbid erasure for longer than `settings` require.
 
-    A rotation by 0.4.0 may have set their retention to the days after which a period is deleted.
+    Stele 0.4.0 may have set a table's retention to the number of days after which the ledger is deleted.
     """
     ledger, days = client.ledger(period), settings.keep_days or 0
     for table in ledger.tables() if days > settings.retention_days else ():

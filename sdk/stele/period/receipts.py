@@ -1,4 +1,4 @@
-"""The receipt of a query over a series, which consists of ordinary receipts. No I/O."""
+"""Offline proof of a query over a series of ledgers, composed of single-ledger receipts. No I/O."""
 
 from __future__ import annotations
 
@@ -79,7 +79,10 @@ def verify_list(name: str, receipts: Sequence[msgspec.Raw], policy: TrustPolicy)
 
 
 def verify_absence(period: Period, text: bytes, policy: TrustPolicy) -> str:
-    """The table that a period never had, by a receipt of absence. Raises VerificationError."""
+    """Verify a receipt proving that a table never existed in the period's ledger.
+
+    Returns the table's name. Raises VerificationError.
+    """
     report = verify_receipt(text, policy)
     receipt, proven = report.receipt, report.proven
     is_own = (Origin.parse(receipt.ledger).ledger, receipt.ledger_id) == (period.name, period.ledger_id)

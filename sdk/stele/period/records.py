@@ -1,7 +1,7 @@
-"""The records in the list of a series, and the periods that follow from them. No I/O.
+"""The records that describe a series (one ledger per day, month or year), and their replay. No I/O.
 
-The records are numbered documents of one write-once table. A run takes the first free number, so its record
-is refused if another run has changed the list since it was read.
+The records are numbered documents in one write-once table. A writer takes the first free number, so its
+record is refused if another writer has appended a record since the table was read.
 """
 
 from __future__ import annotations
@@ -27,9 +27,10 @@ class _Record(msgspec.Struct, frozen=True, tag_field="kind", tag=str.lower):
 
 
 class Settings(_Record, frozen=True):
-    """Records a series' settings, which replace earlier ones. Without `keep_days`, no period is deleted.
+    """The rotation settings of a series of ledgers. A later record replaces an earlier one.
 
-    `erasable_after_days` is the retention of tables, where it is set apart from `keep_days`.
+    A ledger is deleted `keep_days` after its period ends, or never if that is None. Documents may not be
+    erased for `erasable_after_days`, which defaults to `keep_days`.
     """
 
     unit: Unit
@@ -59,7 +60,7 @@ class Settings(_Record, frozen=True):
 
 
 class Beginning(_Record, frozen=True):
-    """Records that a period's ledger has all its definitions, and is to be opened with this quota."""
+    """Records that a new ledger's tables and rules are ready, and the quota to open it with."""
 
     period: str
     ledger_id: str
@@ -95,7 +96,7 @@ Record = Settings | Beginning | End | Deletion
 
 
 class Stored(Protocol):
-    """A document of the table of records, such as the client's `Document`."""
+    """A stored document that holds one record of a series. The client's `Document` satisfies this."""
 
     @property
     def key(self) -> str: ...
@@ -109,7 +110,7 @@ class Stored(Protocol):
 
 @dataclass
 class Period:
-    """A period as the list has it. The times are those of the records' blocks.
+    """The recorded state of the ledger for one day, month or year. Times are the records' commit times.
 
     "closing": a later period has begun, and the end is not recorded yet. The ledger of a "deleted" period
     still exists if its deletion was interrupted or refused.
@@ -128,7 +129,10 @@ class Period:
 
 @dataclass
 class Series:
-    """A series with its periods, oldest first. `faults` describes the records that do not count."""
+    """A log split into one ledger per day, month or year: its `periods`, oldest first.
+
+    `faults` has a message for each invalid record.
+    """
 
     name: str
     settings: Settings | None = None
@@ -137,9 +141,9 @@ class Series:
     record_count: int = 0
     next_key: str = ""
     retentions: list[tuple[datetime, int]] = field(default_factory=list)
-    """The time of each record of settings, and its retention in days."""
+    """(commit time, retention in days) for each version of the settings."""
     was_permanent: bool = False
-    """Whether the series ever had no deletions, and so has set deletion protection itself."""
+    """Whether `keep_days` was ever unset, in which case rotation itself enabled deletion protection."""
 
     def retention_at(self, at: datetime) -> timedelta:
         return timedelta(days=max((days for since, days in self.retentions if since <= at), default=0))
@@ -149,14 +153,14 @@ class Series:
         return next(reversed(self.periods.values()), None)
 
     def kept_until(self, period: Period) -> datetime | None:
-        """The end of a period's retention; None before its end, and without a retention."""
+        """When the period's retention expires; None if the period has not ended or is kept forever."""
         if period.ended_at is None or self.settings is None or self.settings.keep_days is None:
             return None
         return period.ended_at + timedelta(days=self.settings.keep_days)
 
 
 def series_of(name: str, documents: Iterable[Stored]) -> Series:
-    """The series that all documents of the table of records describe."""
+    """Rebuild the state of a series by replaying all its stored records in commit order."""
     series, keys = Series(name), set()
     for document in sorted(documents, key=lambda document: (document.seq, document.key)):
         keys.add(document.key)
@@ -172,7 +176,7 @@ def series_of(name: str, documents: Iterable[Stored]) -> Series:
 
 
 def summary_key(key: str, data: dict[str, Any]) -> str:
-    """Encode a record, without its checkpoint, as a document key for auditors, who see only keys."""
+    """Return `key` plus the JSON of `data` without "checkpoint", so that auditors can read it as a key."""
     members = {name: value for name, value in data.items() if name != "checkpoint"}
     return f"{key} {msgspec.json.encode(members, order='sorted').decode()}"
 

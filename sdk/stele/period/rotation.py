@@ -1,8 +1,8 @@
-"""Begin the present period of a series, end earlier ones, apply the plan, and delete what is due.
+"""Rotate a series of ledgers: open the current one, close earlier ones, and delete expired ones.
 
-The list decides, and a run makes the ledgers agree with it. A quota cannot be set under a condition, so a
-slow run may close or open the wrong ledger. Each stage therefore ends with a pass in which no other run has
-changed the list.
+The records in `<series>-periods` are authoritative, and a run makes the ledgers and their rules match them.
+Ledgers are opened and closed by setting a quota, which has no compare-and-swap, so a slow run may close or
+open the wrong ledger. Each stage therefore repeats until no other run has added a record during a pass.
 """
 
 from __future__ import annotations
@@ -64,7 +64,9 @@ def rotate(
     observer: Observer = LOGGING,
     on_step: Callable[[Step], None] = lambda _: None,
 ) -> str:
-    """Rotate as `stele period rotate` does. Returns the name of the open period.
+    """Open a series' ledger for the current period, close earlier ledgers, and delete expired ones.
+
+    This implements `stele period rotate`. Returns the name of the open ledger.
 
     `client` needs a trust policy. `now` chooses the period in place of the cluster's time, and has no effect
     on deletions. Raises UsageError, InputError, SteleError and VerificationError; a repeat is always safe.
@@ -99,7 +101,7 @@ def rotate(
 
 
 class _Rotation:
-    """The stages of one run."""
+    """The state and stages of one call of `rotate()`."""
 
     def __init__(
         self,
@@ -119,7 +121,7 @@ class _Rotation:
         self._differences: list[str] = []
 
     def until_settled(self, stage: Callable[[], None]) -> None:
-        """Repeat a stage until no other run has changed the list meanwhile."""
+        """Call `stage` until it completes without a concurrent rotation changing the series' records."""
         for _ in range(_PASSES_MAX):
             self._differences.clear()
             with suppress(Overtaken):
@@ -161,7 +163,7 @@ class _Rotation:
             raise failures[0]
 
     def preview(self, settings: Settings, now: datetime, missing: Sequence[str]) -> str:
-        """Report the steps of a run with these settings. Returns the period that would be open."""
+        """Report a rotation's steps as a dry run. Returns the name of the ledger that would take writes."""
         series = self._list.series
         if settings != series.settings:
             self._on_step(Step(list_name(self._name), "configure", describe(settings)))
@@ -252,7 +254,10 @@ class _Rotation:
         self._list.append(Beginning(name, info.id, quota_size_bytes))
 
     def _empty_and_closed(self, name: str, present: LedgerInfo | None) -> LedgerInfo:
-        """Create or adopt a ledger. Raises Conflict if it has documents, and leaves its quota as it was."""
+        """Create a ledger, or reuse an empty one, with a quota that blocks writes.
+
+        If the ledger has documents, raises Conflict and leaves its quota as it was.
+        """
         if present is None or not self._has_documents(present):
             info = self._client.create_ledger(name, quota_size_bytes=CLOSED_QUOTA_SIZE_BYTES)
             has_documents = self._has_documents(info)
@@ -266,7 +271,7 @@ class _Rotation:
         )
 
     def _settle(self) -> None:
-        """Open the newest period, then close and end all others."""
+        """Allow writes to the newest ledger, then block writes to the others and record where they end."""
         ledgers = self._ledgers()
         for period in reversed(list(self._list.series.periods.values())):
             info = self._ledger_of(period, ledgers)
@@ -298,7 +303,7 @@ class _Rotation:
         self._on_step(Step(period.name, "ended", f"with {checkpoint.size} blocks"))
 
     def apply_plan(self) -> None:
-        """Make every period match the series. A failed change does not stop the others."""
+        """Apply the series' settings and holds to each ledger. A failed change does not stop the others."""
         plan, failures = Plan(self._client, self._list.series), []
         for period, info in self._remaining():
             for change in plan.changes(period, info):
@@ -334,7 +339,7 @@ class _Rotation:
             raise failures[0]
 
     def tidy(self) -> None:
-        """Remove what deleted periods and interrupted runs have left, and warn of other ledgers."""
+        """Clean up after deleted ledgers and interrupted runs. Warn of missing or unrecorded ledgers."""
         series, ledgers = self._list.series, self._ledgers()
         gone = {name for name, period in series.periods.items() if period.deletion and name not in ledgers}
         for grant in self._client.grants() if gone else ():

@@ -1,4 +1,4 @@
-"""The settings that follow from the options of a rotation. No I/O."""
+"""Derive a series' stored settings from the options of `stele period rotate`. No I/O."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _UNIT_DAYS = {"day": 1, "month": 30, "year": 365}
 
 @dataclass(frozen=True)
 class Options:
-    """What a run asks for. None and False leave a setting as it is. Raises UsageError."""
+    """The settings passed to `rotate()`. None and False leave a setting unchanged. Raises UsageError."""
 
     unit: Unit | None
     keep_days: int | None
@@ -35,7 +35,8 @@ class Options:
     def settings_for(self, series: Series) -> Settings:
         """Merge these options into the series' settings.
 
-        Raises UsageError without a unit, and Conflict if a promise would become weaker.
+        Raises UsageError if a new series lacks a unit (day, month or year), and Conflict if the unit would
+        change or a retention would become shorter.
         """
         former = series.settings or (None if self.unit is None else Settings(self.unit))
         if former is None:

@@ -1,4 +1,4 @@
-"""Prove the list of a series, and verify its periods against it."""
+"""Verify the ledger that records a series' history, then check the series' other ledgers against it."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class _Summarized(NamedTuple):
 
 
 class _ListReader:
-    """Collects the records from the blocks of a list. It needs only their keys."""
+    """Collects a series' records from the journal of `<series>-periods`. Needs only document keys."""
 
     def __init__(self) -> None:
         self._records: list[_Summarized] = []
@@ -91,7 +91,7 @@ class _ListReader:
 
 
 def proved_series(ledger: BlockingLedger, observer: Observer = LOGGING) -> Series:
-    """Verify the whole journal of a series' list ledger, and return the series that it records.
+    """Verify the whole journal of the ledger `<series>-periods`, and return the series that it records.
 
     Raises as `verify_journal`.
     """
@@ -100,7 +100,7 @@ def proved_series(ledger: BlockingLedger, observer: Observer = LOGGING) -> Serie
 
 
 def exported_series(export: VerifiedExport) -> Series:
-    """The series in a verified export of its list."""
+    """Rebuild a series' settings and periods from a verified export of the ledger `<series>-periods`."""
     reader = _ListReader()
     with export.open() as source:
         for line in islice(export.reread(source), 1, None):

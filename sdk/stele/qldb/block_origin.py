@@ -1,6 +1,6 @@
 """Tell blocks that were imported from QLDB from those that a client of QLDB's protocol has written.
 
-The information of both has a block of QLDB as Ion text, without its documents.
+Both kinds store an outline in `info["qldb"]`: a QLDB-format block as Ion text, without its documents.
 """
 
 from __future__ import annotations

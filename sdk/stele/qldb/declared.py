@@ -20,7 +20,7 @@ from stele.rules.values import Unfit, stored_value
 _Convert = Callable[[Field, IonValue], IonValue]
 
 _NAMES = {"DECIMAL": "decimal", "DATE": "timestamp", "TIMESTAMP": "timestamp"}
-"""The entries of `$ion` for the types that are stored as texts."""
+"""Maps each declared type that is stored as a JSON string to the name of its Ion type."""
 
 _AS_THEY_ARE = {
     "STRING": (IonType.STRING, IonType.SYMBOL),
@@ -139,7 +139,7 @@ def _struct(fields: Sequence[Field], value: IonValue, convert: _Convert, path: s
 def _irregular(value: IonValue, convert: _Convert, path: str) -> IonValue:
     """Handle a container that is not a plain struct or list: read it unchanged, or refuse the write.
 
-    `$ion` has such a container as a whole, so the values in it cannot have another stored form.
+    Such a container is kept as one Ion text in the `$ion` field, so its values cannot be converted singly.
     """
     if convert is _read:
         return value

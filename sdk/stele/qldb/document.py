@@ -38,10 +38,10 @@ from stele.qldb.limits import NUMBER_DIGITS_MAX
 ION = "$ion"
 
 _DEPTH_MAX = JSON_DEPTH_MAX - 2
-"""Levels of nested containers with a plain form. Those in `$ion` are one level deeper."""
+"""The deepest nesting converted to JSON containers. The type hints under `$ion` nest one level deeper."""
 
 More = Any
-"""The entry of `$ion` for a value: None, a string, or an object of these by field or index."""
+"""The hint that restores an Ion value from JSON: None, a string, or a dict of hints by field or index."""
 
 _TIMESPECS = {0: "seconds", 3: "milliseconds"}
 _is_decimal = re.compile(r"-?[0-9]+\.[0-9]*").fullmatch
@@ -90,7 +90,7 @@ def from_json(payload: bytes) -> IonValue:
 
 
 def split(value: IonValue, depth: int = 1) -> tuple[Any, More]:
-    """Split a value into its plain JSON and its `$ion`. Raises InvalidIon."""
+    """Return (JSON value, the `$ion` hint that restores the exact Ion value). Raises InvalidIon."""
     kind = type(value)
     if kind is str or kind is bool or value is None:
         return value, None
@@ -135,9 +135,9 @@ def _split_struct(value: IonPyDict, depth: int) -> tuple[dict[str, Any], More]:
 
 
 def _split_other(value: IonValue, depth: int) -> tuple[Any, str | None]:
-    """Split a scalar into its plain form and its `$ion` type.
+    """Return (JSON value, type hint) for an Ion value that is not a basic Python value.
 
-    The type is "" if the plain form suffices, None if the type is not enough.
+    The hint is "" if the JSON loses nothing, and None if the value's full Ion text must be stored.
     """
     if isinstance(value, IonPyNull):
         return None, None
@@ -235,7 +235,7 @@ def _is_form_of(plain: Any, whole: IonValue, depth: int) -> bool:
 
 
 def _same(plain: Any, shown: Any, depth: int) -> bool:
-    """Whether a decoded plain value equals the one that `split` returns."""
+    """Whether the stored JSON value `plain` equals `shown`, the JSON form of an Ion value."""
     if type(plain) is Decimal:
         return bool(float(plain) == shown)
     if type(plain) is dict and type(shown) is dict:
@@ -262,7 +262,7 @@ def _of_type(kind: type) -> Callable[[str], IonValue]:
 
 
 def _read_decimal(text: str) -> IonValue:
-    """Parse a decimal, also without a point, as a DECIMAL field of scale 0 stores it."""
+    """Parse an Ion decimal. Also accepts "5", which is how a DECIMAL field of scale 0 is stored."""
     if len(text) <= NUMBER_DIGITS_MAX and _is_plain_number(text):
         return Decimal(text)
     return _of_type(Decimal)(text)

@@ -64,7 +64,7 @@ class HeldBlocks:
 
         self.erased = self.redacted = 0
         self._unredacted: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
-        """By table and document: versions whose content only the ledger has."""
+        """By (table, key): the versions that the export has redacted but the ledger still stores."""
 
         if following <= first:
             held = next(self._imported, None)
@@ -72,7 +72,7 @@ class HeldBlocks:
                 raise Conflict(self._difference(held))
 
     def compare(self, lines: list[bytes]) -> list[bytes]:
-        """Check the next blocks of the export, as lines to import them. Returns those that the ledger lacks.
+        """Compare the export's next encoded blocks with the ledger's. Returns those not yet imported.
 
         Raises Conflict at a difference.
         """
@@ -93,9 +93,9 @@ class HeldBlocks:
         return lines[known:]
 
     def deviation(self, wanted: Definitions) -> str | None:
-        """How the ledger differs from an import of exactly these files; None if it does not.
+        """Describe how the ledger differs from a fresh import of the export; None if it does not.
 
-        Call this after the last block was compared, if no content is erased.
+        Call this only after the last block was compared, and only if `self.erased` is zero.
         """
         for block in self._blocks:
             self._layout.add_own(block)
@@ -104,7 +104,7 @@ class HeldBlocks:
         return self._layout.deviation(wanted)
 
     def _only_imported(self) -> Iterator[Block]:
-        """Yield the blocks from QLDB. Raises Conflict for a block between them that no import makes."""
+        """Yield the blocks imported from QLDB. Raises Conflict if an unrelated write precedes one."""
         foreign: int | None = None
         for block in self._blocks:
             header, outline = block["header"], block["info"].get("qldb")
@@ -174,7 +174,7 @@ class HeldBlocks:
         return True
 
     def _compare_redactions(self, line: Line, revisions: list[dict[str, Any]]) -> None:
-        """Record contents that only the ledger has, or only the export. Hashes do not tell them apart."""
+        """Note revisions redacted in only the ledger or only the export. Redaction changes no hash."""
         for wanted, each in zip(line.revisions, revisions, strict=True):
             if "data" not in each:
                 continue  # A deletion, or erased in the ledger since its import.

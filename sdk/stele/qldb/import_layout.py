@@ -30,7 +30,7 @@ _Change = tuple[str, bytes | None]
 _CHANGES_KEPT_MAX = 4_096
 """The most table changes remembered between two imported blocks.
 
-QLDB wrote at most 40 documents in one block.
+This is ample: a QLDB block has at most 40 documents, so it needs at most 40 new tables.
 """
 
 _GENESIS_LEAD_US = 1_000
@@ -62,7 +62,7 @@ class _Table:
 
 
 def is_of_import(block: Block) -> bool:
-    """Whether a block is of a kind that imports add to those of QLDB: it changes no documents or rules."""
+    """Whether a block could be an import's own bookkeeping: it changes no documents or table rules."""
     return block["header"]["kind"] in ("genesis", "tx", "seal") and all(
         each["leaf"]["table"] == CATALOGUE and "data" in each and _RULES.isdisjoint(each["data"])
         for each in block["revisions"]
@@ -70,7 +70,7 @@ def is_of_import(block: Block) -> bool:
 
 
 def _has_only(block: Block, information: dict[str, str]) -> bool:
-    """Whether a block has no signatures, and this information beside the name of its writer."""
+    """Whether a block has no signed revisions, and its `info` is exactly `information` plus "by"."""
     return block["info"] == {"by": block["info"].get("by"), **information} and not any(
         "signed" in each["leaf"] for each in block["revisions"]
     )
@@ -97,13 +97,13 @@ class ImportLayout:
         """The tables created and dropped since the last block from QLDB."""
 
         self._wanted: dict[str, str] = {}
-        """By name: QLDB's id of the table that was last written to."""
+        """Maps each table name to the QLDB table id that was last written under that name."""
 
         self._used: set[bytes] = set()
         """The transactions that an import has used to create tables."""
 
         self._stand_ins: dict[int, dict[str, Any]] = {}
-        """By the block that has erased it: the leaf of a revision that the export has without content."""
+        """Erased placeholders for content that the export lacks: {erasing block's number: revision leaf}."""
 
     def erases_stand_in(self, block: Block) -> bool:
         """Whether a block is the import's own erasure of a placeholder for missing content."""
@@ -163,7 +163,7 @@ class ImportLayout:
         self._genesis_us, self._last_us, self._last_kind = None, at_us, "tx"
 
     def deviation(self, wanted: Definitions) -> str | None:
-        """The first deviation, after the ledger's last block; None if there is none."""
+        """Describe the first difference from a clean import, or return None. Call after adding all blocks."""
         if self._deviation is not None:
             return self._deviation
         filled = {name: each.tx for name, each in self._tables.items() if each.is_filled}

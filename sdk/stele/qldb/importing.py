@@ -78,7 +78,10 @@ class QldbExport:
 
     @warning_of_copies(None)
     def import_into(self, client: BlockingClient, ledger: str | None = None) -> QldbResult:
-        """Check and import. Repeat it with a trust policy to prove the finished import. Raises Conflict."""
+        """Verify the export's hashes and import it into a ledger. Raises Conflict.
+
+        A second call, by a client with a trust policy, proves that the ledger matches the export.
+        """
         name = ledger or self._listing.ledger
         if name is None:
             raise UsageError("no manifest names the ledger: give --ledger")
@@ -140,7 +143,7 @@ def _check_complete(listing: Listing) -> None:
 
 
 def _check_comparable(listing: Listing, kept: list[KeptDigest]) -> None:
-    """Raise InputError if no digest can be compared: the import would be as one without digests."""
+    """Raise InputError unless at least one saved digest can be checked against the export's blocks."""
     first, last = listing.files[0].first, listing.files[-1].last
     if first or not any(each.strand == listing.strand and each.tip <= last for each in kept):
         raise InputError(
@@ -158,9 +161,10 @@ def _import(
     notes: list[str],
     warn: Warn,
 ) -> ImportedLedger:
-    """Send the blocks that the ledger lacks, then finish the ledger. `journal` reads them meanwhile.
+    """Send the blocks that the ledger lacks, then create the remaining tables and end the import.
 
-    `last` is the export's last block. Adds to `notes`. Raises Conflict if the ledger has other blocks.
+    Iterating `found` yields the encoded blocks and updates `journal`. `last` is the export's last block.
+    Adds to `notes`. Raises Conflict if the ledger has other blocks.
     """
     known = ledger.import_qldb(b"", strand=journal.strand, first=journal.first)
     held = None

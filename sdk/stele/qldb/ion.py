@@ -154,7 +154,7 @@ class _RareDecimals:
         self._found: list[Decimal] = []
 
     def replace(self, token: re.Match[bytes]) -> bytes:
-        """The placeholder for a token if that is such a decimal. Raises InvalidIon."""
+        """Replace a decimal that the C reader mishandles with a placeholder token. Raises InvalidIon."""
         parts = _decimal_parts(token[0]) if token["number"] else None
         if parts is None or not (parts["point"] or parts["exponent"]):
             return token[0]
@@ -245,7 +245,7 @@ def _load(data: bytes, model: IonPyValueModel = IonPyValueModel.MAY_BE_BARE) -> 
 
 
 def _load_slowly(text: bytes, model: IonPyValueModel) -> list[IonValue]:
-    """Read text with the Python reader, and return the types of the C reader."""
+    """Parse Ion text with the Python reader, returning the same classes as the C reader would."""
     # One letter for each token, so that strings and comments do not count.
     if _has_too_many_annotations(_TOKEN.sub(lambda token: b"" if token[0][:1] == b"/" else b"a", text)):
         raise InvalidIon(TOO_MANY_ANNOTATIONS)

@@ -59,7 +59,7 @@ TYPE_CODES: Final = {
 """The upper half of a value's first byte."""
 
 SYMBOL_TABLE: Final = "$ion_symbol_table"
-"""The annotation of structs that define symbols. These are not values, unless they are inside one."""
+"""The annotation that makes a top-level struct a symbol table. A nested struct remains ordinary data."""
 
 _NEGATIVE_INT, _ANNOTATED = 0x30, 0xE0
 _TYPES = {code: ion_type for ion_type, code in TYPE_CODES.items()} | {_NEGATIVE_INT: IonType.INT}
@@ -416,7 +416,7 @@ class _Reader:
 
 
 def is_symbol_table(value: IonValue) -> bool:
-    """Whether `value` defines symbols if it is outside other values."""
+    """Whether `value` would be read as a symbol table at the top level of an Ion stream."""
     annotations = getattr(value, "ion_annotations", ())
     if not annotations or not isinstance(value, dict | IonPyDict):
         return False

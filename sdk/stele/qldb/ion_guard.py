@@ -42,7 +42,7 @@ TOO_MANY_ANNOTATIONS = f"a value can have {ANNOTATIONS_MAX} annotations, not mor
 
 _TOO_LONG_FROM = 10**NUMBER_DIGITS_MAX
 _NUMBER_SIZE_BYTES = _TOO_LONG_FROM.bit_length() // 8
-"""Shorter numbers do not have too many digits."""
+"""The encoded size below which a number cannot exceed the limit on digits."""
 
 _TO_THE_SECOND_BYTES = 8
 """The usual length of a timestamp without a fraction. The year has two bytes, all other parts have one."""
@@ -139,9 +139,9 @@ def _check_fraction(data: bytes, position: int, end: int) -> None:
 
 
 def _check_annotated(data: bytes, position: int, end: int, depth: int) -> bool:
-    """Check an annotated value. Returns the same as `check_binary`.
+    """Validate an annotation wrapper: the annotations' length, the annotations, and exactly one value.
 
-    It has the length of its annotations, the annotations, and exactly one value.
+    Returns whether the value contains a decimal whose exponent takes more than a byte.
     """
     length, position = read_var_uint(data, position, end)
     value = position + length

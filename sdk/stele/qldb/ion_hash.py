@@ -61,7 +61,7 @@ def serialize(value: IonValue) -> bytes:
 
 
 def _escaped(content: bytes) -> bytes:
-    """Escape bytes that equal markers."""
+    """Escape Ion Hash's begin (0x0B), end (0x0E) and escape (0x0C) bytes."""
     # Look for numbers, because `bytes in bytes` is five times as slow: it first tries to convert to one.
     if 0x0C in content:
         content = content.replace(_ESCAPE, b"\x0c\x0c")

@@ -11,11 +11,11 @@ from stele.qldb.export.definitions import Definitions
 from stele.query.syntax.schema import create_index
 
 NAMED_MAX = 10
-"""Names that a message lists."""
+"""The maximum number of names listed in one message."""
 
 
 def named(names: Sequence[str]) -> str:
-    """The first names of a list, and the number of the others."""
+    """Join up to NAMED_MAX names with commas, and add " and 3 more" or the like for the rest."""
     more = len(names) - NAMED_MAX
     return ", ".join(names[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
 
@@ -30,7 +30,7 @@ class LedgerTables:
         self._active = {each.name: each.created_seq for each in ledger.tables() if each.state == "active"}
         self._lacking = [name for name in wanted.tables if name not in self._active]
         self._replaced = [name for name, tx in wanted.filled.items() if self._creator(name) not in (None, tx)]
-        """The export's tables with documents whose names now belong to other tables in the ledger."""
+        """The names of the export's non-empty tables that now refer to different tables in the ledger."""
 
         self._outdated = [name for name, tx in wanted.emptied.items() if self._creator(name) == tx]
         """Tables that QLDB had dropped, and then created again without documents."""
@@ -68,7 +68,7 @@ class LedgerTables:
             )
 
     def define(self) -> Iterator[str]:
-        """Create indexes and empty tables, and drop dropped tables. Yields notes on what was not possible."""
+        """Create and drop tables, and create indexes, to match the export. Yields notes on failures."""
         outdated = {*self._outdated, *(self._active.keys() & self._wanted.dropped.keys())}
         for name in outdated:
             self._ledger.drop_table(name)

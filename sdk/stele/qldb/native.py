@@ -1,7 +1,7 @@
 """Represent blocks written through Stele's own API in a QLDB-format export.
 
-The only entry of such a block is the leaf hash of Stele's header. An extra member, `stele`, links that hash
-to the block's documents and tables, so QLDB's digest covers them (docs/qldb/export.md).
+Such a block's `entriesHashList` has one hash: the Merkle leaf hash of Stele's block header. An extra field,
+`stele`, links that hash to the documents and tables, so QLDB's digest covers them (docs/qldb/export.md).
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from stele.verify.history import CATALOGUE
 NATIVE = "stele"
 
 TABLES = "steleTables"
-"""A block's member with name and id of each revision's table, if documents of two tables have one key."""
+"""The block field with each revision's table name and id. Used if a key occurs in two tables of the block."""
 
 ERASED = "steleErased"
 """Marks an imported revision that was erased later, so that its `dataHash` is unknown."""
@@ -115,7 +115,7 @@ class NativeBlock(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def _checked(revision: NativeRevision) -> TableEntry | None:
-    """Compare a revision with its leaf. Returns its content if it is of the catalogue."""
+    """Verify a revision against its Merkle leaf. Returns the table definition, if it holds one."""
     leaf = decode_leaf(revision.leaf)
     what = f"{NATIVE}.revisions: document {leaf.key!r}"
     if revision.json:

@@ -22,7 +22,7 @@ REDACTED = b'{"$ion":"null.struct"}'
 """The content of a revision that was redacted in QLDB."""
 
 ERASED_AT_ORIGIN = "erased before the import from QLDB's format"
-"""The reason recorded when an import erases the placeholder of an erased document."""
+"""The erasure reason for a document that was already erased in the export, and imported as a placeholder."""
 
 
 def original_block(block: Mapping[str, Any]) -> IonValue | None:

@@ -3,8 +3,8 @@
 Some data is not covered by a documented hash: `blockTimestamp`, the `transactionId` of a block without
 revisions, and the metadata of a deletion. It is compared with data that is covered.
 
-Revisions can be reduced to their hashes, and all hashes are still right. What is missing shows in the
-transaction's statements and documents, which a hash covers.
+Replacing a revision with just its hash leaves all hashes valid. Such an omission is detected from the
+transaction's lists of statements and documents, which a hash covers.
 """
 
 from __future__ import annotations
@@ -69,11 +69,11 @@ class Doubt(NamedTuple):
 
 
 class Block(msgspec.Struct, array_like=True, frozen=True):
-    """A verified block.
+    """A QLDB block whose hashes have been verified.
 
-    `doubts` has one entry per occurrence. `timestamp_us` is the block's time, and `at_us` the latest time of
-    its transaction, both in microseconds since the epoch. A hash confirms `at_us`, unless there is a doubt
-    `TIME` or `UNTIMED`.
+    `doubts` lists each piece of data that is missing or that no hash confirms. `timestamp_us` is the block's
+    time, and `at_us` the latest time of its transaction, both in microseconds since the epoch. A hash
+    confirms `at_us`, unless `doubts` includes `TIME` or `UNTIMED`.
     """
 
     strand: str
@@ -92,10 +92,10 @@ class Block(msgspec.Struct, array_like=True, frozen=True):
     """Whether the text of a statement has values, instead of parameters."""
 
     tables: list[TableEntry] | None = None
-    """The tables that a native block changes (stele.qldb.native); None for other blocks."""
+    """The changed table definitions, if the block was written through Stele's own API; otherwise None."""
 
     system_tables: list[str] = []
-    """The ids of the tables that a native block presents as system tables."""
+    """The ids of the tables that a block written through Stele's own API claims are system tables."""
 
 
 REDACTED = "content that was redacted in QLDB"
@@ -117,7 +117,7 @@ LOST = "a revision that transactionInfo names is missing"
 CUT = "the content of a revision is missing, and no DELETE statement removed it"
 UNREDACTED = "the redactionInfo of a transaction that redacted a revision is missing"
 MISSING = frozenset((LOST, CUT, UNREDACTED))
-"""The kinds of doubt that mean missing data. Such blocks are imported only on request."""
+"""The `Doubt.what` values that mean missing data. A block with one is imported only on request."""
 
 _literal = re.compile(r"['`]|\b[0-9]").search
 
@@ -150,11 +150,11 @@ class _Transaction(NamedTuple):
 
 
 def check_block(value: IonValue, *, is_json: bool = False, redactions: Redactions = NONE) -> Block:
-    """Verify every hash of a block.
+    """Verify every hash of a block. Raises InvalidIon, and VerificationError, which names the mismatch.
 
-    `is_json`: it is from `with_types`. The types of documents that the hashes confirm are restored in
-    `value`; otherwise, hashes may differ. `redactions` are those of the whole export. Raises InvalidIon, and
-    VerificationError, which names the mismatch.
+    `is_json` means that the block was exported as JSON and decoded by `with_types`. A document's Ion types
+    are then restored in `value` if a guess matches its hash; if none does, the mismatch is tolerated.
+    `redactions` are those of the whole export.
     """
     members = _members(value, "the block", _KNOWN, _REQUIRED)
     strand, sequence_no = _address(members["blockAddress"], "blockAddress")
@@ -347,7 +347,7 @@ def _check_revision(value: IonValue, what: str, found: _Transaction) -> bytes:
 
 
 def _check_times(found: _Transaction) -> None:
-    """Compare times that no hash confirms with those of the same transaction. Raises Mismatch."""
+    """Check that each unauthenticated `txTime` is near the transaction's other times. Raises Mismatch."""
     started_us = [at_us for _, at_us in found.statements]
     for document, at_us in found.unconfirmed_us:
         if found.times_us and abs(at_us - max(found.times_us)) > CLOCKS_US:
@@ -362,7 +362,7 @@ def _check_times(found: _Transaction) -> None:
 
 
 _HASHES_OF_NOTHING = b"", hashlib.sha256().digest(), ion_hash(None)
-"""Candidates for a deletion's data hash, which QLDB does not document. Each rules out any content."""
+"""Guesses at a deletion's data hash, which QLDB does not document. A match proves there was no content."""
 
 
 def _is_deleted(found: _Transaction, document: str) -> bool:
@@ -444,7 +444,7 @@ def _id(value: IonValue, what: str) -> str:
 
 
 def _key(value: IonValue, what: str) -> str:
-    """A document's id. Drivers can change documents of Stele's API, which have any key."""
+    """Validate a document id. Any non-empty string passes, because Stele's API lets users choose keys."""
     if type(value) is not str or not value:
         raise Malformed(f"{what} is not a string")
     return value
@@ -457,7 +457,7 @@ def _hash(value: IonValue, what: str) -> bytes:
 
 
 def _hash_or_nothing(value: IonValue, what: str) -> bytes:
-    """Decode a hash that is empty if it is over nothing, for example over the revisions of a query."""
+    """Validate a hash, allowing b"" for no data, such as the revisions of a read-only transaction."""
     return value if type(value) is bytes and not value else _hash(value, what)
 
 

@@ -14,18 +14,18 @@ from stele.qldb.export.import_line import with_time
 _MILLISECOND_US = 1_000
 
 _WAITING_MAX = 1_000
-"""The most blocks buffered for one millisecond, which has only 1000 distinct times."""
+"""The most blocks buffered to receive distinct times within a millisecond: one per microsecond."""
 
 
 class BlockTimes:
-    """Sets the times in the lines that import blocks. Holds back those of the newest millisecond."""
+    """Buffers the encoded blocks of an import, to give blocks of the same millisecond distinct times."""
 
     def __init__(self) -> None:
         self._waiting: list[tuple[Block, bytes]] = []
         self._at_us = self._room_us = 0
 
     def add(self, blocks: Sequence[Block], lines: Sequence[bytes]) -> list[bytes]:
-        """Add the next blocks. Returns the lines that are ready, in order."""
+        """Buffer blocks with their encoded `lines`. Returns the lines whose times are final, in order."""
         ready: list[bytes] = []
         for block, line in zip(blocks, lines, strict=True):
             if block.at_us > self._at_us or len(self._waiting) == _WAITING_MAX:
@@ -39,9 +39,9 @@ class BlockTimes:
     def rest(self) -> list[bytes]:
         """Flush the buffered import lines of one millisecond, with adjusted block times.
 
-        The last block with revisions keeps the time. Earlier blocks are spread evenly over up to one
-        millisecond before it, because the server inserts blocks that create tables between them. Later blocks
-        have no revisions, so no read is affected if the server gives them later times.
+        The last block with revisions gets the exact millisecond. Earlier blocks are spread evenly over up to
+        one preceding millisecond, leaving gaps for the table-creating blocks that the server inserts. Later
+        blocks have no revisions, so no read is affected if the server gives them later times.
         """
         waiting, self._waiting = self._waiting, []
         count = max(

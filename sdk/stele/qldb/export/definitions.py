@@ -31,26 +31,26 @@ class Definitions:
         """By name: the id of the newest table with documents."""
 
         self._places_taken: Counter[str] = Counter()
-        """By QLDB table id: how often writes under the table's name switched to this table.
+        """Counts, by QLDB table id, how often the table became the one that receives its name's writes.
 
-        Each switch needs a new table in the ledger.
+        Tables can share a name through DROP and UNDROP. Each switch needs a new table in the ledger.
         """
 
         self._dropped_ids: dict[str, str | None] = {}
-        """By table name: the id of the table last written to, as of the name's latest drop."""
+        """Maps a dropped table's name to the QLDB table id last written under that name before the drop."""
 
         self._dropped_before: dict[str, str | None] = {}
         """By table name: the previous value in `_dropped_ids`, restored if the drop is undone."""
 
         self._notes: list[str] = []
         self._unclear: set[str] = set()
-        """Tables of which an index was dropped: the statement has only its id, which occurs nowhere else."""
+        """Tables that lost an unknown index: DROP INDEX gives only an id, which occurs nowhere else."""
 
         self._restored_ids: set[str] = set()
 
     @property
     def notes(self) -> list[str]:
-        """What the statements defined that cannot be carried over."""
+        """Messages about QLDB table and index definitions that the import cannot reproduce in Stele."""
         return [
             *self._notes,
             *(
@@ -65,9 +65,9 @@ class Definitions:
 
     @property
     def emptied(self) -> dict[str, bytes]:
-        """The empty tables that reuse the name of a dropped table with documents.
+        """The tables that had documents, were dropped, and were then recreated and left empty.
 
-        Maps each name to the transaction that creates the dropped table in the ledger.
+        Maps each name to the id of the Stele transaction that creates the earlier, dropped table.
         """
         return {
             name: self._creator(name)
@@ -77,14 +77,14 @@ class Definitions:
 
     @property
     def filled(self) -> dict[str, bytes]:
-        """Tables with documents, each with the transaction that creates it in the ledger."""
+        """Map the name of each table with documents to the id of the transaction that creates the table."""
         emptied = self.emptied
         return {
             name: self._creator(name) for name in self.tables if name in self._newest and name not in emptied
         }
 
     def _creator(self, name: str) -> bytes:
-        """The transaction that creates the newest table with documents of this name. Raises InvalidId."""
+        """The id of the transaction that creates the table last written as `name`. Raises InvalidId."""
         table_id = self._newest[name]
         found = id_bytes(table_id)
         for _ in range(self._places_taken[table_id] - 1):
@@ -125,7 +125,7 @@ class Definitions:
         self._dropped_ids[table] = self._newest.get(table)
 
     def apply(self, statement: str) -> None:
-        """Apply a committed statement."""
+        """Update the tracked tables and indexes from a committed DDL statement."""
         try:
             tree = parse(statement, _LITERALS).tree
         except QueryInvalid as error:
@@ -169,7 +169,7 @@ class Definitions:
 
 
 def _tags(text: str) -> Value:
-    """The tags of a new table, the only Ion value that these statements can have."""
+    """Parse the tags of a CREATE TABLE, the only Ion literal that a DDL statement can have."""
     try:
         found = read_text(text)
     except InvalidIon as error:

@@ -36,7 +36,7 @@ class _File(NamedTuple):
 
 
 def read_digests(places: Iterable[str]) -> list[KeptDigest]:
-    """Read kept digests, sorted by tip. Raises ExportUnreadable.
+    """Read saved QLDB digests, sorted by the last block that each covers. Raises ExportUnreadable.
 
     A place is a file or a directory, or the URL of an object or a folder, such as s3://bucket/digests.
     """
@@ -68,7 +68,7 @@ def _local_pieces(path: Path) -> Iterator[bytes]:
 
 
 def _stored(url: str) -> list[_File]:
-    """An object, or the objects of a folder."""
+    """List the files directly under an object store URL, or else the single file that the URL names."""
     url = url.rstrip("/")
     folder = ExportPlace(url)
     objects = [

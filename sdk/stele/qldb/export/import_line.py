@@ -37,10 +37,11 @@ _encode = msgspec.json.Encoder().encode
 
 
 def import_line(block: Block, value: IonValue, outline: Outline | None) -> bytes:
-    """Encode a block.
+    """Encode a QLDB block as one line of an import request.
 
-    `value` is its Ion value, and `outline` its original text, if available. Documents are separate from the
-    outline, so that they can be erased. Raises InvalidIon for one without a JSON form.
+    `value` is the block as Ion, and `outline` its original text without the documents, if available.
+    Documents are sent separately so that they can be erased. Raises InvalidIon if a document cannot be
+    converted to JSON.
     """
     if block.tables is not None:
         return _native_line(block, value)
@@ -81,7 +82,7 @@ def _native_line(block: Block, value: IonValue) -> bytes:
 
 
 def with_time(line: bytes, block: Block, at_us: int) -> bytes:
-    """The line of a block with another time."""
+    """Return the encoded block `line` with its time replaced by `at_us`."""
     return line.replace(b'"at":%d,' % block.at_us, b'"at":%d,' % at_us, 1)
 
 

@@ -63,7 +63,7 @@ class Journal:
         self.blocks_with_literals = 0
         self._partial = partial
         self._is_of_stele = False
-        """Whether Stele has written the blocks from here on. Its keys repeat, also after a deletion."""
+        """Whether Stele, not QLDB, wrote the current blocks. Stele reuses keys, even after a deletion."""
 
         self._without_content: set[tuple[str, str]] = set()
         """Table and key of the documents whose newest revision is redacted."""
@@ -82,7 +82,7 @@ class Journal:
         self._subtrees: list[tuple[int, bytes]] = []
         self._timestamp_us = 0
         self._confirmed_us = self._unconfirmed_us = 0
-        """The latest times of transactions that changed documents."""
+        """The latest write time that a hash confirms, and the latest that no hash confirms."""
 
         self.definitions = Definitions()
         self._counts: Counter[str] = Counter()
@@ -141,7 +141,7 @@ class Journal:
         )
 
     def erased_documents(self) -> list[tuple[str, str]]:
-        """Table and key of the documents whose current revision Stele has erased, which QLDB could not."""
+        """(table, key) of each document whose current revision is erased. Only Stele allows that."""
         return sorted(self._without_content) if self._is_of_stele else []
 
     def _check_of_stele(self, block: Block) -> None:
@@ -163,9 +163,9 @@ class Journal:
                 raise Mismatch(f"the tableId of {each.table}", expected=known, found=each.table_id)
 
     def _check_version(self, revision: Revision, place: int) -> None:
-        """Compare a revision with the document's last one. Raises VerificationError.
+        """Check that a revision's version follows the document's previous one. Raises VerificationError.
 
-        The root of two hashes is the same in either order, and a revision reduced to its hash has no version.
+        Hashes alone detect neither two swapped revisions nor a revision that was replaced by its hash.
         """
         document, version = revision.document, revision.version
         last = self._versions.get(document)
@@ -221,7 +221,7 @@ class Journal:
         self._timestamp_us = block.timestamp_us
 
     def _check_time(self, block: Block) -> None:
-        """Compare times that no hash confirms with those of the blocks around. Raises VerificationError."""
+        """Check unauthenticated commit times against other blocks' hashed times. Raises VerificationError."""
         if any(doubt.what == TIME for doubt in block.doubts):
             if block.at_us < self._confirmed_us - CLOCKS_US:
                 raise Mismatch("the txTime of a revision, which no hash confirms, is before earlier blocks")

@@ -21,13 +21,13 @@ from stele.qldb.export.splitting import cut
 from stele.verify.errors import Incomplete, Malformed, VerificationError
 
 _Searched = dict[str, "hashlib._Hash"]
-"""By path, the SHA-256 of the bytes in which redactions were found. They are verified only later."""
+"""The SHA-256 of each file as searched for redactions, by path. The later, verifying read must match."""
 
 
 def read_journal(
     place: ExportPlace, listing: Listing, journal: Journal, wanted: Wanted
 ) -> Iterator[list[bytes]]:
-    """Check all blocks. Yields the lines that import them, if wanted, in batches.
+    """Verify all blocks. Yields batches of blocks encoded for import, empty unless `wanted.lines` is set.
 
     Raises VerificationError, which names the file, the block and the mismatch, and ExportUnreadable.
     """
@@ -62,6 +62,7 @@ def read_journal(
 def _find_redactions(place: ExportPlace, listing: Listing, searched: _Searched) -> dict[Address, bool]:
     """Search all files, including redundant copies, for redacted revisions.
 
+    A revision maps to True if a block records its redaction, and to False if it only appears redacted.
     Raises ExportUnreadable for a damaged copy, because redactions may follow the damage.
     """
     found: dict[Address, bool] = {}

@@ -46,8 +46,10 @@ _FLOAT_FORMS: tuple[Callable[[str], bool], ...] = (
     lambda text: "e" in text,
     lambda text: True,
 )
-"""Guesses which numbers were floats. Amazon's ion-java writes the decimal 2.5 as 25e-1, and the float as
-2.5e0; Ion text has 2.5 and 2.5e0."""
+"""Alternative tests for whether a JSON number was an Ion float rather than a decimal.
+
+Writers differ: the float 2.5 is 2.5e0, but the decimal is 25e-1 from Amazon's ion-java and 2.5 in Ion text.
+"""
 
 
 class _Number(NamedTuple):
@@ -62,9 +64,9 @@ def is_json(value: IonValue) -> bool:
 
 
 def with_types(text: bytes) -> dict[str, Any]:
-    """Decode a block with Ion types, except in its documents, which only `with_lost_types` can use.
+    """Decode a block exported as JSON, and restore its metadata's Ion types.
 
-    Raises InvalidIon, Malformed.
+    Pass its documents through `with_lost_types` before using them. Raises InvalidIon, Malformed.
     """
     try:
         exact = json.loads(text, parse_float=lambda number: _Number(number.lower()))

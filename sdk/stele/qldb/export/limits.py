@@ -8,10 +8,10 @@ EXPORT_OBJECTS_MAX: Final = 1_000_000
 """Files in the export's folder."""
 
 MANIFEST_SIZE_BYTES_MAX: Final = 128 << 20
-"""One manifest. Enough for a million names."""
+"""The maximum size of a manifest file. Enough to list a million data files."""
 
 DIGEST_SIZE_BYTES_MAX: Final = 64 << 10
-"""One file with a kept digest."""
+"""The maximum size of a file with a saved QLDB digest."""
 
 DIGESTS_MAX: Final = 10_000
 
@@ -19,7 +19,7 @@ BLOCK_SIZE_BYTES_MAX: Final = 64 << 20
 """One block. QLDB committed at most 4 MB of documents at once."""
 
 SYMBOLS_SIZE_BYTES_MAX: Final = 4 << 20
-"""Symbol tables in effect at once in binary Ion."""
+"""The maximum total size of the symbol tables in effect at once in binary Ion."""
 
 NOTES_SHOWN_MAX: Final = 100
 """Blocks, and documents, that a report lists for each kind of unverified data. The count includes all."""

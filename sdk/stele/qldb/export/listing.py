@@ -37,12 +37,12 @@ class DataFile(NamedTuple):
 
 
 class Listing(NamedTuple):
-    """The files of a journal.
+    """The files of an exported QLDB journal.
 
-    `strand` is its id; `notes` has observations about missing or extra files. `copies` are files whose blocks
-    are in others. `missing` are files that a manifest names, with blocks before or after those of `files`.
-    `has_end`: a manifest names the last file, so the export has none after it. `unfinished` are started
-    manifests of exports without a completed one.
+    `strand` is the journal's id, and `notes` has messages about missing or extra files. `copies` are files
+    that only duplicate blocks of `files`. `missing` are absent files that a manifest names, with blocks
+    before or after those of `files`. `has_end` means that a manifest confirms which file is the last.
+    `unfinished` lists each "started" manifest that has no matching "completed" manifest.
     """
 
     strand: str
@@ -151,7 +151,7 @@ def _times(manifest: IonPyDict) -> list[IonValue]:
 
 
 def _manifest(place: ExportPlace, item: ExportObject, name: str, kind: type) -> IonPyDict:
-    """A manifest, which has a member `name` of this kind. Raises ExportUnreadable."""
+    """Read a manifest, requiring a field `name` of type `kind`. Raises ExportUnreadable."""
     try:
         values = read_values(place.read_whole(item))
     except InvalidIon as error:
@@ -165,9 +165,9 @@ def _manifest(place: ExportPlace, item: ExportObject, name: str, kind: type) -> 
 
 
 def _in_order(files: Iterable[DataFile], absent: list[str]) -> list[DataFile]:
-    """Files with all blocks, in order, as few as possible. Raises ExportUnreadable for a gap.
+    """Choose the fewest files that cover all blocks, in order. Raises ExportUnreadable for a gap.
 
-    JSON, which has lost types, is used only for blocks that no other file has.
+    JSON files lack Ion's types, so they are used only for blocks that no Ion file has.
     """
     ordered = sorted(files, key=lambda each: (each.first, each.item.path))
     chosen: list[DataFile] = []

@@ -17,7 +17,7 @@ from stele.qldb.export.limits import EXPORT_OBJECTS_MAX, MANIFEST_SIZE_BYTES_MAX
 
 
 class ExportObject(NamedTuple):
-    """A file or an object, by its path relative to the place."""
+    """A file of an export. `path` is relative to the export's directory or URL."""
 
     path: str
     size_bytes: int

@@ -20,9 +20,9 @@ from stele.verify.errors import Incomplete, Malformed, VerificationError
 
 
 class Checked(NamedTuple):
-    """Verified blocks.
+    """The result of verifying a chunk of an export file.
 
-    Includes the lines that import them, if wanted, and the error of the next block, if any.
+    `lines` has the valid `blocks` encoded for import, if requested. `failure` is the next block's error.
     """
 
     blocks: list[Block]
@@ -98,7 +98,7 @@ def check_piece(piece: Piece, wanted: Wanted) -> Checked:
 
 
 def _text_of(piece: Piece, index: int) -> bytes:
-    """The text of a piece's block. Raises Malformed if it is binary."""
+    """The source text of block `index` in a chunk of a file. Raises Malformed if the chunk is binary."""
     if index >= len(piece.spans):
         raise Malformed("blockHash is a string, but the block is not JSON")
     span = piece.spans[index]

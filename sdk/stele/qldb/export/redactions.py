@@ -2,7 +2,7 @@
 
 A redaction removes the content of an earlier revision. The block of its transaction names that revision in
 `redactionInfo`, and exports made later have `dataHash` in place of the content. Exports made before still
-have the content. So all files are searched first, also those whose blocks are imported from others.
+have the content. So all files are searched first, including duplicates that will not be imported.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ In a native block, where keys may repeat: the sequenceNo, "", and its index amon
 """
 
 Redactions = Mapping[Address, bool]
-"""Redacted revisions; true if a block of the export redacts it, false if only its copies lack the content."""
+"""Maps a redacted revision to True if a block records the redaction, False if a file just lacks its data."""
 
 NONE: Redactions = {}
 
@@ -33,7 +33,7 @@ _OVERLAP_SIZE_BYTES = max(map(len, _MARKS)) - 1
 
 
 def has_redactions(stream: Iterable[bytes]) -> bool:
-    """Whether an Ion stream has one of the members by which redactions are known. Fast."""
+    """Quickly scan an Ion stream, without parsing it, for the field names that indicate a redaction."""
     end = b""
     for data in stream:
         if _is_marked(data) or _is_marked(end + data[:_OVERLAP_SIZE_BYTES]):
@@ -43,7 +43,10 @@ def has_redactions(stream: Iterable[bytes]) -> bool:
 
 
 def redactions_in(stream: Iterable[bytes]) -> Iterator[tuple[Address, bool]]:
-    """The redactions in the blocks of an Ion stream. Raises InvalidIon."""
+    """Yield (revision address, is_recorded) for each redaction in an Ion stream. Raises InvalidIon.
+
+    `is_recorded` is True if a block's `redactionInfo` names the revision, False if its content is absent.
+    """
     for piece in cut(stream):
         for block in _marked_values(piece):
             for address in redacted_by(block):

@@ -19,7 +19,7 @@ _LENGTH_FOLLOWS, _TYPED_NULL, _SORTED_STRUCT = 14, 15, 0xD1
 _BOOL = 0x1
 _SYMBOL_TABLE, _IMPORTS = 3, 6
 _APPENDED = b"\x71\x03"
-"""In a symbol table's `imports`: it extends the previous one."""
+"""The binary value of `imports` that makes a symbol table extend the previous symbol table."""
 
 # Atomic groups where a repeated group has alternatives: its possessive form matches too little before Python
 # 3.11.5 (gh-106052).
@@ -142,7 +142,7 @@ def _cut_text(source: _Source, piece_size_bytes: int) -> Iterator[Piece]:
 
 
 class Outline(NamedTuple):
-    """A block's original text without its documents, and their number."""
+    """A block's original text with its documents removed, and the number of documents removed."""
 
     text: str
     documents: int

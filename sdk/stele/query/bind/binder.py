@@ -32,20 +32,20 @@ class Role(Enum):
     """Arithmetic within other arithmetic, whose result is not rounded yet."""
 
     COLUMN = auto()
-    """A whole column or aggregate argument, which cannot refer to the outer query."""
+    """An entire SELECT item or aggregate argument, as in `SUM(a)`. It cannot refer to the outer query."""
 
     ELEMENT = auto()
-    """The expression of SELECT VALUE: like COLUMN, but often a whole document."""
+    """The name is the entire expression of SELECT VALUE, and often means a whole document."""
 
     COLLECTION = auto()
     """A place that takes a collection, so the name may be a table."""
 
     PREFIX = auto()
-    """The root of a path, such as `t` in `t.a`: a variable, if there is one."""
+    """The root of a path, such as `t` in `t.a`. A variable named `t` takes precedence over a field."""
 
 
 class WholeTable(NamedTuple):
-    """A name resolved to a table. `is_collection`: a collection is allowed in its place."""
+    """A name resolved to a table. `is_collection` means that the context accepts a collection."""
 
     table: str
     is_collection: bool
@@ -59,10 +59,10 @@ class Alias(NamedTuple):
 
 
 class Contested(NamedTuple):
-    """A name resolved to a variable, but ambiguous if a document has a field of that name.
+    """A name resolved to the variable `row[slot]`, but ambiguous if a document has a field of that name.
 
-    `rivals` has the slot of each such document, with the error message. `may_agree`: a field that equals the
-    variable is not an error.
+    `rivals` lists the documents to check at run time, as (position in the row, error message). With
+    `may_agree`, a field whose value equals the variable's is not an error.
     """
 
     slot: int
@@ -71,10 +71,11 @@ class Contested(NamedTuple):
 
 
 class BareField(NamedTuple):
-    """An unqualified field name, looked up at run time in the variables `holders`.
+    """An unqualified field name, looked up at run time in the FROM variables `holders`.
 
-    `document` is the holder with the same name as the field, if any. For documents without the field, the
-    name means `outer`, then `otherwise`. `if_absent` is the error if it still has no value.
+    `document` is the FROM variable with the same name as the field, if any. If the field is missing, the name
+    falls back to its meaning in the enclosing query (`outer`), then to a whole document or table
+    (`otherwise`). `if_absent` is the error message if there is still no value.
     """
 
     name: Name
@@ -101,7 +102,7 @@ class Binder:
         is_draft: bool = False,
     ) -> None:
         self.is_draft = is_draft
-        """The declarations are not known yet, so no field is refused. The plan only shows its tables."""
+        """Whether this pass only finds the tables used. Schemas are unknown, so no field is refused."""
 
         self.declarations = declarations
         """The declarations of the tables that the statement names."""
@@ -114,7 +115,7 @@ class Binder:
         """The tables named in FROM, or elsewhere as a collection."""
 
         self.fields_like_tables: set[int] = set()
-        """The slots of table variables whose name an operand uses to mean a field."""
+        """The row positions of tables whose name is also used as a field, as in `FROM tag WHERE tag = 1`."""
 
         self.key_parameters: dict[int, bool] = {}
         """The parameters that are compared with the key of a document; True for a list of keys."""
@@ -280,7 +281,7 @@ class Binder:
             raise self.wrong(f"{quoted(node.text)} can mean {fields}: write which", node)
 
     def check_table(self, name: Name, tables: Iterable[str]) -> None:
-        """Record the use of a table. Refuse a name that matches several tables, none exactly."""
+        """Record the use of a table. Refuse a name that matches several only when case is ignored."""
         same = [each for each in tables if name.matches(each)]
         self.collection_tables.update(same)
         if len(same) > 1 and name.text not in same:
@@ -309,7 +310,7 @@ def not_grouped(node: Name) -> str:
 
 
 def two_prefixes(table: Name, field: Name) -> str:
-    """The error for `table.field` if documents also have an object in their field `table`."""
+    """The error message for an ambiguous `t.a`, where `t` is both a table and an object field in it."""
     name, part = quoted(table.text), quoted(field.text)
     return (
         f"{name}.{part} can mean the field {part} of the table, or a part of its field {name}: name the "

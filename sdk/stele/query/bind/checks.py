@@ -79,9 +79,9 @@ def check_condition(binder: Binder, node: Node, scope: Scope) -> None:
 
 
 def check_text(binder: Binder, node: Node, scope: Scope, other: Node | None = None) -> None:
-    """Refuse `"paid"`, which is a field, where the text 'paid' may be meant.
+    """Refuse a double-quoted name that was probably meant as a string: `"paid"` for `'paid'`.
 
-    Reads are refused only if the `other` side of the comparison is an unquoted field.
+    In read-only statements, this applies only if the `other` side of the comparison is an unquoted field.
     """
     is_checked = binder.dialect.refuses_ambiguity or (binder.dialect.reports_mistakes and _is_unquoted(other))
     if is_checked and isinstance(node, Name) and node.is_quoted and scope.variable(node) is None:
@@ -120,7 +120,7 @@ def check_prefix(binder: Binder, table: Name, field: str, scope: Scope) -> None:
 
 
 def check_field(binder: Binder, table: Name, field: Name, scope: Scope) -> None:
-    """In a write, refuse `table.field` if the table is not in FROM or BY names the key `field`."""
+    """In a write, refuse `t.k` if `t` is not in FROM, or if `BY k` gives the document key the same name."""
     check_prefix(binder, table, quoted(field.text), scope)
     variable = scope.variable(table)
     if (
@@ -164,7 +164,7 @@ def check_keys(binder: Binder, operands: Sequence[Node], scope: Scope, *, has_li
 
 
 def _check_parameter(binder: Binder, left: Node, right: Node) -> None:
-    """Refuse `id = @id`, which compares a value with itself: other databases have such parameters."""
+    """Refuse `id = @id`. In other databases `@id` is a parameter, but here both sides mean the same."""
     if (
         isinstance(left, Name)
         and isinstance(right, Name)
@@ -178,7 +178,7 @@ def _check_parameter(binder: Binder, left: Node, right: Node) -> None:
 
 
 def check_sides(binder: Binder, operands: Sequence[Node], scope: Scope) -> None:
-    """Refuse a subquery's comparison of unqualified fields: one may be the outer query's.
+    """Refuse `a = b` in a subquery if it is unclear whether the fields are inner or outer ones.
 
     In statements that write, `Binder._field` checks the other unqualified fields.
     """
@@ -220,7 +220,7 @@ def unclear_names(binder: Binder, operands: Sequence[Node], scope: Scope) -> lis
 
 
 def check_column(binder: Binder, node: Node) -> None:
-    """Refuse whole rows where a value is needed, in statements that write: they equal no value."""
+    """In a write, refuse a subquery of `*` or several columns used as a scalar: it could never match."""
     if isinstance(node, SetOperation):
         check_column(binder, node.left)
         check_column(binder, node.right)
@@ -256,7 +256,10 @@ def is_one_column(binder: Binder, node: Node) -> bool:
 
 
 def instead_of_whole(binder: Binder, node: Node, scope: Scope, *, is_behind_in: bool = False) -> str:
-    """The error for comparing `node` with a scalar, if it is a whole document or row; else empty."""
+    """Return an error message if `node` is a document or row where a scalar is expected; otherwise "".
+
+    `is_behind_in` means that `node` is the right operand of IN.
+    """
     if not binder.dialect.reports_mistakes:
         return ""
     if isinstance(node, SetOperation):
@@ -287,10 +290,10 @@ def _has_all_of_one(binder: Binder, node: Node) -> bool:
 
 
 def check_absent(binder: Binder, node: Update | Delete, scope: Scope) -> None:
-    """Refuse `x.y IS NULL` without the table before it, unless the statement sets `x`.
+    """In a write, refuse `x.y IS NULL` if `x` is neither a FROM variable nor a field being edited.
 
-    It is true for all documents if `x` was meant to be a table. The error does not tell whether there is
-    one, because the sender may not be allowed to read it.
+    If `x` was meant as a table, the condition would match every document. The error does not reveal whether
+    a table `x` exists, because the sender may not be allowed to read that table.
     """
     if not binder.dialect.refuses_ambiguity:
         return

@@ -48,7 +48,10 @@ def key_names(keys: Sequence[GroupKey]) -> list[str]:
 
 
 def column_named_by(key: GroupKey, columns: Sequence[Column]) -> Column | None:
-    """The column whose alias a GROUP BY key may be, unless a column reads a field of that name."""
+    """Find the SELECT column whose alias matches a GROUP BY key.
+
+    Returns None if any column reads a field of that name, or the match has an aggregate or window function.
+    """
     wanted, values = key.expression, tuple([each.expression for each in columns])
     if not isinstance(wanted, Name) or any(wanted.matches(each.text) for each in names_in(values)):
         return None
@@ -57,7 +60,7 @@ def column_named_by(key: GroupKey, columns: Sequence[Column]) -> Column | None:
 
 
 def is_constant(key: Node) -> bool:
-    """Whether a sort or group key is constant. TRUE, FALSE and NULL are deliberate, and exempt."""
+    """Whether a sort or group key is a constant other than TRUE, FALSE or NULL, which are used on purpose."""
     if isinstance(key, Literal_):
         return key.value is not None and type(key.value) is not bool
     return not any(outermost(key, (Name, Aggregate, Window, Select)))

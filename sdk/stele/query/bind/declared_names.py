@@ -1,7 +1,7 @@
-"""Resolve names and paths by the declarations of tables, and by the columns of subqueries.
+"""Resolve names and paths using table schemas and the columns of subqueries.
 
-A field without a prefix becomes a path from its variable. A name that no declaration explains stays as it is,
-and stele.query.bind.binder leaves its meaning to the documents.
+An unqualified declared field is qualified: `a` becomes `t.a`. Other names are left to
+stele.query.bind.binder, which has them looked up in each document at run time.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ class DeclaredNames:
     def __init__(self, binder: Binder) -> None:
         self._binder = binder
         self._is_outer: dict[int, bool] = {}
-        """By a name's position: whether its comparison shows that it means an outer query's field."""
+        """Maps a compared name's offset in the SQL to True for an outer field, False for an inner field."""
 
     def note_comparison(self, operands: Sequence[Node], scope: Scope) -> None:
         """Record whether the names in a subquery's comparison mean inner or outer fields.
 
-        Call this before resolving them. An open table may have an undeclared field named like an outer field.
-        In `a = outer.a`, `a` must be the inner field. In `a = b`, an outer declaration wins, because an index
-        lookup needs the value before it reads a document.
+        Call this before resolving them. The inner table may have an undeclared field named like an outer
+        field. In `a = outer.a`, `a` must be the inner field. In `a = b`, a name that only the outer table
+        declares means the outer field, because an index lookup needs the value before it reads a document.
         """
         if len(scope.levels) < 2 or not self._binder.declarations:
             return
@@ -87,7 +87,10 @@ class DeclaredNames:
         return node
 
     def _allows_column(self, node: Name, own: Sequence[Variable]) -> bool:
-        """Whether a subquery may select an outer field. `no IN (SELECT no FROM t)` is then always true."""
+        """Whether a subquery may select an outer field without qualifying it. If so, add a warning.
+
+        It is often a mistake: `id IN (SELECT id FROM t)` is always true if `t` has no field `id`.
+        """
         if self._binder.dialect.refuses_ambiguity:
             return False
         message = f"no matching document has a field {quoted(node.text)}, so it may mean the outer query's"
@@ -97,7 +100,11 @@ class DeclaredNames:
     def _field(
         self, node: Name, holder: Variable, type_: Type, passed: Sequence[Sequence[Variable]], scope: Scope
     ) -> Node:
-        """Bind a name that `holder` declares and the inner queries' tables, `passed`, do not."""
+        """Bind a name to the field that the FROM variable `holder` declares.
+
+        `passed` has the variables of the nested queries that were searched first. They do not declare the
+        name, but their documents may have such a field, so the name may be left to resolve at run time.
+        """
         path = _path(node, holder, type_)
         if not passed or all(each.type.is_closed for each in passed[0]):
             return path
@@ -162,7 +169,7 @@ def _path(node: Name, holder: Variable, type_: Type) -> Path:
 
 
 def _levels(scope: Scope) -> Iterator[tuple[Sequence[Variable], Sequence[Variable]]]:
-    """Yield, innermost query first, its variables and those with fields before GROUP BY."""
+    """Yield (visible variables, pre-GROUP BY variables that have fields) per query, innermost first."""
     hidden = {len(group.levels): before.levels[0] for group, _, before in scope.groups()}
     for number, level in enumerate(scope.levels):
         yield level, with_fields(hidden.get(len(scope.levels) - number, level))

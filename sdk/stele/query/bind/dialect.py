@@ -26,7 +26,7 @@ class Dialect:
     # Values.
 
     has_exact_values: bool = False
-    """Values may be Exact, and have types and precisions that keys and indexes lack."""
+    """Values may be Ion values in an `Exact` wrapper, with types and precision that indexes do not store."""
 
     stores_as_texts: bool = True
     """Documents hold decimals and times as texts, and declared types convert them."""
@@ -35,13 +35,13 @@ class Dialect:
     """In a comparison, a text can stand for a time or a number, although no declaration says so."""
 
     formats_as_texts: bool = True
-    """LIKE, || and CAST format a number or a time as an answer shows it."""
+    """LIKE, || and CAST convert a number or time to the text that it has in a query's result."""
 
     separates_numbers: bool = False
     """Integers, decimals and floats are distinct types. CAST truncates, and AVG of integers is a decimal."""
 
     overloads_operators: bool = True
-    """An operator depends on the form of its operands: rows, constants, or whole documents."""
+    """Binary operators get special handling and checks for row, literal and whole-document operands."""
 
     compares_rows: bool = True
     """`(a, b)` before IN is compared column by column, and not as an array."""
@@ -55,7 +55,7 @@ class Dialect:
     # Names.
 
     defers_outer_names: bool = False
-    """Whether a subquery's name means an inner or an outer field is decided per document."""
+    """Decide at run time, from the documents, if a name in a subquery means an inner or an outer field."""
 
     unwraps_star: bool = True
     """After IN, `SELECT *` from a query with one column gives the values of that column."""
@@ -74,10 +74,10 @@ class Dialect:
     """A likely mistake, such as a misspelt field or a key that is compared with a number, is reported."""
 
     checks_aliases: bool = True
-    """Warn if a column alias is used where it means a field that no document has."""
+    """Warn if a clause such as WHERE uses a SELECT alias, and no document has a field of that name."""
 
     refuses_failed_casts: bool = False
-    """An impossible CAST is an error, also where wrong types are not."""
+    """A failed CAST raises an error, even if the dialect tolerates other type errors."""
 
     refuses_ambiguity: bool = False
     """A name or clause that can be read in two ways is an error."""
@@ -86,15 +86,16 @@ class Dialect:
     """An operand of a wrong type is an error. Otherwise, the result is MISSING."""
 
     refuses_mixed_types: bool = False
-    """Any comparison of two types is an error, so indexes and joins must also find values of other types."""
+    """Comparing different types is an error. To raise it, indexes and joins also return other types."""
 
     refuses_missing: bool = False
     """A field, element or collection that is not there is an error."""
 
     uses_v1_rules: bool = False
-    """The rules of version 0.2.0, by which its receipts are verified.
+    """Use the query semantics of Stele 0.2.0, in order to verify that version's receipts.
 
-    Names and types are decided with each document, products keep all digits, and only indexes order a join.
+    Names and types are resolved per document at run time, products are not rounded, and the join order
+    depends only on indexes.
     """
 
     @classmethod
@@ -132,7 +133,7 @@ class Dialect:
         return sort_key if self.converts_texts else order_key
 
     def dividend(self, value: Value) -> Value:
-        """Prepare a number for AVG: convert it to a decimal if number types are distinct."""
+        """Prepare a number for AVG: convert it to Decimal if the dialect distinguishes numeric types."""
         return Decimal(digits_of(value)) if self.separates_numbers and type(value) in (int, float) else value
 
     def members(self, elements: list[Value]) -> Members:
@@ -168,7 +169,7 @@ class Dialect:
         return compare
 
     def equality(self) -> Binary:
-        """`=` for the values of rows and of CASE."""
+        """The `=` function used in row comparisons, `(a, b) = (c, d)`, and in `CASE x WHEN y`."""
         return self.comparing(self.operators["="])
 
 

@@ -35,7 +35,7 @@ class ExpressionBinder:
         self._binder = binder
         self._names = DeclaredNames(binder)
         self.keys: list[Node] = []
-        """The bound keys of GROUP BY. In the scopes of this pass, their slots are places in this list."""
+        """The bound GROUP BY keys. During binding, a scope refers to a key by its index in this list."""
 
         self.parameters: dict[int, Type] = {}
         self._by_type: dict[type, Callable[[Any, Scope], Node]] = {
@@ -92,7 +92,10 @@ class ExpressionBinder:
     # Operands that must have compatible types.
 
     def beside(self, types: Sequence[Type], node: Node, *, is_compared: bool, is_list: bool = False) -> None:
-        """Check operand types against a leading, preferably declared one, which parameters adopt."""
+        """Check that operand types are compatible, and infer the types of `?` parameters among them.
+
+        One operand's type is the reference for the others. A type from a table's schema is preferred.
+        """
         known = [each for each in types if each.kind not in ("ANY", "NULL")]
         leading = max(known, key=lambda each: (each.is_declared, each.takes_texts), default=None)
         if leading is None or not self._binder.dialect.stores_as_texts:

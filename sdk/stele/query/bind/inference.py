@@ -135,7 +135,7 @@ def of_cast(node: Cast, operand: Type) -> Type:
 
 
 def computed(function: str, operands: Sequence[Type], option: str = "", places: int | None = 0) -> Type:
-    """The type of the result of an operator or function. `places` are those of ROUND, if they are known."""
+    """The result type of an operator or function. `places` is the n of `ROUND(x, n)`, or None if unknown."""
     is_declared = any(each.is_declared for each in operands)
     if function == "EXTRACT":
         return Type("FLOAT" if option == "SECOND" else "INT", is_declared)

@@ -1,4 +1,4 @@
-"""Detect likely mistakes from declarations, so that scans, indexes and proofs warn alike."""
+"""Detect likely query mistakes using table schemas, so that warnings do not depend on the access path."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from stele.query.values.static_types import NUMBERS, TIMES, Type, of_value
 from stele.rules.declaration import quoted
 
 _NAME_LENGTH_MIN = 3
-"""Shorter names, such as `no`, resemble too many others."""
+"""The minimum length of a name suggested for a misspelling. Shorter names resemble too many others."""
 
 _FAMILIES = dict.fromkeys(NUMBERS, "number") | dict.fromkeys(TIMES, "time")
 _ADVICE = {
@@ -33,7 +33,7 @@ _begins_with_date = re.compile(r"\d{4}-\d\d-\d\d(?:[T ]\d\d:\d\d(?::\d\d)?|$)", 
 
 
 class Suspect(NamedTuple):
-    """The path to a field that is likely misspelt, unless a matching document has it."""
+    """A possibly misspelt field path, and its warning, which is dropped if a matching row has the field."""
 
     names: tuple[Name, ...]
     warning: str
@@ -100,8 +100,8 @@ class Mistakes:
     ) -> None:
         """Check that an operand of type `other` is compatible with a declared type.
 
-        Raises LiteralInvalid for an invalid date in an inequality. Writes instead check the types of a
-        comparison for each document that they read.
+        Raises LiteralInvalid for an invalid date in an inequality. In writes, mismatched comparisons are not
+        reported here, because they are checked at run time for each document.
         """
         is_compared = is_compared and not self._dialect.refuses_mixed_types
         if other.parameter is not None:
@@ -115,7 +115,7 @@ class Mistakes:
             self._type_warnings[self._placed(fact, node)] = None
 
     def suspect(self, origins: Iterable[int | None], names: tuple[Name, ...], message: str) -> None:
-        """Add a warning, which a run withdraws if a matching document has the path `names`."""
+        """Warn of a doubtful field path. The warning is dropped if a row that passes WHERE has the path."""
         if not self._dialect.reports_mistakes:
             return
         warning = self._placed(message, names[-1])
@@ -146,13 +146,13 @@ def is_decided(left: Type, right: Type) -> bool:
 def is_ordering(node: Node) -> bool:
     """Whether `node` is `<`, `<=`, `>`, `>=` or BETWEEN.
 
-    There, an invalid date would silently drop all rows. Elsewhere, it may stand for "no date".
+    With these operators, an invalid date would silently drop all rows. With `=`, it may stand for "no date".
     """
     return isinstance(node, Operation) and node.operator in ("<", "<=", ">", ">=", "BETWEEN")
 
 
 def _impossible(declared: Type, other: Type) -> str:
-    """The message for an invalid date such as '2026-02-30' used with a time; else empty."""
+    """The error for a literal like '2026-02-30' if `declared` is a date or timestamp type; otherwise ""."""
     found = _begins_with_date(other.text or "") if declared.kind in TIMES else None
     if found is None or type(as_time(found[0])) is not str:
         return ""

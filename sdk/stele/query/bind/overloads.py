@@ -37,10 +37,10 @@ from stele.query.values.wrong_types import (
 )
 
 _TAKE_COLLECTIONS = frozenset(("EXISTS", "SIZE", "CARDINALITY"))
-"""Functions whose argument may be a query, besides COLL_…."""
+"""Functions whose argument may be a subquery. The COLL_* functions also take one, but are not listed."""
 
 _OF_TIMES = frozenset(("DATE_ADD", "DATE_DIFF", "DATE_TRUNC", "EXTRACT", "TO_STRING", "TO_TIMESTAMP"))
-"""Functions that refuse literals of other types, such as the text '2026-12-24'. Others return MISSING."""
+"""Date and time functions. A wrongly typed literal argument is a compile error instead of giving MISSING."""
 
 _ARITHMETIC = frozenset("+-*/%")
 _COMPUTING = frozenset(("SUM", "COLL_SUM", "MOD"))
@@ -250,7 +250,7 @@ def check_at(binder: Binder, node: Node, check: Callable[[list[Value]], None], v
 
 
 def _without_backslashes(pattern: Value) -> Value:
-    """Refuse a pattern of LIKE in which a backslash escapes `_` or `%`, as in PostgreSQL and MySQL."""
+    """Refuse a backslash before `_` or `%` in LIKE: it escapes in PostgreSQL and MySQL, but not here."""
     if type(pattern) is str and ("\\_" in pattern or "\\%" in pattern):
         raise EvaluationFailed("a backslash is an ordinary character here: write LIKE … ESCAPE '\\'")
     return pattern
@@ -267,5 +267,5 @@ def _of_values(compute: Callable[..., Value], message: str) -> Callable[..., Val
 
 
 def _of_alike(compute: Callable[..., Value]) -> Callable[..., Value]:
-    """Wrap a function such as GREATEST to coerce its string arguments with `alike`."""
+    """Wrap a function such as GREATEST to parse strings if another argument is a time or declared decimal."""
     return lambda *values: compute(*alike(*values))

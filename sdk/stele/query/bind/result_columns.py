@@ -24,7 +24,7 @@ Columns = dict[str, Field | None]
 """Types by column name, in result order. None: the type is known only at run time."""
 
 UNNAMED = "_1"
-"""The column of rows that are not objects."""
+"""The column name used when result rows are not objects, as with `SELECT VALUE 1`."""
 
 
 def result_columns(statement: str, declarations: Mapping[str, Declaration | None]) -> Columns:

@@ -110,7 +110,7 @@ class Scope:
     """The scope before GROUP BY."""
 
     around: Scope | None = None
-    """The nearest enclosing query after its GROUP BY."""
+    """The post-grouping scope of the nearest enclosing query that groups its rows, if any."""
 
     def nested(self) -> Scope:
         """The scope of a subquery here."""
@@ -175,7 +175,7 @@ class Scope:
         return replace(self, in_from=True)
 
     def for_source(self, node: Source) -> Scope:
-        """The scope of a FROM item's expression. With `is_closed`, it has only tables."""
+        """The scope of a FROM item's expression. If `node.is_closed`, it sees tables but no variables."""
         return Scope(self.tables, width=self.width) if node.is_closed else self.in_from_clause()
 
     def for_sibling(self) -> Scope:
@@ -215,7 +215,7 @@ class Scope:
         return found
 
     def is_key(self, node: Node) -> bool:
-        """Whether an expression is the variable of a document's key."""
+        """Whether `node` names a variable bound to a document key, such as `k` after `FROM t BY k`."""
         variable = self.variable(node)
         return variable is not None and variable.is_key
 
@@ -248,7 +248,7 @@ def with_fields(level: Sequence[Variable]) -> tuple[Variable, ...]:
 
 
 def variables(node: Source, width: int) -> list[Variable]:
-    """The variables that a source binds, for rows of this width."""
+    """The AS, AT and BY variables of a FROM item, placed in the row after `width` existing values."""
     name = node.name.text if node.name else name_of(node.expression)
     items = node.expression.items if isinstance(node.expression, Collection) else ()
     is_scalar = bool(items) and all(

@@ -27,9 +27,9 @@ _Columns = tuple[tree.Column, ...] | tree.Star | tree.OnlyValue | tree.Pivot
 _Write = TypeVar("_Write", tree.Insert, tree.Update, tree.Delete)
 
 _ALMOST_SAME = 0.8
-"""The similarity at which an inserted field looks misspelt.
+"""The similarity to a declared field's name at which an inserted field's name counts as misspelt.
 
-It is higher than for reads, because no existing document can show that a new name is intended.
+Reads use a lower threshold, because their false warnings are dropped once a document has the field.
 """
 
 WIDENINGS_MAX = 32
@@ -344,7 +344,7 @@ class _StatementBinder:
 
 
 def _of_any_level(type_: Type) -> Type:
-    """A type without its constants, which hold only for the first level of a recursion."""
+    """Strip the known literal and parameter from a type. They hold only for a recursion's initial rows."""
     return structs.replace(
         type_,
         text=None,
@@ -355,15 +355,16 @@ def _of_any_level(type_: Type) -> Type:
 
 
 def _kinds(rows: Type) -> list[tuple[str, bool]]:
-    """The parts of a row type that must stop changing when a recursive query is bound again.
+    """Return (kind, is_approximate) for a row type and each of its fields.
 
-    The scale is left out, because the scale of a product grows with each level.
+    A recursive query is rebound until this list is stable. The decimal scale is left out, because the scale
+    of a product grows with each iteration.
     """
     return [(each.kind, each.is_approximate) for each in (rows, *rows.fields.values())]
 
 
 def _excluding(scope: Scope, paths: Sequence[tree.Path]) -> Scope:
-    """The scope of the columns: EXCLUDE removes or changes fields, so their types are not known."""
+    """Return the scope for the SELECT list, without the types of fields that EXCLUDE removes or changes."""
     own = [*scope.levels[0]]
     for path in paths:
         for place, each in enumerate(own):

@@ -45,7 +45,7 @@ def output(
 
 
 def excluding(compiler: Compiler, paths: Sequence[Path], value: Evaluate, scope: Scope) -> Evaluate:
-    """Compile EXCLUDE: the columns see the variables without these parts."""
+    """Compile EXCLUDE: wrap `value` to evaluate on a copy of the row from which `paths` are removed."""
     parts: list[tuple[int, Path]] = []
     for each in paths:
         variable = scope.variable(each.root)
@@ -126,7 +126,7 @@ def _without_prefix(node: Node, scope: Scope) -> Node:
 
 
 def _spread(value: Value, number: int) -> dict[str, Value]:
-    """The fields of an object. Any other value becomes a column named by its number."""
+    """Expand `value.*` to columns: an object's fields, or one column `_<number>` for any other value."""
     if type(value) is dict:
         return value
     return {} if value is MISSING else {f"_{number}": value}
@@ -142,8 +142,8 @@ def _repeated(parts: Iterable[dict[str, Value]]) -> Value:
 def _merged(parts: Iterable[dict[str, Value]], keys: Container[str]) -> dict[str, Value]:
     """Merge objects. Raises EvaluationFailed for a repeated name, because one value would be lost.
 
-    `keys` are the columns with keys of documents. Many documents have a field with their own key, possibly as
-    a number, and it may have the same name.
+    A name in `keys`, the document key columns, may repeat if both values have the same text. Many documents
+    repeat their key in a field of that name, possibly as a number.
     """
     merged: dict[str, Value] = {}
     for part in parts:

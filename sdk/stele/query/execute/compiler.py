@@ -134,7 +134,7 @@ class Compiler:
         self._subquery = subquery
         self.uses = Uses(set(), set())
         self.sources: dict[tuple[int | None, int], Ranged] = {}
-        """The planned sources, by the origins and slots of their variables."""
+        """The planned FROM items, keyed by (offset in the SQL text, their variable's position in a row)."""
 
         self.feeds_order = False
         """Whether a result depends on the order of the rows of the query that is being planned."""
@@ -210,11 +210,11 @@ class Compiler:
         return itemgetter(slot)
 
     def operand(self, node: Node, scope: Scope) -> Evaluate:
-        """Compile an operand, unwrapping Exact values."""
+        """Compile an operand so that it yields plain values, without Ion detail such as annotations."""
         return self.unwrapped(self.single(node, scope))
 
     def single(self, node: Node, scope: Scope) -> Evaluate:
-        """Compile a single value, in which a name means a field rather than a whole document."""
+        """Compile a scalar expression. A name that could be a field or a whole document means the field."""
         checks.check_column(self.binder, node)
         return self.compile(node, scope, Role.OPERAND)
 
@@ -522,7 +522,7 @@ class Compiler:
         return of_parts([self.condition(each, scope) for each in nodes], is_any=operator == "OR")
 
     def _part(self, node: Node, scope: Scope) -> Holds:
-        """As `condition`, for a part without AND and OR."""
+        """Compile a condition without AND or OR to a predicate that tests whether it is TRUE for a row."""
         truth = self._truth(node, scope)
         if not self.dialect.refuses_ambiguity:
             return lambda row: truth(row) is True
@@ -732,7 +732,7 @@ def _is_constant(node: object) -> bool:
 
 
 def _members(items: list[Value]) -> Value:
-    """The members of `IN (?)`: those of the parameter if it is a list."""
+    """The values for `IN (?)`: the parameter's elements if it is a list, otherwise just the parameter."""
     return plain(items[0]) if isinstance(plain(items[0]), list) else items
 
 

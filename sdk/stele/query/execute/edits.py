@@ -37,7 +37,7 @@ from stele.query.values.order import order_key
 from stele.query.values.timestamps import Timestamp
 
 _Edit = Step
-"""Returns the edited document, for a row."""
+"""A function (document, current row) -> edited document."""
 
 _Place = Step
 """Resolves one step of a path to the name or index in the value that it is applied to."""
@@ -45,13 +45,13 @@ _Place = Step
 
 class Editor:
     def __init__(self, compiler: Compiler, node: Update | Delete, slot: int, scope: Scope) -> None:
-        """`slot` is the first slot after those of the document and its key."""
+        """Prepare to compile `node`'s edits. `slot` is the row position after the document and its key."""
         self._compiler = compiler
         self.binder = compiler.binder
         self.dialect = compiler.dialect
         self._failed = compiler.binder.failed
         self._end = None if node.others is None else slot
-        """The slot at which the variables of other tables begin, which cannot be edited."""
+        """The row position where the read-only variables of joined tables begin; None without a join."""
 
         self._nested: dict[int, list[tuple[_Place, Node]]] = {}
         """The positions of elements in nested collections, by the slot of their variable."""
@@ -205,7 +205,10 @@ class Editor:
         return node
 
     def _target_check(self, node: Assign | Remove | Put, scope: Scope) -> Callable[[Row], None]:
-        """Refuses a target that can mean two fields, or a field and the whole document."""
+        """Refuse an ambiguous edit target, and return a per-row check for cases that depend on the data.
+
+        A target is ambiguous if it can mean two fields, or both a field and the whole document.
+        """
         root, *steps = (
             (node.target.root, *node.target.steps) if isinstance(node.target, Path) else (node.target,)
         )

@@ -29,7 +29,7 @@ COLLECTED_ROWS_OF_GROUP_MIN = 4
 COLLECTED_ROWS_OF_GROUP_MAX = 512
 
 Compute = Callable[[list[Value], Row], Value]
-"""The aggregate of known values, given the outer row."""
+"""A function (values other than NULL and MISSING, enclosing query's row) -> aggregate result."""
 
 
 class Accumulator(Protocol):

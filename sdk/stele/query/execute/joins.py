@@ -22,10 +22,10 @@ _Kinds = tuple[int, ...] | None
 
 
 class _HashTable(NamedTuple):
-    """The hash table of a join: the right rows by join key, and by the key's types.
+    """The hash table of a join. `rows` groups the right-side rows by join key.
 
-    `by_kind[None]` has the rows whose key raised an error. `take_texts`: some key is a time or a declared
-    decimal, which can equal a string.
+    `by_kind` groups them by the key's types, or under None if the key raised an error. `take_texts` is true
+    if some key is a time or a declared decimal, which can equal a string.
     """
 
     rows: dict[object, list[Row]]
@@ -45,8 +45,8 @@ class Bound(NamedTuple):
 class _SortedRows(NamedTuple):
     """The right rows of a range join, sorted by join key.
 
-    `failed` has the rows whose key raised an error. `types` are the types of the keys. `has_times`:
-    `sort_key` and `order_key` differ for some key.
+    `failed` has the rows whose key raised an error. `types` are the types of the keys. `has_times` is true if
+    some key is a time, or a time string that must be normalized to sort by instant.
     """
 
     keys: list[tuple[Any, ...]]
@@ -63,7 +63,7 @@ class Computed:
         self._rights = rights
 
     def of(self, left: Row) -> Iterable[Row]:
-        """The right rows, without the slots of the left row."""
+        """Evaluate the join's right side for `left`, yielding only the right side's part of each row."""
         width = len(left)
         return (each[width:] for each in self._rights(left))
 
@@ -74,9 +74,9 @@ class Computed:
 class Kept:
     """Caches the right side of a join, which does not depend on the left row.
 
-    With the equalities `sides`, this is a hash join. With the inequalities `bounds`, which share one right
-    expression, it searches a sorted copy. `finds_other_types`: it also returns rows whose keys have other
-    types, so that the condition raises its error.
+    Given equality conditions (`sides`), this is a hash join. Given inequalities on one right-side expression
+    (`bounds`), it searches a sorted copy. With `finds_other_types`, it also returns rows whose key has a
+    different type, so that evaluating the join condition on them raises a type error.
     """
 
     def __init__(
@@ -137,7 +137,10 @@ class Kept:
         return chain(found, copy.failed, others)
 
     def _between(self, copy: _SortedRows, values: Sequence[Value], key: Key) -> list[Row]:
-        """Binary-search `copy` for the rows within the bounds, whose `values` have one type."""
+        """Binary-search `copy` for rows that meet the join's inequalities.
+
+        `values` has the left-side value of each inequality. All must have the same type.
+        """
         kind = key(values[0])[0]
         start, end = bisect_left(copy.keys, (kind,)), bisect_left(copy.keys, (kind + 1,))
         for bound, each in zip(self._bounds, values, strict=True):
@@ -209,7 +212,7 @@ def _kinds(keys: tuple[tuple[Any, ...], ...]) -> tuple[int, ...]:
 class LookedUp:
     """Looks up the right side by key or index for each left row.
 
-    When the lookups have cost as much as a full scan, it switches to `kept`.
+    When the lookups have cost as much as a full scan, it switches to the hash join `kept`.
     """
 
     def __init__(self, lookups: Computed, kept: Kept, table: str) -> None:

@@ -9,7 +9,7 @@ from stele.query.values.model import Bag, Value
 from stele.query.values.order import Key
 
 RECURSION_LEVELS_MAX = 10_000
-"""Levels after the rows of the first query."""
+"""The maximum number of iterations of a recursive query, not counting its initial rows."""
 
 RECURSION_ROWS_MAX = 1_000_000
 

@@ -45,8 +45,8 @@ def finder(name: Name) -> Callable[[dict[str, Value]], Value]:
 def has_field(name: Name, *, in_any_case: bool = False) -> Callable[[Value], bool]:
     """Build a test for whether a document has the field `name`, to detect ambiguity.
 
-    Unless `in_any_case`, it tries only the name as written and in lower case, because it runs for each
-    document.
+    `in_any_case` enables a full case-insensitive search. By default, for speed, the test tries only the name
+    as written and in lower case.
     """
     if in_any_case:
         find = finder(name)
@@ -102,7 +102,7 @@ def inner_or_outer(
     """Read a name as the subquery's field if any of its documents has it, else as the outer field.
 
     The choice is the same for all documents of the subquery, and does not depend on its conditions.
-    `sources` are by the origins and slots of their variables.
+    `sources` maps a variable's `(origin, slot)` to the planned FROM item that supplies its documents.
     """
     node, is_in = field.name, has_field(field.name, in_any_case=True)
     own = FieldName(binder, field._replace(outer=None, if_absent=""), None).evaluate()
@@ -307,24 +307,24 @@ def followed(node: Path, root: Evaluate, steps: Sequence[Step], absent: Value) -
 
 
 def through(step: Step) -> Step:
-    """A path step that also works on Exact collections."""
+    """Wrap a path step to first unwrap its input, which may be an Ion value in an `Exact` wrapper."""
     return lambda value, row: step(plain(value), row)
 
 
 def each_element(value: Value, row: Row) -> Value:
-    """`[*]`"""
+    """Evaluate the path step `[*]`: a list's elements, or any other value as a list of one."""
     return value if isinstance(value, list) else [value]
 
 
 def each_field(value: Value, row: Row) -> Value:
-    """`.*`"""
+    """Evaluate the path step `.*`: an object's values, nothing for MISSING, or else the value itself."""
     if type(value) is dict:
         return value.values()
     return [] if value is MISSING else [value]
 
 
 def field_read(node: Node, scope: Scope, row: Row) -> str:
-    """An error prefix with the document and first field that `node` reads; empty if unknown."""
+    """An error prefix like "document 'k', field a.b: " for the first field in `node`; "" if unknown."""
     for each in () if scope.grouped is not None else own_references(node):
         root, steps = (each.root, each.steps) if isinstance(each, Path) else (each, ())
         variable = scope.variable(root)

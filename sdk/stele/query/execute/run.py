@@ -33,7 +33,10 @@ Total = Callable[[str, Sequence[index_keys.Range]], tuple[int, int] | None]
 """Returns the count and scaled-integer sum of disjoint provable index ranges; None if unavailable."""
 
 Subtotals = Callable[[str, Sequence[index_keys.Range], int], Iterable[tuple[bytes, int, int]] | None]
-"""As `Total`, grouped by the first n fields. Yields (encoded values, count, sum); a group may repeat."""
+"""A function (index name, ranges, n) that counts and sums index entries, grouped by their first n fields.
+
+Yields (encoded field values, count, sum); a group may repeat. Returns None if totals are unavailable.
+"""
 
 
 WARNINGS_MAX = 10
@@ -83,7 +86,7 @@ class Table:
         self.taken_keys: Container[str] = ()
         """The keys looked up so far that belong to erased documents and cannot be reused."""
         self.has_field: Callable[[Name, Callable[[Value], bool]], bool] = self._has_field
-        """Whether any document has a field, given its name and the test of one document."""
+        """Tells whether any document has a field. Takes the name and a predicate that checks one document."""
         self.projected: Callable[[Projection], Table] | None = None
         """Returns a view of the table whose documents may lack the fields outside a projection."""
         self.lookups_max: float = inf
@@ -99,9 +102,9 @@ class Table:
         return any(is_in(document) for _, document in self.documents(keep=False))
 
     def within(self, index: str | None, ranges: Sequence[Range], *, descending: bool) -> Documents:
-        """The documents in these disjoint ranges, possibly with others.
+        """Read the documents in disjoint `ranges` of `index`, or of document keys if `index` is None.
 
-        `index` None: ranges of keys.
+        Documents outside the ranges may be returned too, so the caller must filter.
         """
         if self._find is not None:
             return self._find(index, ranges[::-1] if descending else ranges, descending)

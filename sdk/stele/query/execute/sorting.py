@@ -64,7 +64,10 @@ def check_order(rows: Sequence[Keyed], keys: Sequence[SortKey], row: Row) -> Non
 
 
 def with_order_check(rows: Rows, keys: Sequence[SortKey], order: Sequence[Sort]) -> Rows:
-    """Wrap index-ordered rows: if the index has numeric strings, sort all rows to check the order."""
+    """Wrap index-ordered rows to report numeric strings that sort as text, such as "10" before "9".
+
+    Only an explicit sort reports this, so the rows are sorted again if the index has such strings.
+    """
 
     def checked(row: Row) -> Iterable[Row]:
         rest = iter(rows(row))
@@ -118,9 +121,10 @@ def ordered(
 
 
 def _limits(rows: Sequence[Keyed], keys: Sequence[SortKey]) -> dict[type, Any]:
-    """The cutoff of a top-N sort: the last kept row's first key, for each numeric type.
+    """The cutoff beyond which a top-N sort can drop rows early, as {numeric type: comparable value}.
 
-    Empty if a dropped row could cause a warning about the order of a later key.
+    The cutoff is the last kept row's first sort key. The result is empty if that is not a number, or if
+    dropping rows could hide a type warning about a later sort key.
     """
     if not rows or any(key.type_warning for key in keys[1:]):
         return {}

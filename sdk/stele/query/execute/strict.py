@@ -49,7 +49,7 @@ class Strict:
         return present
 
     def collection(self, evaluate: Evaluate, node: Node) -> Evaluate:
-        """Check an operand of a set operator."""
+        """Wrap an operand of UNION, INTERSECT or EXCEPT to fail unless its value is a collection."""
 
         def checked(row: Row) -> Value:
             found = evaluate(row)

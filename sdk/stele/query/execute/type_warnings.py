@@ -58,7 +58,7 @@ def type_warning_of(binder: Binder, node: Node, operands: Sequence[Node], scope:
 
 
 def order_warning_of(binder: Binder, node: Node, operand: Node, scope: Scope) -> TypeWarning | None:
-    """As `type_warning_of`, for the order of an operand's values."""
+    """Build the callback that reports numbers sorted as text in `operand`; None if it needs no check."""
     return None if type_of(operand).is_declared else type_warning_of(binder, node, (operand,), scope)
 
 
@@ -97,7 +97,7 @@ def watch_of(
 
 
 def clearing_suspects(binder: Binder, rows: Rows, scope: Scope) -> Rows:
-    """Wrap filtered rows to withdraw a misspelling warning once a row has the field."""
+    """Wrap `rows` to drop each warning of a possibly misspelt field as soon as a row has that field."""
     suspects = binder.mistakes.suspects
     own = [
         (variable.slot, each) for variable in scope.levels[0] for each in suspects.get(variable.origin, ())

@@ -131,7 +131,7 @@ def _ntile(node: Window, arguments: Sequence[Evaluate], frames: Frames, compiler
 
 
 def _neighbour(sign: int) -> _Compile:
-    """LAG (-1) and LEAD (1): `(value, distance, default)`."""
+    """Build the compiler of `LAG(value, distance, default)` if `sign` is -1, or of LEAD if it is 1."""
 
     def compile_(node: Window, arguments: Sequence[Evaluate], frames: Frames, compiler: Compiler) -> _Compute:
         value = arguments[0]

@@ -32,7 +32,7 @@ Arms = Sequence[Sequence[Term]]
 
 
 class Ordered(NamedTuple):
-    """A field of ORDER BY. `steps` as in FieldPath; `place` is its position in the chosen index."""
+    """An ORDER BY field. `steps` is its path within a document, and `place` its position in the index."""
 
     path: tuple[str, ...]
     descending: bool
@@ -80,8 +80,8 @@ class Score(NamedTuple):
 class Order(NamedTuple):
     """A sort order that an index may provide.
 
-    `may_stop`: in this order, a LIMIT can end the scan early. `known`: for the order that MIN or MAX implies,
-    the IS NOT NULL term.
+    `may_stop` means that a LIMIT can end a scan in this order early. If the order serves `MIN(x)` or
+    `MAX(x)`, `known` holds the implied condition `x IS NOT NULL`.
     """
 
     fields: tuple[Ordered, ...] = ()
@@ -108,9 +108,9 @@ def choose(
     order: Order | None = None,
     alternatives: Sequence[Arms] = (),
 ) -> tuple[Access, Score]:
-    """The most selective access, and its score.
+    """Choose the most selective access path (scan, key or index lookup). Returns it with its score.
 
-    `order` is None if no index can provide it.
+    Pass None as `order` if the query's sort order cannot come from an index.
     """
     found = [_access(index, terms, order) for index in (None, *indexes)]
     found += [_any_of([choose(indexes, [*arm, *terms]) for arm in arms]) for arms in alternatives]
@@ -246,9 +246,9 @@ def _ranges(equal: Sequence[Term], spans: Sequence[Term]) -> Ranges:
 
 
 def _known(find: Callable[[Row, IndexField], _T] | None, row: Row, held: IndexField) -> _T | None:
-    """Evaluate a term's values or spans; None if that fails or needs an unread document.
+    """Compute a condition's lookup values or ranges; None if that fails or needs a table joined later.
 
-    The condition is then evaluated on each document that the other terms find.
+    After None, the condition only filters the documents that the other conditions find.
     """
     if find is None:
         return None

@@ -11,7 +11,7 @@ from stele.query.plan.observed import Observed
 from stele.query.syntax.schema import Index, create_index, path_of, quoted
 
 DOCUMENTS_MIN = 1_000
-"""Statements that read fewer documents take only milliseconds without an index."""
+"""Suggest an index only if statements read this many documents on average. Fewer take only milliseconds."""
 
 
 class Advice(msgspec.Struct, frozen=True):

@@ -1,6 +1,6 @@
-"""Warn of the alias of a column where a name means a field, as in `SELECT a + 1 AS b FROM t WHERE b > 0`.
+"""Warn of a SELECT alias used where it is not visible, as in `SELECT a + 1 AS b FROM t WHERE b > 0`.
 
-Documents have no schema, so only they can tell: the name is a mistake if none of them has such a field.
+There, `b` means a field. Without a schema, the data must be checked: warn if no document has that field.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class AliasCheck:
         return checked_rows if names else rows
 
     def _check(self, name: Name, holders: Sequence[Variable], scope: Scope, row: Row) -> None:
-        """Warn if the sources of `holders` have documents, but none with the field `name`."""
+        """Warn if the FROM variables `holders` range over documents, but none has the field `name`."""
         is_in, has_documents = has_field(name, in_any_case=True), False
         for holder in holders:
             try:
@@ -123,7 +123,7 @@ def _fields(expression: Node, scope: Scope) -> Iterator[Name]:
 
 
 def _all_elements(holder: Variable, scope: Scope) -> Select:
-    """Build a query for all values of `holder`, joining the sources that it depends on."""
+    """Build a query for all values of the FROM variable `holder`, joining the FROM items that it needs."""
     needed: list[Source] = []
     named: list[Name] = []
     for variable in sorted((each for level in scope.levels for each in level), key=lambda each: -each.slot):

@@ -55,7 +55,7 @@ class Change(NamedTuple):
 
 Changes = Callable[[Row], Iterator[Change]]
 _Returned = Callable[[Row, Value, Change], Change]
-"""Adds the row of RETURNING to a change, given the document before it."""
+"""A function (current row, old document, change) -> the change with its RETURNING row attached."""
 
 
 Updated = Callable[[Change, Change], Value]
@@ -64,11 +64,11 @@ Updated = Callable[[Change, Change], Value]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Merge(Insert):
-    """An INSERT in which the dialect's `resolve` turns the rows of `value` into changes.
+    """An INSERT with ON CONFLICT handling: the callback `resolve` turns the proposed rows into changes.
 
-    RETURNING sees a new document as `target`. On a conflict, `updated` sees the stored document as `target`,
-    and the proposed one as `excluded`. Both also bind the key. `related` are the tables that constraints
-    read.
+    `target` and `excluded` each define variables for a document and its key. In RETURNING, `target` is the
+    new document. In the DO UPDATE expression, `updated`, it is the stored document, and `excluded` is the
+    proposed one. `related` names the other tables that constraint checks read.
     """
 
     target: Source
@@ -88,7 +88,7 @@ class CheckedUpdate(Update):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CheckedDelete(Delete):
-    """A DELETE whose changes pass through its dialect's `check`, which needs the `related` tables."""
+    """A DELETE with a callback, `check`, that enforces constraints by reading the tables in `related`."""
 
     check: Callable[[Iterable[Change], Row], Iterator[Change]] = field(compare=False)
     related: tuple[Name, ...]
@@ -133,7 +133,7 @@ class ChangeCompiler:
     def _returned(
         self, node: Insert | Update | Delete, inner: Scope, slot: int, key: Name | None = None
     ) -> _Returned:
-        """Compile RETURNING for the document in `slot`. `key` is the variable of BY."""
+        """Compile RETURNING for the document `row[slot]`. `key` is the alias of its key, as in `BY k`."""
         returning = node.returning
         if returning is None:
             return lambda row, before, change: change
@@ -287,9 +287,9 @@ class ChangeCompiler:
         return changes
 
     def _matching(self, node: Update | Delete, scope: Scope) -> tuple[str, Rows, Scope, Editor]:
-        """Plan which documents a write changes. Return the table, rows, scope and editor.
+        """Plan which documents an UPDATE or DELETE changes.
 
-        The rows have the document's key appended.
+        Returns (table name, matching rows with the document key appended, their scope, compiler of edits).
         """
         source = node.source
         if not isinstance(source.expression, Name):

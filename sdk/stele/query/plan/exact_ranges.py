@@ -1,7 +1,7 @@
 """Find the ranges of a provable index that hold exactly the documents which meet a condition.
 
-Unlike with terms.py, the condition is not evaluated again. So there are no ranges wherever a document could
-compare otherwise than its key, or cause a warning or an error.
+Unlike in terms.py, the condition is not rechecked on the documents. So no ranges are returned if comparing
+index keys could give a different result than comparing documents, or could hide a warning or an error.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from stele.query.values.timestamps import Timestamp
 from stele.rules.declaration import Declaration, Field, field_named
 
 ExactRanges = Callable[[Row], list[Range] | None]
-"""Computes disjoint ranges in ascending order; None if there are no exact ones for these parameters."""
+"""Computes sorted, disjoint index ranges that hold exactly the matching documents; None if impossible."""
 
 _EQUALITIES = ("=", "IN", "IS NULL")
 _READING_ABSENT = ("IS NULL", "IS NOT NULL", "<>")
@@ -95,7 +95,7 @@ class IndexMatch:
         self.summed = None if index.sum is None else self._indexed(index.sum)
 
     def column(self, node: Node) -> Column | None:
-        """The declared field that `node` refers to; None unless it does so in every document."""
+        """The declared field that `node` names; None if `node` may mean something else in some document."""
         named = self._terms.field(node, self._scope)
         found = None if named is None else _declared(self._declaration, named.steps)
         if named is None or found is None:
@@ -123,9 +123,10 @@ class IndexMatch:
         return self._columns[place].field
 
     def ranges(self, conditions: Iterable[Node], grouped: Sequence[int] = ()) -> ExactRanges | None:
-        """Compile conditions to exact index ranges; None if that is impossible for all parameters.
+        """Compile conditions to a function that computes the index ranges with exactly the matching rows.
 
-        Each field before a `grouped` one must be grouped too, or have an equality.
+        Returns None if no parameter values could allow that. `grouped` has the index positions of the
+        GROUP BY fields. Each earlier index field must be grouped too, or fixed by an equality.
         """
         try:
             alternatives = self._all_of(conditions)
@@ -139,7 +140,7 @@ class IndexMatch:
         return partial(self._ranges, alternatives) if all(map(_is_prefix, alternatives)) else None
 
     def _reads_absent(self, alternatives: _Alternatives) -> bool:
-        """Whether an access may read documents without a tested field, which fail in strict mode."""
+        """Whether a lookup may read documents that lack a field in WHERE, an error in strict mode."""
         tests = [test for each in alternatives for test in each if not self._columns[test.place].is_required]
         return any(len(alternatives) > 1 or each.operator in _READING_ABSENT for each in tests)
 
@@ -304,7 +305,7 @@ def _held(field: Field, value: Value, *, takes_texts: bool) -> tuple[Value, int]
 def _matching(field: Field, pattern: Value) -> _Keys:
     """The key range for `LIKE 'prefix%'`.
 
-    Raises _Inexact for other patterns, and for backslashes, some of which a write must refuse.
+    Raises _Inexact for other patterns, and for any backslash: writes must refuse one before `_` or `%`.
     """
     if field.type != "STRING" or type(pattern) is not str or "\\" in pattern:
         raise _Inexact

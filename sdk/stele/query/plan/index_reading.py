@@ -37,7 +37,7 @@ class Indexes(Protocol):
     def fields(self, index: str) -> Sequence[IndexField]: ...
 
     def hold(self, index: str) -> bool:
-        """For a table as of a moment: make the index readable, and return whether it is."""
+        """Try to make `index` readable for an AS OF query on past data. Returns whether that succeeded."""
         ...
 
     def is_watched(self, index: str) -> bool:
@@ -54,7 +54,7 @@ class IndexedTable(Table):
 
     indexes: Indexes
     in_any_order: Callable[[str, Sequence[Range]], Documents] | None = None
-    """As `within`, by a scan if that costs less than the index."""
+    """Reads the documents in ranges of an index, unordered, using a table scan if that is cheaper."""
 
 
 def documents_of(
@@ -100,9 +100,10 @@ def distinct(documents: Documents) -> Documents:
 
 
 def _unread(access: Access, row: Row, fields: Sequence[IndexField], wanted: Sequence[Range]) -> list[Range]:
-    """Extra ranges for a transaction's read set.
+    """Index ranges that were not read, but must be in the transaction's read set to detect conflicts.
 
-    A concurrent write of a new kind of value to these ranges could change the result.
+    They were skipped because of the value types now in the index. A concurrent write of another type, such as
+    a numeric string, could change the result.
     """
     widest = ranges_of(access, row, [IndexField(each.declared, lambda _: ANYTHING) for each in fields])
     read = {(order_key([*equal]), span) for equal, span in wanted}
@@ -122,7 +123,7 @@ def _is_by_value(field: Ordered, fields: Sequence[IndexField]) -> bool:
 def _warn(
     row: Row, field: str, place: int, wanted: Sequence[Range], read: Callable[[Sequence[Range]], Documents]
 ) -> None:
-    """Warn, as a scan would, if the field holds numeric strings. Probes one entry per run."""
+    """Warn, as a scan would, if the field holds numeric strings. Reads one index entry per execution."""
     equal = next((each.equal[:place] for each in wanted if len(each.equal) >= place), None)
     if equal is None or (_warn, field) in row[0].built:
         return
@@ -134,7 +135,7 @@ def _warn(
 
 
 class _OrderedReader:
-    """Yields an index's documents in ORDER BY order, merging in those that it misplaces."""
+    """Yields an index's documents in ORDER BY order, re-sorting the values whose index order differs."""
 
     def __init__(
         self, access: Access, fields: Sequence[IndexField], read: Callable[[Sequence[Range]], Documents]
@@ -218,7 +219,7 @@ class _OrderedReader:
             yield heappop(waiting)[1:]
 
     def _time(self, pair: _Pair) -> int | None:
-        """The instant of the first field, if it is the text of a time."""
+        """The document's first ORDER BY field in nanoseconds, if it is a time string; otherwise None."""
         found = as_time(_at(pair[1], self._first.steps))
         return found.instant_ns if type(found) is Timestamp else None
 
@@ -231,7 +232,7 @@ class _OrderedReader:
 
 
 def place_in_order(access: Access, pair: _Pair) -> list[Any]:
-    """The sort key of a document for the order of an access."""
+    """The sort key of a (key, document) pair under the ORDER BY fields in `access.order`."""
     key, document = pair
     return [key if each.path == KEY else each.key(_at(document, each.steps)) for each in access.order]
 
@@ -246,7 +247,7 @@ def _misplaces(contents: Contents) -> bool:
 
 
 def _part(wanted: Sequence[Range], place: int, spans: Sequence[Span]) -> list[Range]:
-    """The parts of ranges in which the field at `place` is within the spans."""
+    """Narrow index ranges, where possible, to entries whose field number `place` lies in `spans`."""
     found: list[Range] = []
     for each in wanted:
         if len(each.equal) == place:

@@ -26,7 +26,7 @@ from stele.query.syntax.tree import (
 )
 
 SOURCES_MAX = 8
-"""Beyond that, sources are read as written: the time to choose grows with the square of their number."""
+"""The most FROM items that are reordered. Planning time is quadratic, so larger joins run as written."""
 
 
 class Chain(NamedTuple):
@@ -48,7 +48,7 @@ class Chain(NamedTuple):
 
     @property
     def leader(self) -> int | None:
-        """The position of a recursive query's rows, if any. They have no index, so are read first."""
+        """The position in `sources` of a recursive query, if any. It has no index, so it is read first."""
         for is_leader in (reads_working_table, is_recursion):
             for place, each in enumerate(self.sources):
                 if is_leader(each) and is_independent(each, self.sources[:place]):
@@ -56,7 +56,7 @@ class Chain(NamedTuple):
         return None
 
     def scope(self, order: Sequence[int], before: Scope) -> Scope:
-        """The scope after the sources: names as written, slots in the order of reading."""
+        """Extend `before` with the joined variables: listed in SQL order, but stored in rows in `order`."""
         found: dict[int, list[Variable]] = {}
         width = before.width
         for place in order:
@@ -84,7 +84,7 @@ class Chain(NamedTuple):
 
 
 class Rank(NamedTuple):
-    """A source's score as the next in a join. `is_joined`: an equality avoids a cross product."""
+    """How good a FROM item is as the next to join. `is_joined` means an equality links it to earlier ones."""
 
     is_unique: bool
     is_joined: bool

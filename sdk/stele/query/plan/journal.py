@@ -36,11 +36,14 @@ class Walk(msgspec.Struct, frozen=True):
     keys: frozenset[str] | None = None
     descending: bool = False
     authors: Authors | None = None
-    """The blocks of other authors may be skipped."""
+    """The transaction authors that the query asks for. A reader may skip other authors' blocks."""
 
 
 class JournalTable(Table):
-    """The table behind `changes()`. `walked(walk, paths)` may omit columns outside `paths`."""
+    """The table behind `changes()`. Its `walked` callback reads given columns of a range of the journal.
+
+    The callback may also return other columns.
+    """
 
     walked: Callable[[Walk, Paths], Documents]
 

@@ -1,6 +1,6 @@
-"""Give rows the order of a scan where an aggregate depends on it, so that no index changes the result.
+"""Sort rows by document key for order-sensitive aggregates, so that using an index cannot change results.
 
-Such aggregates are those of PostgreSQL's dialect that collect values, or that round after each addition.
+These are the aggregates of PostgreSQL's dialect that collect values, or that round after each addition.
 """
 
 from __future__ import annotations
@@ -14,7 +14,10 @@ from stele.query.syntax.tree import Aggregate, Window
 from stele.query.values.model import Value, is_known
 
 Place = Callable[[Row], tuple[int | str, ...]]
-"""Returns a row's sort key for scan order: its document keys, as in FROM. Call it in arrival order."""
+"""Returns the sort key that restores a row's table scan order: its document keys, in FROM order.
+
+The function may number the rows, so call it on them in the order in which they are produced.
+"""
 
 Compute = Callable[[list[Value], Row], Value]
 

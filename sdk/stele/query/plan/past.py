@@ -1,7 +1,7 @@
 """Sources in FROM other than the present documents of a table.
 
-`cars AS OF SEQ 5`, `_ql_committed_cars`, `history(cars, …)`, `changes(…)` and those of `information_schema`
-are tables of their own in the tree. The keys defined below identify them among a run's tables.
+The syntax tree treats `cars AS OF SEQ 5`, `_ql_committed_cars`, `history(cars, …)`, `changes(…)` and
+`information_schema.*` as separate tables. The structs below are their keys in the mapping given to a plan.
 """
 
 from __future__ import annotations
@@ -46,9 +46,9 @@ class Moment(msgspec.Struct, frozen=True):
 
 
 class Snapshot(msgspec.Struct, frozen=True, tag=True):
-    """A table's documents at a moment, None for now.
+    """Identifies a table's state at `moment`, or its current state if `moment` is None.
 
-    `committed`: as revisions, with metadata.
+    With `committed`, each row is a revision with its metadata, instead of a bare document.
     """
 
     table: str
@@ -59,7 +59,7 @@ class Snapshot(msgspec.Struct, frozen=True, tag=True):
 class History(msgspec.Struct, frozen=True, tag=True):
     """The revisions that were current at any time from `start` to `end`, inclusive.
 
-    `table` is a name, or an id, which also means a dropped table.
+    `table` is a name or a table id. An id can refer to a dropped table.
     """
 
     table: str
@@ -93,10 +93,10 @@ def with_committed(
 def past_of(
     node: PastTable, compiler: Compiler, scope: Scope, dropped: Iterable[str] = ()
 ) -> Callable[[Row], Past]:
-    """Compile a past table to a function that evaluates its moments. Raises QueryInvalid.
+    """Compile AS OF, history() or changes() to a function that tells what to read. Raises QueryInvalid.
 
-    In AS OF, a name means the table that had it at that moment; in history(), the last one that had it. Both
-    may be `dropped`.
+    The function evaluates the time or block arguments. In AS OF, a name means the table that had it at that
+    time; in history(), the last table that had it. Either may name one of the `dropped` tables.
     """
     if node.is_changes:
         bounds = [_bound(each, compiler) for each in node.moments]

@@ -47,7 +47,7 @@ def inserted_key(declaration: Declaration | None, table: str, document: Value, r
 
 
 def with_key_term(terms: Sequence[Term], declaration: Declaration | None) -> list[Term]:
-    """Add a term on the document key if each primary key field has an equality."""
+    """Add a lookup by document key to `terms` if they fix every primary key field with `=` or IN."""
     parts: list[tuple[Field, Term]] = []
     for field in key_fields(declaration):
         path = [folded(field.name)]

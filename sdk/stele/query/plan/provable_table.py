@@ -36,7 +36,7 @@ class IndexRead:
 
 
 class FirstRows(NamedTuple):
-    """A query needs only `limit` rows of these ranges, because all of them meet its condition."""
+    """Index ranges whose rows all satisfy WHERE, and the number of those rows that the query needs."""
 
     ranges: list[Range]
     limit: int
@@ -54,7 +54,7 @@ class ProvableTable(Table):
         get: Callable[[str], Documents],
         subtotals: Subtotals = lambda index, ranges, fields: None,
     ) -> None:
-        """`read` and `get` serve the accesses without an index."""
+        """Take callbacks to read index ranges (`entries`), scan (`read`) and look up a key (`get`)."""
         super().__init__(read, get, total=total, subtotals=subtotals)
         self._declaration = declaration
         self._entries = entries

@@ -91,7 +91,11 @@ class QueryPlanner:
         reads_former_indexes: bool = False,
         compiler_type: type[Compiler] = Compiler,
     ) -> None:
-        """Without `reads_former_indexes`, a second planner handles the indexes of AS OF tables."""
+        """Create a planner for one statement.
+
+        It uses the indexes of AS OF tables only with `reads_former_indexes`. Otherwise, it builds an
+        alternative plan with a planner that has this flag, and the choice is made at run time.
+        """
         former = {name for name, each in past_tables.items() if each.moments and indexes.get(name)}
         present = {name: each for name, each in indexes.items() if name not in former}
         self._indexes = indexes
@@ -117,7 +121,7 @@ class QueryPlanner:
         return self.query(node, scope)
 
     def subquery(self, node: Select | SetOperation, scope: Scope) -> Evaluate:
-        """Compile a subquery only once, because conditions are also examined for terms."""
+        """Compile a subquery, with caching, because index selection compiles conditions a second time."""
         place = id(node), id(scope)
         if place not in self._subqueries:
             # The entry also holds node and scope, so that their ids cannot be reused.
@@ -148,7 +152,7 @@ class QueryPlanner:
         return self._set_operation(node, scope)
 
     def _with_former_indexes(self, node: Select | SetOperation, scope: Scope) -> Query:
-        """Plan with and without the indexes of AS OF tables: only a run knows if they are usable."""
+        """Return a query that uses AS OF tables' indexes if they are usable at run time, and else scans."""
         former, self._former = self._former, set()  # Both plans include the subqueries.
         try:
             with self.steps.left_out():
@@ -352,8 +356,8 @@ class QueryPlanner:
     def _first_known(self, rows: Rows, node: Select, scope: Scope, inner: Scope, extreme: Sort) -> Rows:
         """Reduce sorted `rows` to the first with a non-null value, which answers MIN or MAX.
 
-        Statements that write also read the other end, to detect mixed types. Where types are checked and the
-        index holds numeric strings, all rows are read.
+        Statements that write also read the last non-null value, to detect mixed types. Where types are
+        checked and the index holds numeric strings, all rows are read.
         """
         value = self.compiler.compile(extreme.expression, inner)
         ends, is_checked = [rows], self.dialect.refuses_wrong_types
@@ -424,10 +428,11 @@ class QueryPlanner:
         )
 
     def _named_by_column(self, key: GroupKey, columns: Sequence[Column], scope: Scope) -> GroupKey:
-        """Resolve a GROUP BY key that names a column of the result.
+        """Replace a GROUP BY key that is a SELECT alias with the aliased expression, if necessary.
 
-        As in SQL, fields and variables of FROM come first. Documents have no schema, so a name means a field
-        unless its column would then be neither grouped nor aggregated. `scope` is that after GROUP BY.
+        As in SQL, fields and variables of FROM take precedence. Without a schema, any name may be a field, so
+        the alias is used only if the aliased column would otherwise be invalid as ungrouped. `scope` is the
+        scope after GROUP BY.
         """
         column = clauses.column_named_by(key, columns)
         if column is None:

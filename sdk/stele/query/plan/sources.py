@@ -78,12 +78,12 @@ class Needs(NamedTuple):
 
 
 class Wishes(NamedTuple):
-    """The conditions, order and hints that a query pushes down to a source.
+    """The conditions, order and hints that a query pushes down to a FROM item.
 
     `may_stop`: if rows arrive in `order`, only the first ones are needed. `is_kept`: the rows are cached, so
     must not depend on other sources. `is_for_all`: the source is read again for each row of a full scan.
-    `first` are the only expressions that the query evaluates before it completes the documents of its one
-    source (stele.query.values.projection).
+    `first`: the expressions that filter or sort a single table. Other fields need to be decoded only for the
+    rows that remain (stele.query.values.projection).
     """
 
     where: tuple[Condition, ...] = ()
@@ -201,7 +201,7 @@ class SourcePlanner:
         return replace(node, kind="left" if node.kind == "right" else node.kind, left=first, right=node.left)
 
     def keyed(self, node: Source | Join, scope: Scope) -> Source | Join:
-        """Bind the key of each document, for errors and for the order of a scan."""
+        """Give each table a variable for its document key, which error messages and row ordering need."""
         if isinstance(node, Join):
             return replace(node, left=self.keyed(node.left, scope), right=self.keyed(node.right, scope))
         is_keyed = node.key is not None or table_of(node, scope) is None
@@ -243,12 +243,12 @@ class SourcePlanner:
         return best_order(len(chain.sources), score, leader)
 
     def _counted(self, found: Found, node: Source | Join) -> Found:
-        """Count the rows read, for QLDB's clients, which display it. Joins count their own."""
+        """Wrap a source to count rows read, a statistic for QLDB's clients. Joins are returned as is."""
         is_needed = self.dialect.counts_reads and isinstance(node, Source)
         return found._replace(rows=_counting(found.rows)) if is_needed else found
 
     def _found(self, node: Source | Join, scope: Scope, inner: Scope, wishes: Wishes) -> Found:
-        """Plan a source or join. `inner` is the scope after the whole FROM."""
+        """Plan how to read a FROM item or join. `inner` is the scope with all variables of the FROM."""
         if isinstance(node, Join):
             return self._join(node, scope, inner, wishes)
         found = self._source(node, scope, inner, wishes)
@@ -371,12 +371,12 @@ class SourcePlanner:
         return Found(rows, frozenset(), descending is not None, not found)
 
     def _with_key(self, table: str, terms: Sequence[Term]) -> list[Term]:
-        """Add the term on the primary key. Revisions in a history may be older than that key."""
+        """Add a primary key lookup to `terms`, except for history(), whose rows may predate that key."""
         past = self._past_tables.get(table)
         return with_key_term(terms, None if past and past.is_history else self.binder.declarations.get(table))
 
     def _index_matches(self, table: str, terms: Terms, scope: Scope) -> list[IndexMatch]:
-        """A matcher for each provable index of a table; none for the past, which they do not keep."""
+        """A matcher for each provable index of a table. Empty for past states, which these indexes lack."""
         declaration = self.binder.declarations.get(table)
         if declaration is None or table in self._past_tables:
             return []
@@ -492,7 +492,10 @@ class SourcePlanner:
         where: tuple[Condition, ...],
         low: int,
     ) -> joins.Matches:
-        """Choose how to find the right rows for a left one. Join keys use no slot below `low`."""
+        """Choose the join method: nested loop, index lookup, hash table or sorted copy.
+
+        Join keys may use only the variables at row positions from `low` on.
+        """
         possible = [self._sides(each, low, left.width, both.width) for each in where]
         sides = [each for each in possible if each is not None]
         kept = partial(joins.Kept, finds_other_types=self.dialect.refuses_mixed_types)
@@ -666,6 +669,6 @@ def _ranged(value: Value) -> Iterable[Element]:
 
 
 def _unpivoted(value: Value) -> Iterable[Element]:
-    """The fields of an object, with their names as positions."""
+    """Yield UNPIVOT's elements: (field value, field name for the AT variable, MISSING for the BY key)."""
     fields = value if type(value) is dict else {"_1": value}
     return ((each, name, MISSING) for name, each in fields.items() if each is not MISSING)

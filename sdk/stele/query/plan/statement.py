@@ -41,7 +41,7 @@ from stele.query.values.static_types import ANY, Type
 from stele.rules.declaration import Declaration
 
 Tables = Mapping[Any, Value]
-"""Tables by name; past states by their keys (stele.query.plan.past)."""
+"""The tables that a plan reads, keyed by name, or by a Snapshot, History or JournalRange for past data."""
 
 
 class CompoundChange(Protocol):
@@ -61,7 +61,7 @@ class Plan:
     """None for an expression, and for a statement that writes."""
 
     past_tables: Mapping[str, Callable[[Row], Past]] = field(default_factory=dict)
-    """Past states to read, by their names in the plan."""
+    """For each AS OF, history() or similar source, by internal name: a function that tells what to read."""
 
     changes: Changes | None = None
     schema_change: SchemaChange | CompoundChange | None = None
@@ -75,13 +75,13 @@ class Plan:
     """The parameters that are compared with the key of a document; True for a list of keys."""
 
     is_explained: bool = False
-    """EXPLAIN, which also runs without parameters."""
+    """Whether the statement is an EXPLAIN, for which parameter values may be omitted."""
 
     tree: Node | None = None
     """The syntax tree before binding; None for EXPLAIN."""
 
     from_tables: frozenset[str] = frozenset()
-    """The tables in FROM, also of the past, by their names in the plan."""
+    """The plan's names for all tables in FROM, including AS OF and history() sources."""
 
     row_type: Type = field(default_factory=lambda: ANY)
     parameter_types: tuple[Type, ...] = ()
@@ -213,7 +213,7 @@ def past_sources(
 def _past(
     past_tables: Mapping[str, PastTable], reader: Binder, steps: Steps, scope: Scope, dropped: Iterable[str]
 ) -> dict[str, Callable[[Row], Past]]:
-    """Compile the past tables. Their moments follow a query's rules (`reader`), even in a write."""
+    """Compile AS OF, history() and similar sources. Their arguments use read-only rules, even in a write."""
     return {
         name: past_of(each, QueryPlanner(reader, steps, {}, {}).compiler, scope, dropped)
         for name, each in past_tables.items()
@@ -276,7 +276,7 @@ def _plan(
 
 
 def _warning_of_texts(changes: Changes, declarations: Mapping[str, Declaration | None]) -> Changes:
-    """Warn of each undeclared field in which a statement stores a decimal."""
+    """Wrap `changes` to warn when a decimal is written to an undeclared field, and so stored as text."""
 
     def changed(row: Row) -> Iterator[Change]:
         for each in changes(row):

@@ -52,27 +52,27 @@ class Condition(NamedTuple):
 
 
 class FieldPath(NamedTuple):
-    """A field of the documents.
+    """A reference, in a condition, to a field of the table being planned.
 
-    `is_exact`: the name means this field in every document, also in one that lacks it.
+    `is_exact` means that the reference has no fallback meaning in documents that lack the field.
     """
 
     names: tuple[str, ...]
     is_exact: bool = True
     may_be_elsewhere: bool = False
-    """In documents without the field, the name may mean another variable's field."""
+    """Whether the reference may resolve to another FROM item's field if this document lacks the field."""
     steps: Steps = ()
-    """The path from the source's variable. An index ignores case even for quoted names."""
+    """The path as (name, is_quoted) pairs. Quoted names are case-sensitive, although indexes ignore case."""
 
 
 class Term(NamedTuple):
     """An indexable condition on one field.
 
-    An equality has `values`, and a range has `spans`. Both are functions of the index field and of the
-    `slots` of earlier sources.
+    `values` computes the lookup values of an equality, and `spans` the intervals of a range condition.
+    `slots` are the row positions of the previously joined values that these functions read.
 
-    A write must fail if a document's value cannot be compared with the condition's. `others` gives the ranges
-    of such values for an equality; `spans` already includes them.
+    A write must fail if a document's value cannot be compared with the condition's, so it must read such
+    values too. For an equality, `others` computes their intervals; for a range, `spans` includes them.
     """
 
     path: tuple[str, ...]
@@ -82,7 +82,7 @@ class Term(NamedTuple):
     spans: Spans | None = None
     others: Spans = lambda row, held: []
     is_single: bool = False
-    """There is at most one value, though an index may hold it in several forms."""
+    """Whether the condition fixes the field to one value. An index may hold that value in several forms."""
 
 
 ALTERNATIVES_MAX = 50
@@ -103,7 +103,7 @@ class Terms:
         *,
         of_revisions: bool = False,
     ) -> None:
-        """`of_revisions`: the source has the document as `data`, and its key as `metadata.id`."""
+        """Set `of_revisions` if rows are revisions: the document is `data`, and its key `metadata.id`."""
         self._compiler = compiler
         self._own = own
         self._dialect = compiler.dialect
@@ -117,9 +117,9 @@ class Terms:
         return [self._of_tested_type(each, conditions) for each in terms] if terms else terms
 
     def _of_tested_type(self, term: Term, conditions: Sequence[Condition]) -> Term:
-        """Narrow a write's term to the type that an IS condition requires.
+        """Narrow an index lookup in a write to the type that an IS condition requires.
 
-        With `a IS INT AND a = 5`, documents with a text in `a` do not fail, so they need not be read.
+        Writes normally read other types too, to raise type errors. `a IS INT AND a = 5` cannot raise one.
         """
         for node, scope in conditions if self._finds_others else ():
             if not isinstance(node, IsType) or (value := types.example(node.type)) is None:
@@ -131,7 +131,7 @@ class Terms:
         return term
 
     def alternatives(self, conditions: Sequence[Condition]) -> list[list[list[Term]]]:
-        """For each OR, the terms of each of its sides."""
+        """List the indexable conditions in each branch of each OR, as `result[or_number][branch]`."""
         return [
             [list(self._terms(each, scope)) for each in chain(node)]
             for node, scope in conditions
@@ -332,9 +332,9 @@ class Terms:
 
 
 def padded(evaluate: Evaluate, width: int) -> Evaluate:
-    """Evaluate with a row that lacks later variables.
+    """Wrap `evaluate` to accept a partly joined row, by padding the row to `width` with UNBOUND.
 
-    Raises Unbound if one of them is needed.
+    The wrapper raises Unbound if the expression reads a padded position.
     """
     return lambda row: evaluate((*row, *[UNBOUND] * (width - len(row))))
 

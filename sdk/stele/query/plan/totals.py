@@ -28,7 +28,7 @@ _Groups = Iterable[tuple[Sequence[Value], int, int]]
 class Totals(NamedTuple):
     """The ranges of an index whose count and sum give all aggregates of a query.
 
-    `grouped` has the place in the index of each key of GROUP BY.
+    `grouped` gives each GROUP BY key's position among the index's fields.
     """
 
     table: str

@@ -1,7 +1,7 @@
 """Find the fields of each table that a query can read.
 
-Names are resolved only with each document, so this errs towards more: a name counts as a field of all tables,
-and as each variable that is spelt like it.
+Some names are resolved only at run time, so the result is an overestimate: such a name counts both as a field
+of every table and as a reference to every variable with that name.
 """
 
 from __future__ import annotations
@@ -35,12 +35,12 @@ from stele.query.values.names import fold
 from stele.query.values.projection import Paths
 
 _DEPTH = 2
-"""Paths are cut to this length, which reaches the fields of a revision's `data`."""
+"""The number of components kept of each used field path. Two suffice for `data.price` in history()."""
 
 _USING = Name, Path, Source, Select, Call, IsType, Column, GroupKey, Binding
 
 _NO_MEMBER = ""
-"""Ends the path of a field that is used without its members."""
+"""A last path component meaning that the query needs the field itself, but none of its nested fields."""
 
 _Use = tuple[Name | Source, tuple[str, ...]]
 """A name or the variable of a source, and the fields that are read from it."""
@@ -145,7 +145,7 @@ def _own_sources(node: Source | Join | None) -> Iterator[Source]:
 
 
 def only_copies(columns: object) -> bool:
-    """Whether the columns only copy fields. Over one declared source, they cannot fail or warn."""
+    """Whether a SELECT list only copies fields. On one table with a schema, it cannot then fail or warn."""
     if isinstance(columns, Star):
         return True
     if isinstance(columns, OnlyValue):

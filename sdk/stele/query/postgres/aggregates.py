@@ -91,7 +91,10 @@ class _Call:
     def of_rows(
         self, name: str, compute: Callable[[list[Any]], Value], values: Sequence[Typed], result: Type
     ) -> Typed:
-        """An aggregate of the sorted rows of its arguments, including nulls. It is null without rows."""
+        """Build an aggregate that calls `compute` with one list of argument values per input row.
+
+        The lists include nulls and follow the call's ORDER BY. The aggregate is null if there are no rows.
+        """
         keys = [Typed(sortable(key), key.type) for key, _, _ in self.order]
         directions = [each[1:] for each in self.order]
         width, distinct = len(values), self.distinct

@@ -1,4 +1,4 @@
-"""PostgreSQL's array literals of one dimension, as the texts of their elements."""
+"""Convert between one-dimensional PostgreSQL array literals, such as `{a,b}`, and lists of strings."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Convert the condition of a CHECK to that of a declaration (stele.rules.conditions)."""
+"""Convert a PostgreSQL CHECK expression to Stele's table constraint format (stele.rules.conditions)."""
 
 from __future__ import annotations
 

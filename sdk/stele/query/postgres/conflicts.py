@@ -34,7 +34,8 @@ class Insertion:
     def changes(self, rows: Iterable[Value], row: Row, updated: Updated) -> Iterator[Change]:
         """Turn inserted rows into checked document changes. Raises Failed.
 
-        Each row has a value per column. With identity columns, it ends with the text that `numbered` expects.
+        Each row has a value per column. If the table has identity columns, a final string lists the positions
+        of the columns that need a generated number, such as "0 3".
         """
         table = self.constraints.table
         if table.declaration is not None and has_identity(table.declaration):
