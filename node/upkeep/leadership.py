@@ -22,18 +22,18 @@ _log = structlog.get_logger("node.leadership")
 CHECK_PERIOD_S = 1.0
 
 SLOW_DISK_PAUSE_S = 300.0
-"""A node hands over for a slow disk at most once in this time, since the load of leading may be the cause."""
+"""Minimum time between leadership transfers for a slow disk, which a leader's extra I/O may itself cause."""
 
 SLOW_DISK_RETRY_S = 10.0
-"""The pause after a failed attempt, which has held up writes."""
+"""Wait before retrying a failed leadership transfer for a slow disk, since each attempt stalls writes."""
 
 
 class Leadership:
-    """Declines and transfers the leadership while this node has a fault, as a background task.
+    """Background task that refuses or gives up the leadership while this node has a fault.
 
-    Each of `faults` returns why this node should not lead, or None. While `is_in_doubt` about its journal,
-    the node does not become the leader unless no other node does. It does not hand over: the others may be
-    the ones that are wrong.
+    Each of `faults` returns why this node should not lead, or None. `is_in_doubt` returns whether this node's
+    journal may be wrong. Such a node becomes leader only if no other node does. Doubt alone does not make a
+    leader step down, because the other nodes may be the wrong ones.
     """
 
     def __init__(

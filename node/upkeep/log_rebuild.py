@@ -1,7 +1,7 @@
-"""`steled recover --rebuild-log`: a new database with the journal of one whose Raft log is damaged.
+"""`steled recover --rebuild-log`: copy a database whose Raft log is damaged, and give the copy a new log.
 
-The recovery works on the new database, which then replaces the damaged one as a snapshot does. So neither a
-refusal nor an interruption leaves a node that votes in its former cluster with a log that has forgotten.
+Recovery works on the copy, which then replaces the damaged database as a snapshot does. So a refused or
+interrupted recovery never leaves a node that votes in its former cluster after losing log entries.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ def _write_log(config: Config, store: Store) -> str:
 
 
 def _recorded_members(config: Config, store: Store) -> Membership:
-    """The members by their keys in the journal, without addresses. Raises NotRecovered."""
+    """Derive the members, without addresses, from the replica keys in the journal. Raises NotRecovered."""
     history = RecordedKeys(store).history()
     ids = set(history.replicas)
     if not ids:

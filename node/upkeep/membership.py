@@ -38,7 +38,7 @@ def with_addresses(membership: Membership, peers: Iterable[Peer]) -> Membership:
 
 
 def probe_members(config: Config, members: Sequence[Member], recovered_at: int) -> dict[str, Presence]:
-    """By id, what answers at each member's replication address. Blocks for some seconds at most."""
+    """Probe each member's replication address; return the results by member id. May block for seconds."""
     ask = partial(
         probe,
         cluster=config.cluster,
@@ -62,7 +62,7 @@ class ZoneCheck:
         self._reported: str | None = None
 
     def check(self, membership: Membership) -> None:
-        """Log a warning, once for each recorded zone."""
+        """Warn if this node's recorded zone differs from its `zone` setting, once per recorded zone."""
         member = membership.get(self._node_id)
         if member is None or self._zone in (None, member.zone) or member.zone == self._reported:
             return

@@ -1,7 +1,8 @@
 """Refuses commands that would take a ledger's contents and blocks over its quota.
 
-`apply` checks writes again, by the same definition (storage/capacity.py). Only the leader bounds the commands
-that may exceed the quota: each change of a table stores all its rules again, and a DELETE its statement.
+`apply` checks writes again, by the same definition (storage/capacity.py). Table changes and DELETE statements
+may exceed the quota by a margin, which only the leader enforces. They need a limit because they use space: a
+table change stores all of the table's rules again, and a DELETE stores its statement text.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from storage.legacy import legacy_at
 from storage.store import Store
 
 QUOTA_MARGIN_SIZE_BYTES_MIN = 64 << 20
-"""Changes of tables and DELETE statements may exceed a ledger's quota by the quota, or by this if larger."""
+"""Table changes and DELETE statements may take a ledger to `quota + max(quota, this value)` bytes."""
 
 # Erasures, holds and drops are always admitted: writes, releases and creations bound their number.
 _CHANGING_TABLES = (
@@ -52,7 +53,10 @@ class Quotas:
         self._is_undecided = is_undecided
 
     def admit(self, command: Command) -> None:
-        """Raise QuotaExceeded, or Overloaded while the command may repeat one that is not applied yet."""
+        """Raise QuotaExceeded if the command would take its ledger over the quota.
+
+        Raises Overloaded instead while an earlier write with the same idempotency key may still commit.
+        """
         wanted = command.wanted if isinstance(command, RequestApproval) else command
         if not isinstance(wanted, (Transact, _CHANGING_TABLES)):
             return

@@ -103,12 +103,12 @@ def recover(
 ) -> Recovery:
     """Make this node the only member of a new cluster that has its data.
 
-    `check` verifies a copy before it is used, and returns the first damage found. `reset_log_key`: if
-    log_key_file lacks the log's key, continue with the new key there. `discard_future`: end the log before
-    the first unapplied entry that is dated ahead of this clock. `discard_unapplied`: end it before the
-    first unapplied entry, which may stop every node. `rebuilt` is verified and recovered in place of the
-    node's database. Raises NotRecovered, StorageError, ConsensusError, SigningKeyInvalid, HardwareKeyError
-    and OSError.
+    `check` verifies copied data before it is used, and returns the first damage found. `reset_log_key`: if
+    log_key_file lacks the current checkpoint signing key, adopt the new key in that file. `discard_future`:
+    truncate the Raft log at the first unapplied entry that is dated ahead of this clock. `discard_unapplied`:
+    drop all unapplied entries, in case one of them stops every node that applies it. `rebuilt` is verified
+    and recovered in place of the node's database. Raises NotRecovered, StorageError, ConsensusError,
+    SigningKeyInvalid, HardwareKeyError and OSError.
     """
     if not reason.strip():
         raise NotRecovered("reason: say why the recovery is necessary; the journal records it")
@@ -226,7 +226,7 @@ def _keep_if_behind(data_dir: Path) -> str | None:
 
 
 def recovery_times(store: Store) -> list[int]:
-    """For each recovery, newest first, the time up to which its blocks were certainly committed.
+    """For each recovery, newest first, the time up to which the recovered data was certainly committed.
 
     In microseconds since the epoch. Later blocks may come from log entries that the former cluster never
     committed.
@@ -240,16 +240,17 @@ def recovery_times(store: Store) -> list[int]:
 
 
 def recovery_proof(log_key: Ed25519PrivateKey | None, recovered_id: str, lost_id: str) -> bytes:
-    """Prove to a node that a recovery gave it up; empty while this node lacks the log's current key.
+    """An HMAC that proves to node `lost_id` that a recovery has dropped it from the cluster.
 
-    With that key, which every node has, one can also remove members over HTTP (access/node_requests.py).
+    Empty while this node lacks the current log key. Every node has that key, but gains no power from this
+    proof: the key already permits removing members over HTTP (access/node_requests.py).
     """
     secret = log_secret(log_key, b"stele recovery")
     return b"" if secret is None else hmac.digest(secret, f"{recovered_id}\n{lost_id}".encode(), "sha256")
 
 
 def open_store(config: Config, progress: Progress) -> Store:
-    """Open the node's store as Store.open does, for a restored cluster only after `recover`.
+    """Open the node's store. A node set up to start from a backup must have run `steled recover` first.
 
     Raises ConfigInvalid, StorageError and OSError.
     """
@@ -305,7 +306,7 @@ def _other_members(config: Config, store: Store) -> list[Member]:
 
 
 def _first_future_entry(config: Config, store: Store) -> _FutureEntry | None:
-    """The first unapplied log entry with a time at which this node would refuse to erase."""
+    """The first unapplied log entry dated too far ahead of this node's clock to permit an erasure."""
     for index, payload in payloads_after(store.raft_rows, store.machine.applied_index):
         at_us = decode_group(payload).at
         try:
@@ -316,7 +317,7 @@ def _first_future_entry(config: Config, store: Store) -> _FutureEntry | None:
 
 
 def _check_cluster(config: Config, store: Store) -> None:
-    """Raise NotRecovered for data of a cluster with another name, which its checkpoints contain."""
+    """Raise NotRecovered if the cluster name in the stored checkpoints differs from `config.cluster`."""
     cluster = (store.checkpoints.cosigner_keys() or config.cluster).partition("/")[0]
     if cluster != config.cluster:
         raise NotRecovered(f"cluster: the data is of cluster {cluster}, not {config.cluster}: set that name")
@@ -345,7 +346,7 @@ def _check_key(config: Config, store: Store) -> None:
 
 
 def _check_new(config: Config, members: Membership) -> None:
-    """Raise NotRecovered unless a copy has a new id, and no peers of the old cluster."""
+    """Raise NotRecovered if a node with copied data has a former member's id, or names one in `peers`."""
     former = {*members.ids, *members.retired}
     if config.node_id in former:
         raise NotRecovered(
@@ -362,9 +363,9 @@ def _check_new(config: Config, members: Membership) -> None:
 
 
 def _check_stopped(config: Config, members: Membership, others: list[Member]) -> tuple[str, ...]:
-    """Raise NotRecovered when another member still answers its peers: its cluster may be serving.
+    """Raise NotRecovered if this node was removed, or if another member still runs and so may be serving.
 
-    Also for a node that was removed. Returns the members at whose address something else listens.
+    Returns the ids of the members at whose address something else listens.
     """
     if config.node_id in members.retired:
         raise NotRecovered(

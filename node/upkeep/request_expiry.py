@@ -19,10 +19,10 @@ from storage.outcomes import Refused
 from storage.store import LedgerInfo, Store
 
 REQUESTS_KEPT_DAYS = 32
-"""Age of blocks whose idempotency keys are forgotten if they have expired. Those of the SDK last 30 days."""
+"""Minimum age of a block before its expired idempotency keys are deleted. The SDK's keys last 30 days."""
 
 FORGET_INTERVAL_S = 600.0
-"""How often the leader looks for requests to forget."""
+"""How often the leader looks for request records with expired idempotency keys, to delete them."""
 
 FORGET_PAUSE_S = 0.05
 """The pause between two commands that forget requests, so that they take a tenth of a node's time at most."""
@@ -61,7 +61,7 @@ class RequestExpiry:
             await asyncio.sleep(FORGET_INTERVAL_S)
 
     async def _forget(self, ledger: LedgerInfo) -> None:
-        """Examine all old blocks of one ledger, and forget the requests in those that have expired keys."""
+        """Scan a ledger's old blocks, and delete the request records whose idempotency keys have expired."""
         now_us = self._stamps.now_us()
         newest = self._store.seq_at(ledger.name, now_us - REQUESTS_KEPT_DAYS * DAY_US)
         end = 0 if newest is None else newest + 1

@@ -23,10 +23,11 @@ _log = structlog.get_logger("node")
 
 
 def note_unstarted(data_dir: Path) -> bool:
-    """Record and return whether the database is a backup on which no node has run. Raises OSError.
+    """Return whether the database is a restored backup on which no node has run. Raises OSError.
 
-    Call this before opening the database, which creates its file LOCK. A backup with that file and an empty
-    restore mark was opened by an earlier release, and may have acknowledged writes since.
+    If so, this writes "unstarted" into the file RESTORE_MARK. Call it before opening the database, which
+    creates the file LOCK. If LOCK exists and RESTORE_MARK is empty, an earlier release has opened the backup,
+    and may have acknowledged writes since.
     """
     mark = data_dir / directory.STORE / RESTORE_MARK
     if not mark.exists():
@@ -39,9 +40,9 @@ def note_unstarted(data_dir: Path) -> bool:
 
 
 def rejoin_if_restored(config: Config, progress: Progress) -> None:
-    """Set a backup of this node aside if its cluster runs, so that it rejoins as a new incarnation.
+    """Move a restored database aside if the node's cluster still runs, so that the node rejoins empty.
 
-    The backup of a cluster of one stays. Raises RecoveryNeeded, other StorageError, LogCorrupt and OSError.
+    Does nothing in a one-node cluster. Raises RecoveryNeeded, other StorageError, LogCorrupt and OSError.
     """
     data_dir = config.data_dir
     if not note_unstarted(data_dir):
@@ -73,7 +74,7 @@ def rejoin_if_restored(config: Config, progress: Progress) -> None:
 
 
 def _others(config: Config, members: Membership) -> list[Member]:
-    """The other members of a backup, and the peers that have joined since."""
+    """All other nodes: the `members` recorded in a backup, and configured peers that have joined since."""
     joined = [
         Member(id=peer.id, zone=peer.zone, host=peer.raft_host, port=peer.raft_port)
         for peer in config.peers

@@ -51,10 +51,10 @@ SEARCHING_SHARE_MAX = 0.2
 def check_time(at_us: int, accepted_until_us: int = 0) -> None:
     """Raise ClockBehind if an erasure relies on a time ahead of this node's clock.
 
-    The contents would be lost permanently. So if the leader has a wrong clock or is compromised, the other
-    nodes stop instead of erasing what they must keep. If the clocks of a majority were ahead, the erasure is
-    committed, and a node that applies it later needs the operator's word: a correction of the ledger's time
-    proves nothing, because a compromised leader can append one, too.
+    Erasure is permanent, so if the leader has a wrong clock or is compromised, the other nodes stop rather
+    than erase too early. If a majority's clocks were ahead, the erasure is already committed, and the
+    operator must allow it with the setting `accept_erasures_until` (`accepted_until_us`). A time correction
+    in the ledger is not enough, because a compromised leader could append that too.
     """
     if at_us <= accepted_until_us:
         return

@@ -1,7 +1,7 @@
-"""How far the scrub has come, in a file beside the store.
+"""Saves the progress of the background scrub in a file beside the store.
 
-The file has only numbers, because erasures do not reach it. It is not synced: without it, a new round
-begins.
+The file holds only numbers and no user data, because erasures do not clean it. It is not synced: if it is
+lost, the scrub starts over.
 """
 
 from __future__ import annotations
@@ -38,7 +38,8 @@ class LedgerProgress(msgspec.Struct):
 class Progress(msgspec.Struct):
     """The saved state of the scrub.
 
-    `finished_s` is the end of the last round, or else the first start. `ledgers` remain in this round.
+    `finished_s` is when the last full pass ended, or when the scrub first started if no pass has ended.
+    `ledgers` are the ledgers still to check in the current pass.
     """
 
     finished_s: float

@@ -26,7 +26,7 @@ SCRUB_ROUND_PAUSE_S = 60.0
 _log = structlog.get_logger("node.scrubbing")
 
 SCRUB_ROWS_AT_ONCE = 4
-"""Rows checked between two pauses, or one block with more revisions."""
+"""Rows checked between two pauses. Each revision counts as a row, but a block is never split."""
 
 SCRUB_IDLE_ROWS_AT_ONCE = 24
 """Rows checked between two pauses while nothing is written. Waking up costs as much as several rows."""
@@ -36,12 +36,12 @@ SCRUB_ROUND_S = 6 * 86_400
 
 SCRUB_ROWS_PER_S_MIN = 80
 SCRUB_CORE_SHARE_MAX = 0.05
-"""Without `scrub_rows_per_s`: the scrub's lowest rate, and its largest share of a core."""
+"""The largest share of a CPU core that the scrub uses, unless `scrub_rows_per_s` is set."""
 
 SCRUB_SAVE_INTERVAL_S = 10.0
 
 _SKIPPED_ROWS_PER_ROW = 20
-"""When the scrub resumes, this many skipped tree rows cost as much as one checked row."""
+"""For the rate limit, skipping this many index rows to resume a scrub counts as checking one row."""
 
 
 class Scrubbing:
@@ -125,7 +125,7 @@ class Scrubbing:
             self._file.save(self._progress)
 
     def _steps(self) -> Iterator[float]:
-        """Check one block or other row in each step. Yields how many rows that were, with all revisions.
+        """Check one block or other row per step, and yield its cost in rows; a revision counts as one.
 
         Ledgers may be created, grow and be deleted in between.
         """

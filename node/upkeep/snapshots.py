@@ -98,9 +98,9 @@ def describe(progress: SnapshotProgress) -> str:
 
 
 class Installation:
-    """Reports the progress of an installation to the leader and the log.
+    """Reports the progress of installing a Raft snapshot to the leader and in log messages.
 
-    Only the log names the steps, because their names include those of ledgers.
+    The leader gets only step numbers, because the names of the steps contain ledger names.
     """
 
     def __init__(self, snapshot: Snapshot) -> None:

@@ -110,7 +110,7 @@ class StandbyLag:
         return now_s - self._samples[place - 1].at_s if place else None
 
     def check(self) -> None:
-        """Measure the lags and, on the leader, tell the others when that is due."""
+        """Measure each standby's lag. The leader broadcasts the lags to its peers every TELL_INTERVAL_S."""
         lags_s, now_s = self.lags_s(), self._monotonic_s()
         if lags_s and now_s >= self._tell_at_s and self._replica.status().role is Role.LEADER:
             self._tell_at_s = now_s + TELL_INTERVAL_S

@@ -58,10 +58,11 @@ class KnownVersion(Protocol):
 
 
 class Upgrading:
-    """Knows which protocol version all members speak, also while some of them are down.
+    """Tracks the highest protocol version that all members support, even while some of them are down.
 
-    Every node notes it when all members are connected, and whenever it meets an older one. It tells the
-    others, because a new node may lead before it has met all members. Belongs to one event loop.
+    Each node stores that version when all members are connected, and lowers it when a member with an older
+    version connects. It sends the version to its peers, because a new node may lead before it has met all
+    members. Belongs to one event loop.
 
     `submit` queues a command ahead of all others.
     """
@@ -76,7 +77,7 @@ class Upgrading:
         self._monotonic_s = monotonic_s
         self._due_s = monotonic_s() + UPGRADE_S_MAX
         self._was_skipped = False
-        """Whether a write came without RequireVersion, although all members claimed the latest version."""
+        """Whether the leader wrote without requiring the latest protocol, though all members claim it."""
         self._store = store
         self._replica = replica
         self._submit = submit
@@ -84,14 +85,14 @@ class Upgrading:
         """Whether this leader has put RequireVersion into the log."""
         self._version = store.members_version
         self._told: dict[str, int] = {}
-        """By connected member, the version that it was told."""
+        """The cluster-wide protocol version last sent to each connected member, by member id."""
         self.links_changed = asyncio.Event()
         """Set it when a member connects, disconnects, joins or leaves."""
 
     def admit(self, command: Command) -> None:
         """Raise UpgradeIncomplete for a command that a member may not know.
 
-        Once all members know all commands, first exclude older nodes that may join.
+        Once all members are upgraded, submit RequireVersion ahead of the command, to keep older nodes out.
         """
         if self._version < PROTOCOL_VERSION_MAX:
             self._check_known(command)
@@ -125,7 +126,7 @@ class Upgrading:
             raise UpgradeIncomplete(self._why_refused(least))
 
     def written(self) -> None:
-        """After a write is applied, record for the alarm whether an overdue RequireVersion was skipped."""
+        """Call after applying a write: records, for `alarms`, if the leader omitted a due RequireVersion."""
         if self._is_overdue() and self._version >= PROTOCOL_VERSION_MAX:
             self._was_skipped = True
 
@@ -133,7 +134,7 @@ class Upgrading:
         return self._store.required_version < PROTOCOL_VERSION_MAX and self._monotonic_s() >= self._due_s
 
     def alarms(self) -> list[str]:
-        """An alarm while the checks of the latest version are held back.
+        """An alarm if the latest protocol version is overdue, so that its safety checks are still off.
 
         An upgraded cluster without writes has none: the leader proposes RequireVersion with the next write.
         """
@@ -171,7 +172,7 @@ class Upgrading:
         self._tell({peer_id for peer_id, version in versions.items() if version >= PROTOCOL_VERSION_MAX})
 
     def take(self, peer_id: str, body: bytes) -> None:
-        """Learn the version from a member, if this node does not know it. Ignores other notices."""
+        """Adopt the cluster's protocol version from a peer if it is unknown here. Ignores other messages."""
         notice = decode_notice(peer_id, body) if is_about_versions(body) else None
         if isinstance(notice, VersionKnown) and not self._version:
             self._note(notice.version)

@@ -54,12 +54,12 @@ A pass reads on to reach erasures that were committed while it ran. A busy ledge
 
 @dataclass(frozen=True, slots=True)
 class AuditReport:
-    """The result of an audit: counts and root hashes of the verified journal copy.
+    """The result of an audit: counts and root hashes of the verified local copy of the journal.
 
     `checkpoints` counts the signed checkpoints compared since the auditor started. `withheld` counts
-    revisions with neither content nor an erasure in the copy: this principal may not read the content, or a
-    block that the copy has not reached yet erased it during copying. `stele.verify.ExportReport` explains
-    `last_at`, `unsigned_releases`, `early_erasures`, `index_roots` and `unkept_contexts`.
+    revisions whose content is missing although the copy shows no erasure. Either the auditor may not read the
+    content, or it was erased during the download, in a block not copied yet. `stele.verify.ExportReport`
+    explains `last_at`, `unsigned_releases`, `early_erasures`, `index_roots` and `unkept_contexts`.
     """
 
     ledger: str
@@ -130,11 +130,11 @@ class Auditor:
             self._offset_bytes, self._digest = summary.head.mark.offset_bytes, summary.head.mark.digest
 
     def replay(self, progress: Progress | None = None, *, from_start: bool = False) -> None:
-        """Verify the copy, and compare it with the checkpoint it was last checked against.
+        """Verify the local journal copy, and compare it with the checkpoint it was last checked against.
 
-        Continues from the saved replay, if there is one: its state is checked against the same checkpoint,
-        and earlier blocks are compared by digest if their file was written since, and once a week. A damaged
-        state is rebuilt. `from_start` begins at the first block instead. Raises VerificationError.
+        Resumes from the saved audit state, unless `from_start` is set. That state is checked against the same
+        checkpoint, and rebuilt if damaged. Blocks verified earlier are only compared with a saved digest:
+        once a week, and whenever their file was modified. Raises VerificationError.
         """
         try:
             with self._checking_copy():
@@ -152,7 +152,7 @@ class Auditor:
         return checking(f"the auditor's own copy in {self._copy.directory}", _OWN_COPY_ADVICE)
 
     def _compare_copy(self) -> None:
-        """Raise VerificationFailed unless the copy still has the blocks that were verified."""
+        """Raise VerificationFailed if blocks in the local journal copy changed after they were verified."""
         size = self._chain.next_seq
         try:
             with self._checking_copy():
@@ -192,7 +192,7 @@ class Auditor:
         self._chain.withheld_places.clear()
 
     def _name_withheld(self) -> None:
-        """Warn of the first content that the replayed blocks lack. No hash shows who left it out."""
+        """Warn of the first revision whose content the local copy lacks. No hash shows who left it out."""
         places = self._chain.withheld_places
         if not places.tables or self._chain.withheld <= len(self._copy.late_erasures()):
             return
@@ -224,7 +224,7 @@ class Auditor:
         return summary
 
     def _resume(self, summary: Summary) -> bool:
-        """Recover the blocks that an interrupted audit verified but did not add to the copy.
+        """Recover the blocks that an interrupted audit verified but did not add to its journal copy.
 
         Returns False if the copy already has them.
         """
@@ -258,7 +258,7 @@ class Auditor:
             self._save()
 
     def _save(self) -> None:
-        """Commit the state, if the last block is a seal."""
+        """Save the audit's progress to disk, but only if the last verified block is a seal (a state root)."""
         if self._mark is None:
             return
         if self._incoming is not None:
@@ -286,11 +286,11 @@ class Auditor:
             self._mark = None
 
     async def follow_once(self, progress: Progress | None = None) -> AuditReport:
-        """Verify the journal's new blocks, and add them to the copy.
+        """Download and verify the journal's new blocks, and add them to the local copy.
 
-        Stops at its newest checkpoint, or at a later one if contents were erased meanwhile: only the chain
-        checks an erasure against holds and retention. Raises VerificationFailed, with evidence saved beside
-        the copy, and other SteleErrors.
+        Stops at the ledger's newest checkpoint. If contents were erased meanwhile, it reads on to a later
+        checkpoint, because an erasure is checked against holds and retention only when its block is replayed.
+        Raises VerificationFailed, with evidence saved beside the copy, and other SteleErrors.
         """
         if not self._is_replayed:
             self.replay()
@@ -328,7 +328,7 @@ class Auditor:
         )
 
     async def _catch_up(self, progress: Progress | None) -> bool:
-        """Read up to the newest checkpoint. Returns whether later blocks have erased missing contents."""
+        """Read up to the newest checkpoint. Return whether unread blocks have erased any revision read."""
         newest = await self._ledger.checkpoint()  # Verified under the policy, and extends the last one.
         self._log = (await self._ledger.guard()).log  # The log's key may have been replaced.
         size = self._chain.next_seq
@@ -389,8 +389,8 @@ class Auditor:
     async def _check_missing(self) -> list[LateErasure]:
         """Ask the ledger to prove that later blocks erased the contents missing so far.
 
-        Returns the erasures of revisions that were served without an `erased` mark. Raises
-        VerificationFailed.
+        Returns only the erasures that were not announced: the server had left out the content without marking
+        the revision as `erased`. Raises VerificationFailed.
         """
         await self._ledger.prove_erasures(self._chain.erasures.awaited_claims())
         unmarked = await self._ledger.check_withheld(self._chain.withheld_places, self._chain.next_seq)
@@ -421,9 +421,9 @@ class Auditor:
         return self._ledger.export(self._chain.next_seq, end, consistency=self._consistency)
 
     def _opened(self, note: str) -> Checkpoint | None:
-        """The checkpoint in a note; None if no known key of the log signed it.
+        """Parse the checkpoint in a signed note; return None if no known log key signed it.
 
-        It then proves nothing, as one from before the log's key was lost and reset. Raises VerificationError.
+        Such a note proves nothing; it may predate the reset of a lost log key. Raises VerificationError.
         """
         try:
             return parse_checkpoint(note, self._log, self._origin)

@@ -26,7 +26,10 @@ class _Block(msgspec.Struct):
 
 @dataclass
 class _History:
-    """The results for the checkpoints between two accepted forks. `later` ones follow an export's end."""
+    """How a journal compares with the checkpoints saved between two uses of --accept-fork.
+
+    `held` counts the checkpoints that match, and `later` those that are newer than the compared export.
+    """
 
     held: int = 0
     later: int = 0
@@ -41,7 +44,9 @@ class _History:
 
 
 class Comparison:
-    """Call `read` with each verified block, and then `finish`. All methods raise InputError.
+    """Compares a journal with the checkpoints that `stele checkpoint save` has stored.
+
+    Call `read` with each verified block, and then `finish`. All methods raise InputError.
 
     For a cluster, name the `ledger` before its journal is fetched, so that no saved checkpoint is newer than
     the journal. An export names its ledger in the first block.
@@ -67,7 +72,7 @@ class Comparison:
             )
 
     def _by_size(self, ledger: str) -> Iterator[tuple[int, Saved]]:
-        """Sort the checkpoints on disk: forks and simultaneous runs save them out of order."""
+        """Yield (journal size, checkpoint) by size; forks and concurrent runs save them out of order."""
         with self._place.explaining("compare with"), file_errors("the saved checkpoints"):
             database = temporary_database(self, "CREATE TABLE saved (size, content)")
             expected, remembered = 0, self._place.remembered_count(ledger)
@@ -106,7 +111,7 @@ class Comparison:
                 history.first_failed = history.first_failed or saved
 
     def finish(self, report: ExportReport, warn: Warn) -> dict[str, Any]:
-        """Return the members for the command's result. Raises VerificationFailed for another history."""
+        """Return the result fields to print. Raises VerificationFailed if a checkpoint does not match."""
         self._judge_later(report)
         forks = self._forks_before(report)
         history = self._histories[forks]
@@ -141,7 +146,7 @@ class Comparison:
         }
 
     def _judge_later(self, report: ExportReport) -> None:
-        """Judge the checkpoints beyond the journal's end. Only an export may be older than they are."""
+        """Count checkpoints beyond the journal's end as failures, unless the journal is an older export."""
         while self._next is not None:
             saved, self._next = self._next[1], next(self._pending, None)
             history = self._histories[saved.forks]
@@ -152,9 +157,10 @@ class Comparison:
                 history.first_failed = history.first_failed or saved
 
     def _forks_before(self, report: ExportReport) -> int:
-        """Choose the history that the journal must have: the newest, unless an export predates a fork.
+        """Return how many accepted forks precede the journal: all, unless it is an export from before one.
 
-        Histories share their first blocks, so several may hold. The one that covers the most blocks counts.
+        Branches share their first blocks, so the checkpoints of several branches may match an export. The
+        branch whose checkpoints cover the most blocks is chosen.
         """
         chosen, covered = max(self._begun_at, default=0), 0
         for number, begun_at in sorted(self._begun_at.items(), reverse=True):

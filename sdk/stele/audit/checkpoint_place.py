@@ -27,7 +27,7 @@ from stele.verify.errors import VerificationError
 from stele.verify.note import VerifierKey, split_note
 
 _LEVELS = 4
-"""Each level of a path has two digits of the number, so a listing has about 100 names at most."""
+"""Depth of a saved checkpoint's path: two digits of its serial number per level, to keep listings short."""
 _OBJECT_SIZE_BYTES_MAX = 1 << 20
 _LEDGER = re.compile(r"\$?(?:[a-z0-9_-]|![a-z])+")
 _FOLDER = re.compile("[0-9]{2}")
@@ -45,7 +45,10 @@ class PlaceDamaged(InputError):
 
 
 class Saved(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A signed checkpoint, and what the next run must know. The manual describes the members."""
+    """A record of `stele checkpoint save`: a signed checkpoint, and state for the command's next run.
+
+    docs/verify/checkpoints.md describes the fields.
+    """
 
     ledger: str
     ledger_id: str
@@ -72,12 +75,12 @@ class CheckpointPlace(Place):
     """Adds and reads saved checkpoints. All methods raise InputError."""
 
     def ledgers(self) -> list[str]:
-        """The names of the ledgers that have a folder here, which may be empty."""
+        """The names of the ledgers that have a checkpoint folder, even an empty folder."""
         folders = filter(_LEDGER.fullmatch, self._names(""))
         return [re.sub("!(.)", lambda found: found[1].upper(), each) for each in folders]
 
     def newest(self, ledger: str) -> list[Saved]:
-        """The checkpoints with the highest number, largest last. Simultaneous runs save several."""
+        """The most recently saved checkpoints, by ascending journal size. Concurrent runs save several."""
         for objects in self._folders(_folder_of(ledger), reverse=True):
             for _, paths in groupby(objects, _number_of):
                 found = [self.read(path) for path in paths]
@@ -86,7 +89,10 @@ class CheckpointPlace(Place):
         return []
 
     def check_count(self, ledger: str, count: int, remembered: int, warn: Warn) -> None:
-        """Warn if the newest objects are gone. Get `remembered` before listing: other runs may add more."""
+        """Warn if the `count` of saved checkpoints has dropped since this machine last saw it.
+
+        Get `remembered` from `remembered_count` before listing the checkpoints: other runs may add more.
+        """
         if count < remembered:
             warn(
                 f"warning: {self} had object {remembered - 1} of {ledger!r}, which is gone, so a rollback of "
@@ -95,7 +101,7 @@ class CheckpointPlace(Place):
         self._remember_count(ledger, count)
 
     def remembered_count(self, ledger: str) -> int:
-        """One more than the highest number that this machine has seen here."""
+        """One more than the highest serial number of the ledger's saved checkpoints seen by this machine."""
         return self._count_file(ledger).read()[1]
 
     def _remember_count(self, ledger: str, count: int) -> None:
@@ -172,7 +178,7 @@ class CheckpointPlace(Place):
 
 
 def _folder_of(ledger: str) -> str:
-    """Mark capitals, because some file systems ignore case."""
+    """A ledger's folder name, with capitals escaped for case-insensitive file systems: Cars -> !cars."""
     return re.sub("[A-Z]", lambda found: f"!{found[0].lower()}", ledger)
 
 

@@ -41,7 +41,7 @@ _SHARED_PLACE = (
 
 
 class Outcome(NamedTuple):
-    """What a run has done with a ledger, and the ledger's newest saved checkpoint."""
+    """The result of `stele checkpoint save` for one ledger, and that ledger's newest saved checkpoint."""
 
     result: Literal[
         "first", "saved", "unchanged", "fork accepted", "re-created", "deleted", "moved", "importing"
@@ -52,8 +52,8 @@ class Outcome(NamedTuple):
 class Saver:
     """Saves the checkpoints of one cluster.
 
-    `connect` opens a client that remembers nothing, because the place is the only memory. Without `trust`,
-    the key of the last saved checkpoint is trusted. `accepted` has the values of --accept-fork.
+    `connect` opens a client that caches no keys or checkpoints, because only those in `place` count. Without
+    `trust`, the key of the last saved checkpoint is trusted. `accepted` has the values of --accept-fork.
     """
 
     def __init__(
@@ -68,7 +68,10 @@ class Saver:
         self._accepted, self._warn = accepted, warn
 
     def save(self, name: str) -> Outcome:
-        """Raises VerificationFailed for another history, and SteleError, VerificationError, InputError."""
+        """Save the current checkpoint of ledger `name`, if it extends the last saved checkpoint.
+
+        Raises VerificationFailed if the journal has diverged, and SteleError, VerificationError, InputError.
+        """
         remembered = self._place.remembered_count(name)
         # Read the place first: a simultaneous run may save a later checkpoint than this one will get.
         known = self._place.newest(name)
@@ -156,21 +159,24 @@ class Saver:
         return new
 
     def _has_series(self, name: str) -> bool:
-        """Asked only at the first save: a list that appears later could be made up to excuse a deletion."""
+        """Whether the ledger is a period, such as audit-2027-02, of a series whose list of periods exists.
+
+        Checked only at the first save, because a later list could be forged to excuse a deletion.
+        """
         if (scheduled := scheduled_end(name)) is None:
             return False
         with self._connect(None) as client:
             return is_shown(client, list_name(scheduled[0]))
 
     def _has_left(self, client: BlockingClient, known: list[Saved]) -> bool:
-        """Whether another cluster has proved to an earlier run that it continues this cluster's journal."""
+        """Whether the saved checkpoints record a verified move of the ledger away from this cluster."""
         if not known or not known[-1].former_clusters:
             return False
         key = None if self._trust is None else self._trust.key_of(known[-1].ledger)
         return cluster_of(key or client.ledger(KEY_LEDGER).info().verifier_key) in known[-1].former_clusters
 
     def _is_other_cluster(self, last: Saved) -> bool:
-        """Whether the cluster says that it is not the saved one. Unproved, so it only chooses the advice."""
+        """Whether the cluster's name differs from that in `last`. Unverified, so used only for advice."""
         with self._connect(None) as client:
             shown = [client.ledger(KEY_LEDGER).info()] if is_shown(client, KEY_LEDGER) else client.ledgers()
             return any(cluster_of(each.verifier_key) != cluster_of(last.verifier_key) for each in shown)
@@ -195,7 +201,7 @@ class Saver:
         return Outcome("deleted", last)
 
     def _period_deleted_at(self, last: Saved) -> str | None:
-        """The time at which the verified list of a series records this ledger's regular deletion."""
+        """When a rotation deleted this ledger, by its series' verified list of periods; otherwise None."""
         if not last.has_series or (scheduled := scheduled_end(last.ledger)) is None:
             return None
         name = list_name(scheduled[0])
@@ -258,7 +264,10 @@ def _acceptances(known: list[Saved]) -> int:
 
 
 def _acceptance(ledger: str, known: list[Saved]) -> str:
-    """The value of --accept-fork that counts now. Each counts once, in case it is left in a timer."""
+    """The next valid value of --accept-fork: LEDGER, then LEDGER@2, and so on.
+
+    Each value works once, so that an option forgotten in a scheduled job accepts no further forks.
+    """
     used = _acceptances(known)
     return f"{ledger}@{used + 1}" if used else ledger
 

@@ -28,14 +28,14 @@ _WEEK_S = 7 * 86_400
 
 
 def current_week() -> int:
-    """The number of this week. Decay changes no file's times, so a copy is read again in each week."""
+    """Weeks since the epoch. The journal copy is reread weekly, since bit rot changes no file timestamp."""
     return int(time.time() // _WEEK_S)
 
 
 class CopyDamaged(Exception):
-    """The copy is unusable.
+    """The auditor's local copy of the journal is unusable.
 
-    It is never repaired automatically, because it is the auditor's memory.
+    It is never repaired automatically, because it is the auditor's only record of what it has verified.
     """
 
 
@@ -168,7 +168,10 @@ class JournalCopy:
         return Incoming(self._incoming, kept_bytes)
 
     def accept(self, incoming: Incoming, note: str, late_erasures: Sequence[int] = ()) -> None:
-        """Append verified blocks, and save the checkpoint that covers them, and their late erasures."""
+        """Append verified blocks, and save `note`, the checkpoint that covers them.
+
+        `late_erasures` has the number of the erasing block for each content erased during the download.
+        """
         incoming.close()
         try:
             is_untouched = self.stamp == self._stamp()

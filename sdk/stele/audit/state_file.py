@@ -1,4 +1,4 @@
-"""An audit's state on disk. It is derived from the copy, and has no contents of documents."""
+"""An audit's state on disk. It is derived from the local journal copy, and has no document contents."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ class StateFile(SpilledPages):
         super().write(pages)
 
     def summary(self) -> Summary | None:
-        """What was last committed, if anything."""
+        """The audit summary that `commit` last saved in this file, or None."""
         if not self._path.exists() or (text := self.read(_SUMMARY_PAGE)) is None:
             return None
         if sha256(text).digest() != self.read(_DIGEST_PAGE):

@@ -20,7 +20,10 @@ _UNKNOWN = Lineage()
 
 
 def histories_of(backups: list[Backup], lineages: Mapping[str, Lineage]) -> list[History]:
-    """Group the backups of one cluster. The history with the latest backup is last."""
+    """Group a cluster's backups into histories: lists in which each backup continues the one before.
+
+    The history with the latest backup is last.
+    """
     found: list[History] = []
     for backup in sorted(backups, key=lambda each: each.id):
         continued = [each for each in found if _continues(backup, each, lineages)]
@@ -75,16 +78,16 @@ def _was_replaced(earlier: Backup, later: Backup) -> bool:
 
 
 def _was_rolled_back(earlier: Backup, later: Backup) -> bool:
-    """Whether a node's volume went back: some files are untouched, but a name was used twice."""
+    """Whether the disk was rolled back: of same-named SST files, some kept their mtime and some differ."""
     pairs = _namesakes(earlier, later)
     has_untouched = any(old.modified_us == new.modified_us for old, new in pairs)
     return has_untouched and any(old.sha256 != new.sha256 for old, new in pairs)
 
 
 def to_keep(histories: list[History], count: int, is_complete: Callable[[Backup], bool]) -> list[History]:
-    """Choose the newest backups to keep: `count` complete ones in all, and at least one per history.
+    """Choose the newest backups to keep: `count` complete ones in all, and at least one per diverged branch.
 
-    An incomplete backup does not count. It stays while it is recent, because its files may come back.
+    An incomplete backup does not count, but is kept while recent, because its missing files may be restored.
     """
     ids = sorted(each.id for history in histories for each in history)
     recent = set(ids[-count:])
@@ -98,7 +101,7 @@ def to_keep(histories: list[History], count: int, is_complete: Callable[[Backup]
 
 
 def record_divergence(repository: Repository, kept: list[History], lineages: Mapping[str, Lineage]) -> None:
-    """Record the divergence in the kept backups' lineage, so that it outlasts the deleted backups."""
+    """Record for each kept backup which earlier ones it has diverged from, so that pruning cannot hide it."""
     for history in kept:
         others = sorted(each.id for other in kept if other is not history for each in other)
         for backup in history:
@@ -111,7 +114,7 @@ def record_divergence(repository: Repository, kept: list[History], lineages: Map
 def compared(
     lineage: Lineage, client: BlockingClient, earlier: list[Backup], repository: Repository
 ) -> Lineage:
-    """Record in a new backup's `lineage` where the journals end, and which backups have diverged.
+    """Return a new backup's `lineage` metadata with the journals' ends and the diverged backups filled in.
 
     Earlier backups have diverged if the cluster's journals do not extend theirs, as after a restore.
     """

@@ -1,7 +1,7 @@
 """The mark that tells a node that its database comes from a backup."""
 
 RESTORE_MARK = "LOCK.expiry"
-"""An empty file among those of a restored database. It is deleted once the pause of expiry is recorded.
+"""Name of the marker file in a restored database, which makes the cluster pause automatic erasure (expiry).
 
-Like RocksDB's LOCK, it is no part of a copy of the database.
+It is deleted once that pause is recorded. Like RocksDB's LOCK, it is left out of copies of the database.
 """

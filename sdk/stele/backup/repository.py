@@ -103,7 +103,7 @@ class BackupFile(msgspec.Struct, frozen=True):
 
     @property
     def stored(self) -> BackupFile | Ciphertext:
-        """The size and hash of what is stored."""
+        """The record with the size and hash of the stored bytes: the ciphertext if encrypted, else `self`."""
         return self.encrypted or self
 
 
@@ -169,10 +169,10 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 class Lineage(msgspec.Struct, frozen=True):
     """Metadata that shows which earlier backups a backup continues, and which it has diverged from.
 
-    It is stored apart from the manifest, because earlier versions refuse new members there.
-    `restores`: when the cluster was started on a backup, in the form of ids; None if unknown. `concurrent`:
-    the backups that ended while this one was made. `diverged_from`: earlier backups of other histories.
-    `journals`: where the cluster's journals ended just after the backup.
+    It is stored apart from the manifest, because earlier versions refuse new fields there.
+    `restores`: the times at which the cluster started from a backup, formatted as backup ids, or None if
+    unknown. `concurrent`: the backups that ended while this one was made. `diverged_from`: earlier backups
+    that this one does not continue. `journals`: where the cluster's journals ended just after the backup.
     """
 
     restores: tuple[str, ...] | None = None
@@ -285,7 +285,7 @@ class Repository:
         self.unreadable: dict[str, str] = {}
         """The backups whose manifest `backups` could not decode, and why, by id."""
         self.archived: set[str] = set()
-        """The ids in `unreadable` whose manifest is only archived."""
+        """Ids of the backups whose manifest is unreadable only because it is in an archive storage tier."""
         self._unreadable_paths: list[str] = []
         self._is_local = "://" not in place
         if not place or place.startswith("memory:"):
@@ -405,9 +405,9 @@ class Repository:
             raise self.failure(error) from error
 
     def get(self, backup_id: str | None) -> Backup:
-        """The backup with this id, by default the most complete one, if all are of one cluster.
+        """The backup with this id. None selects the most complete backup, if all are of one cluster.
 
-        Raises BackupInvalid if its manifest is unreadable, or that of a later backup than the default.
+        Raises BackupInvalid if its manifest is unreadable; for None, also if a newer backup's manifest is.
         """
         backups = self.backups()
         wanted = backup_id or max([*self.unreadable, *(each.id for each in backups[-1:])], default="")
@@ -436,7 +436,7 @@ class Repository:
         raise RepositoryFailed(f"{self.place} holds no backup {backup_id!r}: see stele backup list")
 
     def lineages(self) -> dict[str, Lineage]:
-        """The lineage of each backup that has a readable one, by id."""
+        """By backup id, the metadata on which earlier backups it continues. Skips unreadable metadata."""
         found = {}
         try:
             for name in filter(None, (_is_lineage(each.path) for each in self._list(_LINEAGE))):
@@ -563,7 +563,7 @@ class Repository:
                 raise
 
     def _put_if_absent(self, path: str, content: bytes) -> None:
-        """Raises AlreadyExistsError, other BaseErrors and OSError."""
+        """Create an object unless `path` exists. Raises AlreadyExistsError, other BaseErrors and OSError."""
         try:
             obstore.put(self.store, path, content, mode="create")
         except (BaseError, NotImplementedError) as error:
@@ -608,7 +608,7 @@ class Repository:
             )
 
     def keeps_versions(self, backup: Backup) -> bool:
-        """Whether the store gave a backup a version, which a deletion may keep. Raises RepositoryFailed."""
+        """Whether object versioning may keep a backup readable after deletion. Raises RepositoryFailed."""
         if isinstance(self.store, GCSStore):  # Each object has a generation, with or without versioning.
             _logger.warning("cannot tell whether %s keeps deleted objects: check its settings", self.place)
             return False
@@ -646,9 +646,9 @@ class Repository:
             raise self.failure(error) from error
 
     def remove_orphans(self) -> int:
-        """Delete the files that interrupted backups have left, and the lineage of deleted backups.
+        """Delete the files that interrupted backups have left, and the metadata of deleted backups.
 
-        Those of the last day may belong to a running backup, and stay. Returns their number.
+        Keeps files under a day old, which a running backup may need. Returns how many such files it kept.
         """
         before_s = (datetime.now(UTC) - ORPHANED_AFTER).timestamp()
         try:

@@ -42,7 +42,7 @@ class SharedFiles:
                 self._users.setdefault((backup.path_of(file), file), []).append(backup)
         self.size_bytes = sum(file.stored.size_bytes for _, file in self._users)
         self.damaged: set[str] = set()
-        """The ids of the backups in which `damage` has found a file missing or changed, not only archived."""
+        """Ids of the backups found to have a missing or changed file. Files in cold storage do not count."""
 
     def damage(self, progress: Callable[[int], None]) -> Iterator[tuple[str, set[str]]]:
         """Read all files and check their hashes.

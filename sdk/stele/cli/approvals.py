@@ -1,4 +1,4 @@
-"""stele approval …"""
+"""`stele approval`: manage approval rules, and request, sign or refuse changes that need approval."""
 
 from __future__ import annotations
 
@@ -278,7 +278,10 @@ def sign_request(
 
 
 def _proved_expiry(session: Session, ledger: BlockingLedger, request: Approval) -> int | None:
-    """The `erase_after_days` of the table whose rules a request sets; None without a policy."""
+    """For a request to change approval rules, the table's verified `erase_after_days`.
+
+    Returns None for other requests, and if the user gave no trust policy or key to verify with.
+    """
     if request.op != "rules" or not session.trusts:
         return None
     return ledger.approval_rules(request.table).erase_after_days

@@ -1,4 +1,4 @@
-"""stele attachment …"""
+"""`stele attachment`: upload, download, list and prove the files attached to documents."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ def put_attachment(
 
 
 def _check_not_signed(ledger: BlockingLedger, table: str, key: str) -> None:
-    """Warn an author that the revision will be unsigned. Raises UsageError if the present one is signed."""
+    """Warn that attaching a file writes an unsigned revision. Raises UsageError if the document is signed."""
     reason = "STELE_SIGN_AS is set, but a signature does not cover files"
     try:
         is_signed = bool(ledger.get(table, key, verify=False).signers)

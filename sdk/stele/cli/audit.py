@@ -1,4 +1,4 @@
-"""stele audit"""
+"""`stele audit`: keep a local copy of a ledger's journal, and verify every block."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from stele.cli.verification import (
 from stele.client import CheckpointFile, ServerFailed, Unavailable
 
 KEEP_S = 600.0
-"""Interval between saves of the replay while following. Each save writes its whole state."""
+"""Interval at which a continuous audit saves its progress. Each save writes the whole audit state."""
 
 
 def audit(

@@ -241,9 +241,9 @@ def _recoveries(client: BlockingClient) -> tuple[str, ...]:
 
 
 def _restores(client: BlockingClient) -> tuple[str, ...]:
-    """The times, formatted as backup ids, when the cluster was started on a backup without a recovery.
+    """When the cluster started from a restored backup without `steled recover`, formatted as backup ids.
 
-    They are read from the pauses of expiry that such a start causes.
+    Such a start pauses automatic erasure, so the times are read from the system table `expiry_pauses`.
     """
     try:
         pauses = client.ledger("$system").history("expiry_pauses", "cluster", verify=False)

@@ -147,7 +147,7 @@ def _naming_acts_on_ledgers() -> Iterator[None]:
 
 
 def _readable_name(ledger: BlockingLedger, table: str, *, sees_keys: bool) -> str:
-    """The table's name. Raises UsageError, NotFound or Forbidden where a filter would find nothing."""
+    """Resolve a table's name. Raises UsageError, NotFound or Forbidden if its changes cannot be listed."""
     if table == SOURCE_TABLE or table in SYSTEM_TABLES:
         raise UsageError(f"Stele itself writes the table {table}: query history({table}) for its changes")
     name = ledger.table(table).name
@@ -174,7 +174,7 @@ def _print(rows: Iterable[Item], session: Session, columns: Sequence[str], act_m
 
 
 def _with_claimed_user(row: Item) -> Item:
-    """Take the claimed user from the context, unless a mirrored table names one."""
+    """Fill in a row's missing `claimed_user` from `user` in the transaction's application context."""
     user = row["context"].get("user") if isinstance(row["context"], dict) else None
     return {**row, "claimed_user": user} if row["claimed_user"] is None and isinstance(user, str) else row
 
@@ -226,5 +226,5 @@ def _name(text: str) -> str:
 
 
 def _value(value: object) -> str:
-    """As JSON, in which a text has quotes."""
+    """Format a value as JSON for display, so that strings are quoted."""
     return cell_text([value])[1:-1]

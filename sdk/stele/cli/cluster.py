@@ -91,7 +91,7 @@ def cluster_status(
 
 
 def _status_of(client: BlockingClient) -> tuple[ClusterStatus, Exit]:
-    """The leader's view, or without waiting that of any node."""
+    """Return (status, exit code): the leader's status, or any node's and UNAVAILABLE if no leader answers."""
     status = client.cluster()
     if status.leader is not None:
         try:

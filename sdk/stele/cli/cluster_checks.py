@@ -17,7 +17,7 @@ from stele.wire.cluster import JobKind
 VOTERS_MIN = 3
 SCRUB_AGE_S_MAX = 14 * 86_400
 BACKUP_AGE_S_MAX = 26 * 3_600
-"""A day, and time for the nightly backup to finish."""
+"""Maximum age of the newest backup: a day, plus two hours for the nightly backup to finish."""
 SAVED_CHECKPOINTS_AGE_S_MAX = 26 * 3_600
 EXPIRY_NOTICE_S = 14 * 86_400
 

@@ -118,11 +118,11 @@ class Connection:
         return BlockingClient(self._reaching(endpoint), only_these=True, **self._how_at(endpoint) | options)
 
     def _reaching(self, endpoint: str) -> str:
-        """The address to connect to: `endpoint`, or the folder of a local ledger, whose node has none."""
+        """The address to connect to: `endpoint`, or the folder for a local ledger, which has no URL."""
         return self.endpoints if is_folder(self.endpoints) else endpoint
 
     def _how_at(self, endpoint: str) -> dict[str, Any]:
-        """The client arguments for a member's address, without the token if that would drop TLS."""
+        """Client arguments for `endpoint`. Omits the token if that is a downgrade from HTTPS to HTTP."""
         return self._how() | ({"token": None} if is_downgrade(self.endpoints.split(","), endpoint) else {})
 
     def _how(self) -> dict[str, Any]:
@@ -130,9 +130,9 @@ class Connection:
         return {"token": self.token(), "tls": self.tls(), "timeout_s": self.timeout_s, "typed": False}
 
     def token(self) -> str | TokenFile | None:
-        """The token, or its file, which is read again for each request.
+        """The API token, or its file, which is read again for each request.
 
-        Not an option, because other users can see those. Raises InputError and Invalid.
+        No option takes the token, because other users can see command lines. Raises InputError and Invalid.
         """
         return self._token_file or os.environ.get("STELE_TOKEN") or None
 
@@ -225,7 +225,7 @@ class Moment:
     """Read from any node: faster, but possibly stale."""
 
     def options(self) -> dict[str, Any]:
-        """The arguments of the client's reads."""
+        """The keyword arguments `as_of_seq`, `as_of` and `consistency` for the client's read methods."""
         consistency = "snapshot" if self.snapshot else "strong"
         return {"as_of_seq": self.as_of_seq, "as_of": self.as_of, "consistency": consistency}
 

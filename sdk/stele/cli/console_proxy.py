@@ -1,9 +1,9 @@
-"""Forwards a browser's requests from a loopback port to a folder's console.
+"""Forwards a browser's requests from a loopback port to the web console of a local ledger.
 
 Every path begins with a secret. A cookie would not do, because browsers send it to all ports of a host,
-including those of other users. The console's links lack the secret, so a request whose Referer has the secret
-is redirected. The pages' Referrer-Policy keeps that header from other origins.
-The node never sees the secret.
+including those of other users. The console's links lack the secret, so a request that has the secret only in
+its Referer is redirected to the same path with the secret in front. The pages' Referrer-Policy keeps that
+header from other origins. The node never sees the secret.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 _SECRET_SIZE_BYTES = 16
 _LINE_SIZE_BYTES_MAX = 1 << 16
-"""A request may carry the cookies of other programs on this host."""
+"""Maximum size of an HTTP header line. It is large because browsers add other local programs' cookies."""
 _SHUTDOWN_TIMEOUT_S = 0.5
 
 _CONSOLE_PATH = re.compile(r"/console($|[/?])")

@@ -33,7 +33,7 @@ class Demo(msgspec.Struct):
 
 
 class Altered(msgspec.Struct):
-    """The byte that was altered."""
+    """Location and old and new value of the byte that a tamper drill changed in a demo node's database."""
 
     kind: str
     where: str

@@ -111,7 +111,7 @@ def _print(node: str, altered: Altered, looks: list[TamperCheck], output: Output
 
 
 class _Drill:
-    """One drill on one node, with its own ledger."""
+    """A tampering exercise: corrupts a temporary ledger on one demo node, and checks who detects it."""
 
     def __init__(self, desk: DemoClient, demo: Demo, client: Client, policy: str, victim: DemoNode) -> None:
         self._desk = desk
@@ -200,9 +200,9 @@ class _Drill:
         return bool((await self._desk.look()).ends)
 
     async def _write_on(self) -> list[TamperCheck]:
-        """Update the test document, and check again who detects the damage.
+        """Update the test document, and repeat the tamper checks.
 
-        The write uses the altered row, so the damaged node's journal diverges.
+        The write depends on the corrupted database row, so the damaged node's journal diverges.
         """
         self._written = {**self._written, "amount": 900}
         await self._ledger.put(TABLE, self._key, self._written)
@@ -224,7 +224,7 @@ class _Drill:
         return TamperCheck("peers", False, "agree among themselves; the altered data has not reached them")
 
     async def _until_whole(self) -> None:
-        """Wait until the victim is a voter again and its answers are proved."""
+        """Wait until the node that was corrupted is a voter again and serves valid proofs."""
         await self._until(self._is_voter, WHOLE_WITHIN_S, f"{self.victim.id} is a voter again")
         await self._until(self._victim_proves, WHOLE_WITHIN_S, f"{self.victim.id} serves valid proofs")
 

@@ -1,4 +1,4 @@
-"""stele drill rewrite"""
+"""`stele drill rewrite`: forge the history of a temporary ledger, and show how that is detected."""
 
 from __future__ import annotations
 

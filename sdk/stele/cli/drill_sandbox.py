@@ -109,7 +109,10 @@ def _replace_environment(variables: Mapping[str, str]) -> None:
 
 @contextmanager
 def _deferring_signals() -> Iterator[list[int]]:
-    """Collect interrupts. A node that is still starting has no socket, so nothing could stop it."""
+    """Defer termination signals until the `with` block ends; yield the list of signals received.
+
+    Exiting at once could leave a starting node running: it has no socket yet through which to stop it.
+    """
     received: list[int] = []
     deferred = [signal.SIGINT, signal.SIGTERM]
     if sys.platform != "win32":
@@ -129,7 +132,7 @@ def _raise_if_signalled(received: list[int]) -> None:
 
 
 def _stop_node(path: Path) -> None:
-    """A local node stops cleanly when its socket is gone, and holds the folder's lock until it ends."""
+    """Stop a local node cleanly by deleting its socket, and wait until it releases the folder's lock."""
     deadline_s = time.monotonic() + START_TIMEOUT_S
     folder = open_folder(path)
     try:

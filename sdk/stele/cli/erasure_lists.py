@@ -38,7 +38,7 @@ def read_list(path: Path) -> bytes:
 
 
 def verify_list_file(path: Path, policy: Trust) -> ListReport:
-    """Verify a list offline. Raises InputError and VerificationError."""
+    """Verify an erasure list (a file that proves erasures) offline. Raises InputError, VerificationError."""
     text = read_list(path)
     try:
         with checking(f"the erasure list {path}"):
@@ -64,7 +64,7 @@ def versions_text(ranges: Ranges) -> str:
 
 
 def show_report(report: ListReport, output: Output) -> None:
-    """Print a verified list."""
+    """Print what a verified erasure list reports as erased and as kept."""
     show_result(report.erased, report.kept, report.rules, output)
     erased, kept = plural(len(report.erased), "erasure"), plural(len(report.kept), "document")
     complain(f"verified: {erased} in {report.ledger}, and {kept} kept")

@@ -64,7 +64,7 @@ def plan_lines(plan: ErasurePlan) -> Iterator[str]:
 
 
 def effect_lines(ledger: BlockingLedger, table: str, key: str, versions: Ranges | None) -> Iterator[str]:
-    """What is erased with versions of a document; None means all versions."""
+    """Yield lines on the side effects of erasing `versions` (None: all), such as the loss of attachments."""
     try:
         effects = ledger.erasure_effects(table, key)
     except NotFound:

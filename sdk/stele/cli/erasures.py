@@ -1,4 +1,4 @@
-"""stele erasure …"""
+"""`stele erasure`: permanently erase the content of revisions, and show an erasure's progress."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""stele gateway"""
+"""`stele gateway`: serve PostgreSQL clients, or store the records of log shippers in a ledger."""
 
 from __future__ import annotations
 

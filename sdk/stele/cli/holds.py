@@ -1,4 +1,4 @@
-"""stele hold …"""
+"""`stele hold`: place, list and release legal holds, which prevent erasure."""
 
 from __future__ import annotations
 
@@ -245,7 +245,7 @@ def _is_release_agreed(holds: Sequence[tuple[BlockingLedger, Hold]]) -> bool:
 
 
 def _expiry(ledger: BlockingLedger, hold: Hold) -> Iterator[str]:
-    """What the retention does after the release; nothing if contents do not expire."""
+    """Yield a warning that releasing the hold lets old documents be erased, if the table has such expiry."""
     days = ledger.retention(hold.table_id, verify=ledger.verifies).erase_after_days
     if days is not None:
         yield (

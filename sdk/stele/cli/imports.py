@@ -1,4 +1,4 @@
-"""stele import"""
+"""`stele import`: verify a ledger's export file, and load it into a cluster."""
 
 from __future__ import annotations
 

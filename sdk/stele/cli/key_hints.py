@@ -1,4 +1,4 @@
-"""Name a document's key when a command was given the values of its primary key."""
+"""Suggest the right document key when the user typed the values of the primary key columns instead."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ def hinting_at_key(client: BlockingClient, ledger: str, table: str, key: str) ->
 
 
 def key_hint(client: BlockingClient, ledger: str, table: str, text: str, *, is_prefix: bool = False) -> str:
-    """A hint with the document keys that `text` gives as primary key values, such as "1,2".
+    """Read `text` as primary key values, such as "1,2", and return a hint with the matching document keys.
 
-    Empty if they do not differ from `text`. No document is read.
+    Empty if the keys equal `text`. No document is read.
     """
     try:
         found = client.ledger(ledger).table(table_name(table))

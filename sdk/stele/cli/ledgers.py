@@ -33,7 +33,7 @@ def table_item(info: TableInfo) -> dict[str, Any]:
 
 
 def warn_of_single_import(target: BlockingClient, ledger: str) -> None:
-    """Warn before the first block of a ledger is copied into a cluster."""
+    """Warn that a cluster accepts a ledger's import only once, unless `target` already has the ledger."""
     if all(each.name != ledger for each in target.ledgers()):
         complain(
             f"a cluster takes ledger {ledger!r} only once: after this copy is finished or deleted, it "

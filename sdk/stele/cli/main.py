@@ -95,7 +95,7 @@ GROUPS = {
 """The sections of `--help`, in order."""
 
 UNIX_COMMANDS = ("backup", "drill", "gateway", "sink", "source")
-"""Windows lacks calls that these need, some already when they are imported."""
+"""Commands that are unavailable on Windows. They need Unix system calls, some even at import time."""
 
 
 def build_app(*, lists_commands: bool = False) -> App:

@@ -18,7 +18,7 @@ A load balancer would spread them over several nodes.
 
 
 async def with_reachable_addresses(connection: Connection, status: ClusterStatus) -> ClusterStatus:
-    """Replace each address that does not answer by a given endpoint of that member."""
+    """Return `status` with each unreachable member address replaced by the user's endpoint for that node."""
     advertised = {member.http.rstrip("/") for member in status.members}
     async with connection.open_async() as client:
         given = [url for url in client.endpoints if url not in advertised]

@@ -1,4 +1,4 @@
-"""stele ledger move"""
+"""`stele ledger move`: transfer a ledger from one cluster to another."""
 
 from __future__ import annotations
 
@@ -110,7 +110,7 @@ def _ask(fact: str) -> bool:
 
 
 def _run(command: str) -> None:
-    """Run the user's shell command. Standard output is kept for the result."""
+    """Run the --switch shell command with its output on stderr, since stdout is for the move's result."""
     try:
         subprocess.run(command, shell=True, check=True, stdout=sys.__stderr__, timeout=_SWITCH_TIMEOUT_S)  # noqa: S602
     except subprocess.SubprocessError as error:

@@ -26,7 +26,7 @@ Item = Mapping[str, Any]
 
 _TABLE_ROWS_AT_ONCE = 200
 _TABLE_WAIT_S = 1.0
-"""Rows and time to buffer before a part of a table is aligned and printed."""
+"""How long rows are buffered before that part of a table is aligned and printed."""
 
 _CSV = ("csv", "raw-csv")
 _encoder = msgspec.json.Encoder()
@@ -60,7 +60,7 @@ class Printer:
     def __init__(self, format: Format, *, signed: bool = False) -> None:
         """Create a printer. Set `signed` for texts that the user will sign.
 
-        It also escapes unusual spaces, and the invisible joiners that emoji and some scripts need.
+        `signed` extends escaping to unusual spaces, and to the invisible joiners of emoji and some scripts.
         """
         self._format = format
         self._signed = signed

@@ -33,7 +33,7 @@ period_app = App(name="period", help="Keep a log in a ledger for each day, month
 
 
 def _open_for_periods(session: Session) -> BlockingClient:
-    """A client that needs no outside witnesses, because they do not know the origin of a new period."""
+    """Open a client that requires no outside witnesses, which would not know a newly created ledger."""
     policy = policy_of(session, session.verifier_key)
     if policy is None or not policy.logs:
         return session.open(first_use=True)

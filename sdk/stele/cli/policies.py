@@ -114,7 +114,7 @@ async def _with_former_keys(
 
 
 def _check_met(connection: Connection, policy: TrustPolicy) -> None:
-    """Read a verified checkpoint, so that its error distinguishes an outage from an impostor."""
+    """Fetch a checkpoint under the policy, only to raise the right error: an outage, or bad signatures."""
     with connection.open() as client:
         client.ledger(Origin.parse(policy.logs[0].name).ledger).checkpoint()
 

@@ -15,7 +15,7 @@ EXIT_BY_SIGNAL = 128
 
 
 def exit_code_of(command: Callable[[], object]) -> int:
-    """Run a command and flush its output. Raises its errors, except those of the system."""
+    """Run a command, flush its output, and return its exit code. Catches only OSError and RecursionError."""
     try:
         result = command()
         sys.stdout.flush()

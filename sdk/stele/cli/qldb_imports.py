@@ -1,4 +1,4 @@
-"""stele import qldb"""
+"""`stele import qldb`: load a journal export of Amazon QLDB into a ledger."""
 
 from __future__ import annotations
 

@@ -284,7 +284,7 @@ def report_completeness(answer: Rows | ResultTable) -> None:
 
 
 def _check_parquet() -> None:
-    """Raise UsageError before a statement runs whose rows could not be written."""
+    """Raise UsageError if Parquet output is impossible: stdout is a terminal, or a package is missing."""
     if sys.stdout.isatty():
         raise UsageError("Parquet is binary: redirect it to a file, as in -o parquet > rows.parquet")
     try:
@@ -306,7 +306,7 @@ def showing_warnings(prefix: str = "") -> Iterator[None]:
 
 
 def warn_of_unproved_rows(statement: str) -> None:
-    """Warn if an unsigned write returns contents, which a user with a policy would take for proved."""
+    """Warn that the RETURNING rows of an unsigned write are not verified, even with a trust policy."""
     if may_change(statement) and re.search(r"\bRETURNING\b", statement, re.IGNORECASE):
         complain(
             "warning: the rows of RETURNING are not proved: sign the statement, or query them afterwards"
@@ -337,7 +337,7 @@ def columns_of(statement: str) -> Sequence[str]:
 
 
 def value_of(text: str) -> object:
-    """A parameter: unparsed JSON, so that no float rounds its numbers, or text.
+    """Convert a query parameter: valid JSON stays raw, so numbers are not rounded; other text is a string.
 
     Raises UsageError for JSON that is nested too deeply.
     """

@@ -52,9 +52,9 @@ class QueryProgress:
         return parts
 
     def before(self, parts: Iterator[T]) -> Iterator[T]:
-        """Yield `parts`, clearing the progress line first unless standard output is a file.
+        """Yield the `parts` of a query result, clearing the progress line first unless stdout is a file.
 
-        The end of the context cancels their query, as after Ctrl-C.
+        Leaving this object's `with` block, for example on Ctrl-C, cancels the query.
         """
         is_file = self._is_shown and stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode)
         for part in self.closing(parts):

@@ -191,7 +191,7 @@ def verify_report(path: str, /, *, key: str, session: Session = SESSION) -> None
 
 
 def _check_page(path: Path, sha256: str) -> str:
-    """Whether the signature covers the HTML file of a report. Raises Mismatch if the file was altered."""
+    """Check a report's HTML file against its signed hash, and return a status text. Raises Mismatch."""
     if not sha256:
         return "not signed: an earlier version made the report"
     if not path.exists():
@@ -272,7 +272,7 @@ def _examined(
 
 
 def _uncleared(client: BlockingClient, journal: JournalReport) -> list[str]:
-    """The nodes that may still have erased contents. Each one completes erasures in their order."""
+    """Ids of nodes that may still store erased contents. Checks the last erasure, as nodes work in order."""
     listed = [each.seq for each in (*journal.erasures.events, *journal.later_erasures.events)]
     if journal.erased_parts.last_seq is not None:
         listed.append(journal.erased_parts.last_seq)

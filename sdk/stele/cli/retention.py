@@ -1,4 +1,4 @@
-"""stele retention …"""
+"""`stele retention`: set and show how long a table's contents must be kept, and when they expire."""
 
 from __future__ import annotations
 

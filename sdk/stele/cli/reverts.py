@@ -46,7 +46,7 @@ _blocks_match = re.compile("([0-9]{1,18})(?:-([0-9]{1,18}))?").fullmatch
 
 
 class _Write(NamedTuple):
-    """A revision that block `seq` has written. `may_attach` is False if the block has committed no file."""
+    """A revision written by block `seq`. `may_attach` is False if that block added no attachment."""
 
     version: int
     seq: int
@@ -74,7 +74,7 @@ class _Undo(NamedTuple):
 
 
 class _Left(NamedTuple):
-    """A document that is not written. `why` is None if it already has the content that a revert gives it."""
+    """A document that the revert skips. `why` is the reason, or None if it already has the wanted content."""
 
     key: str
     why: str | None
@@ -140,7 +140,7 @@ def _report(outcome: _Undo | _Left, counts: Counter[str], short: Counter[str]) -
 
 
 def _spans(blocks: Sequence[str]) -> list[range]:
-    """The blocks in order, each once. Raises UsageError."""
+    """Parse block numbers and ranges, such as "12-20", into sorted, merged ranges. Raises UsageError."""
     if not blocks:
         raise UsageError("name the blocks to revert, such as 12 or 12-20")
     named = []
@@ -160,7 +160,7 @@ def _spans(blocks: Sequence[str]) -> list[range]:
 
 
 def _versions_written(ledger: BlockingLedger, table: str, spans: Sequence[range]) -> dict[str, list[_Write]]:
-    """By key, the revisions in the blocks, oldest first."""
+    """Map each document key to the revisions that the blocks in `spans` wrote for it, oldest first."""
     info, size = ledger.table(table), ledger.info().size
     if info.state == "dropped":
         raise UsageError(f"table {table!r} is dropped: restore it with UNDROP TABLE")

@@ -35,7 +35,7 @@ def is_confirmed(session: Session, ledger: BlockingLedger, request: Approval, na
 def _check_version(request: Approval, following: int) -> None:
     """Raise Conflict unless a request fits the shown document, whose next version is `following`.
 
-    The document could otherwise reach the request's version while the approver reads of an earlier one.
+    Otherwise the approver could review one version, and sign a change that applies to a later version.
     """
     if request.op == "erase":
         version = max((last for _, last in request.versions), default=-1)

@@ -100,9 +100,10 @@ def _all_ledgers(client: BlockingClient, place: CheckpointPlace) -> set[str]:
 
 
 def begin_comparison(place: str, ledger: str | None, session: Session) -> Comparison:
-    """Prepare the comparison with a ledger, or else an export.
+    """Prepare to compare the checkpoints saved in `place` with `ledger`, or with an export if that is None.
 
-    If the user's keys or memory refuse the ledger, this raises, and says where the history differs.
+    If the ledger fails verification against the user's keys or cached checkpoint, this raises an error that
+    says where the history differs.
     """
     kept = CheckpointPlace(place)
     if ledger is None:
@@ -127,7 +128,10 @@ def begin_comparison(place: str, ledger: str | None, session: Session) -> Compar
 
 
 def _locate_difference(comparison: Comparison, ledger: str, session: Session, refusal: Exception) -> None:
-    """Compare a refused journal under any key. Raises only errors with exit code 6."""
+    """Find where a journal that failed verification differs from the saved checkpoints, trusting any key.
+
+    Raises only verification failures (exit code 6); other failures become warnings.
+    """
     try:
         with _connect(session, TrustPolicy.on_first_use()) as client:
             report = verify_journal(client.ledger(ledger), observer=TERMINAL, on_block=comparison.read)

@@ -1,4 +1,7 @@
-"""The option --series: run a command in each period, and account for every period."""
+"""The option --series: run a command on each period (a day's, month's or year's ledger) of a series.
+
+Periods that were deleted, or on which the command fails, are reported.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ OfSeries = Annotated[
 
 
 class Periods:
-    """The remaining periods of a series, oldest first. The failure of one does not stop the others."""
+    """The undeleted ledgers (periods) of a series, oldest first. An error on one does not stop the others."""
 
     def __init__(self, client: BlockingClient, name: str, proved: Series | None = None) -> None:
         from stele.period.listing import SeriesList  # Commands without --series do not load it.
@@ -50,7 +53,7 @@ class Periods:
 
     @contextmanager
     def attempt(self, name: str) -> Iterator[None]:
-        """Report a failure, and keep it for `finish`."""
+        """Context manager: catch and print an error on ledger `name`, and keep its exit code for `finish`."""
         from stele.cli.failures import FAILURES, describe, exit_of  # It is slow to import.
 
         try:
@@ -79,7 +82,7 @@ def series_hint(client: BlockingClient, name: str) -> str | None:
 
 @contextmanager
 def naming_periods(connection: Connection, name: str) -> Iterator[None]:
-    """Name the periods if a command that has no --series fails on the name of a series."""
+    """Context manager: if a command fails because `name` is a series of ledgers, suggest one of them."""
     try:
         yield
     except (NotFound, Forbidden):

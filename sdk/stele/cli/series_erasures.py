@@ -1,4 +1,4 @@
-"""stele erasure subject --series"""
+"""`stele erasure subject --series`: erase one person's documents in every ledger of a series."""
 
 from __future__ import annotations
 

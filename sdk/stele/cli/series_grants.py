@@ -1,4 +1,4 @@
-"""stele grant … --series. Each period has the grant, and a new period inherits it."""
+"""`stele grant … --series`: grant or revoke a role on every ledger of a series. New ledgers inherit it."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def series_named(ledger: str | None) -> str:
 
 
 def series_of(ledger: str | None) -> str | None:
-    """The series of a ledger that is named like a period or a list."""
+    """The series name in a ledger name, or None: "audit" for "audit-2027-02" and for "audit-periods"."""
     found = re.fullmatch(rf"(.+?)(-[0-9]{{4}}(-[0-9]{{2}}){{0,2}}|{LIST_SUFFIX})", ledger or "")
     return found[1] if found else None
 
@@ -26,7 +26,7 @@ def series_of(ledger: str | None) -> str | None:
 def add(
     client: BlockingClient, name: str, principal: str, role: Role, table: str | None
 ) -> tuple[list[GrantInfo], Exit]:
-    """Grant a role on each period, and let the principal read the list."""
+    """Grant a role on each ledger of series `name`, and read access to the series' list of ledgers."""
     periods = Periods(client, name)
     grants = [client.add_grant(principal, role, ledger=each, table=table) for each in periods.names]
     # A rotation may have copied the grants to a period that is not in the list yet.
@@ -40,7 +40,7 @@ def add(
 
 
 def remove(client: BlockingClient, name: str, principal: str, role: Role, table: str | None) -> None:
-    """Revoke a role on each period. Access to the list ends with the principal's last role on a period."""
+    """Revoke a role on each ledger of a series. With the last role, also revoke access to NAME-periods."""
     removed = 0
     for _ in range(2):  # The second pass finds what a rotation has copied during the first.
         own = [

@@ -66,7 +66,7 @@ def _copy(client: BlockingClient, name: str, hold: Hold, on_held: Callable[[str]
 
 
 def show(client: BlockingClient, name: str, table: str, printer: Printer, columns: Sequence[str]) -> Exit:
-    """Print the holds of the series, and those in each period. A missing copy is a failure."""
+    """Print the legal holds of a series and of each of its ledgers. Fails if a ledger lacks a series hold."""
     periods = Periods(client, name)
     holds = [each for each in series_holds(client, name) if each.table in (None, table)]
     rows = [{"ledger": list_name(name), **item_of(each.hold)} for each in holds]
@@ -97,9 +97,9 @@ def release(
     notes: Sequence[str],
     is_confirmed: Callable[[Sequence[tuple[BlockingLedger, Hold]]], bool],
 ) -> Exit:
-    """Release a series' hold, and its copy in each period.
+    """Release a legal hold on a series of ledgers, and the copy of that hold in each ledger.
 
-    The hold on the series' list goes first, so that no later rotation places a released copy again.
+    The series' own hold is released first, so that `stele period rotate` cannot copy it to a ledger again.
     """
     periods, listed = Periods(client, name), client.ledger(list_name(name))
     own = [each for each in series_holds(client, name) if each.hold.id == hold_id]

@@ -1,4 +1,4 @@
-"""stele query --series, and stele receipt query --series"""
+"""`stele query --series` and `stele receipt query --series`: run one query on each ledger of a series."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def print_rows(
     *,
     proves: bool,
 ) -> Exit:
-    """Print the rows of all periods as one result."""
+    """Run a query on each ledger of the series `name`, and print all rows as one result."""
     periods = Periods(client, name, _proved_list(client, name)[0] if proves else None)
 
     def rows() -> Iterator[dict[str, Any]]:
@@ -64,7 +64,7 @@ def print_rows(
 def write_receipt(
     client: BlockingClient, name: str, statement: str, receipt_of: Callable[[str], bytes], file: str | None
 ) -> Exit:
-    """Write the receipt of all periods, or nothing."""
+    """Write one receipt for a query on all ledgers of a series. Writes nothing if any ledger fails."""
     series, records = _proved_list(client, name)
     periods, parts = Periods(client, name, series), {}
     for period in periods.names:
@@ -88,9 +88,9 @@ def write_receipt(
 def _absent_table(
     client: BlockingClient, periods: Periods, period: str, statement: str, error: Exception
 ) -> str:
-    """Return the name of the query's table if this period never had it; otherwise raise `error`.
+    """Return the name of the query's table if the ledger `period` never had it; otherwise raise `error`.
 
-    The query must read only one table, and another period must have that table.
+    The query must read only one table, and another ledger of the series must have that table.
     """
     from stele.query.syntax.parser import parse  # It is slow to import.
     from stele.query.syntax.tree import Name, sources_in
@@ -116,9 +116,9 @@ def _absence_receipt(client: BlockingClient, period: Period, table: str) -> msgs
 
 
 def _proved_list(client: BlockingClient, name: str) -> tuple[Series, list[msgspec.Raw]]:
-    """Fetch and verify a series' list of periods. Return it with the receipts of its records.
+    """Fetch and verify the list of a series' ledgers. Return it with the receipts of its records.
 
-    The client checks each receipt against its own policy.
+    `client` checks each receipt against the user's trust policy while fetching it.
     """
     count = SeriesList(client, name).read().record_count
     listed, records = client.ledger(list_name(name)), []

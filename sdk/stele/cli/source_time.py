@@ -60,7 +60,7 @@ NOW = SourceMoment()
 
 
 def tables_in(statement: str) -> Iterator[str]:
-    """The tables that a query reads at the moment of its request, quoted as in the query."""
+    """The tables that a query reads without AS OF or history(), quoted as in the query."""
     # Imported on demand, because the parser is slow to import.
     from stele.query.errors import QueryError
     from stele.query.syntax.parser import parse
@@ -78,7 +78,7 @@ def tables_in(statement: str) -> Iterator[str]:
 
 
 def _may_be_mirrored(ledger: BlockingLedger) -> bool:
-    """Whether the ledger has a source's table; also True if the sender may not know.
+    """Whether the ledger mirrors PostgreSQL tables; also True if the user lacks permission to find out.
 
     This one small request spares unmirrored ledgers a statement for each table.
     """

@@ -1,4 +1,4 @@
-"""stele source"""
+"""`stele source`: record the changes of PostgreSQL tables in a ledger."""
 
 from __future__ import annotations
 

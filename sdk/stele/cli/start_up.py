@@ -1,4 +1,4 @@
-"""Import a command with little processor time, which is most of what a short command takes."""
+"""Speed up importing a command's module, since imports take most of a short command's run time."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def import_command(module: str) -> None:
 
 @contextmanager
 def _deferring_authorities() -> Iterator[None]:
-    """Let new contexts for asyncio read this machine's certificate authorities at their first handshake.
+    """Make SSL contexts created in this block load the system's CAs lazily, at the first asyncio handshake.
 
     aiohttp reads all of them twice when it is imported, although most commands use --ca-file or no TLS.
     """

@@ -215,7 +215,7 @@ def repeat_erasures(
 
 
 def _turn_at(list_file: Path | None, steps: Steps) -> AbstractContextManager[None]:
-    """Keep other commands from extending the list meanwhile, because their erasures would be dropped."""
+    """Lock the erasure list file, so that concurrent commands do not overwrite each other's entries."""
     return nullcontext() if list_file is None or steps.preview else one_writer(list_file)
 
 

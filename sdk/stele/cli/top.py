@@ -129,7 +129,7 @@ async def _status(client: Client) -> ClusterStatus:
 
 
 async def _look(connection: Connection, member: MemberStatus) -> tuple[str, tuple[_Reading | None, str]]:
-    """A node's metrics, and its alarms or the reason why it does not answer."""
+    """Poll a node. Return (member id, (its metrics or None, its alarms or the error message))."""
     reading = None
     try:
         async with connection.open_one(member.http, timeout_s=2.0) as client:

@@ -1,4 +1,4 @@
-"""stele attachment uncertain"""
+"""`stele attachment uncertain`: list the attachments that a since-erased file may have replaced."""
 
 from __future__ import annotations
 

@@ -6,11 +6,11 @@ from cyclopts import CycloptsError, MissingArgumentError
 
 
 def is_missing(error: CycloptsError) -> bool:
-    """Whether a required argument was not given at all, also not as an option without a value."""
+    """Whether a required argument was omitted entirely; False for an option given without its value."""
     return isinstance(error, MissingArgumentError) and not error.keyword and not error.tokens_so_far
 
 
 def describe_usage(error: CycloptsError) -> str:
-    """The message of an error. For a missing option, cyclopts says that the option needs a value."""
+    """The error's message on one line, with "is missing" for an omitted option's "requires an argument"."""
     text = " ".join(str(error).split())
     return text.replace(" requires an argument.", " is missing.") if is_missing(error) else text

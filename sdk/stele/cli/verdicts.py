@@ -12,7 +12,7 @@ from stele.format.wording import plural
 
 
 def report_verified(connection: Connection, output: str, detail: str = "") -> None:
-    """After readable output, name the trusted keys on standard error, which scripts do not parse."""
+    """Print to stderr which policy or key verified the result, if the output format is "table"."""
     if output != "table":
         return
     if connection.policy is not None:
@@ -26,6 +26,6 @@ def report_verified(connection: Connection, output: str, detail: str = "") -> No
 
 
 def at_checkpoint(document: Document) -> str:
-    """The `detail` that names the checkpoint of a verified document."""
+    """A suffix for the "verified against" message that names the checkpoint in the document's proof."""
     origin, size, _ = note_of(document.proof).split("\n", 2)
     return f", at the checkpoint of {origin} with {plural(int(size), 'block')}"

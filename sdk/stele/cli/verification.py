@@ -1,4 +1,4 @@
-"""stele verify"""
+"""`stele verify`: check the hashes and signatures of a whole journal, in a cluster or an export file."""
 
 from __future__ import annotations
 
@@ -194,7 +194,7 @@ def warn_of_unkept_contexts(count: int) -> None:
 
 
 def warn_of_early_erasures(blocks: Sequence[int]) -> None:
-    """Warn of erasures that were inside a retention by the corrected time. Wrong clocks can cause them."""
+    """Warn of `blocks` that erased contents before retention ended, as a later clock correction shows."""
     if blocks:
         complain(
             "warning: by the corrected time, contents were erased before their retention had ended, in "
@@ -229,7 +229,7 @@ def verify_export_file(
     identity: Sequence[str] = (),
     on_block: OnBlock | None = None,
 ) -> VerifiedExport:
-    """Verify an export. `key_option` is the command's option for a key, for the warning without one."""
+    """Verify an export file. If `trust` is None, print a warning that suggests the option `key_option`."""
     identities = Identities.read(identity)
     if trust is None:
         complain(

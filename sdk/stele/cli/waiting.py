@@ -31,7 +31,7 @@ REPORT_S = 10.0
 STARTING_TIMEOUT_S = 2.0
 """The timeout of a request to a member that may be starting."""
 _KEY_IS_LOST = "does not cosign, because"
-"""The leader's words for a voter whose key needs an operator."""
+"""Text that identifies the leader's warning about a voter that cannot cosign until its key is repaired."""
 
 
 def wait_until(

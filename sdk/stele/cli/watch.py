@@ -87,7 +87,7 @@ def watch(
 
 
 def _is_flushed(out: BinaryIO) -> bool:
-    """Flush standard output, unless it fails or its reader does not keep up. Windows waits for the reader."""
+    """Flush `out`; return False if that fails or would block. On Windows, a full pipe blocks instead."""
     try:
         if IS_UNIX and sys.stdout is sys.__stdout__ and not select.select([], [out], [], 0)[1]:
             return False

@@ -1,7 +1,7 @@
 """Runs coroutines for blocking callers, on a private event loop in one thread.
 
 `blocking` and `blocking_iterator` turn a method of the asynchronous class into one of the blocking
-class. They preserve argument and result types, so the blocking classes are lists of names.
+class. They preserve argument and result types, so a blocking class needs only one assignment per method.
 """
 
 from __future__ import annotations
@@ -310,7 +310,10 @@ def blocking(
 def blocking_with_cleanup(
     method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[Any, P], T]:
-    """As `blocking` with `stepwise`, but an interrupt waits until the method has restored its arguments."""
+    """Make a blocking version of an async method. After Ctrl-C, it waits for the method's cleanup to end.
+
+    The cleanup may restore the caller's arguments. As with `stepwise`, the call has no overall timeout.
+    """
 
     @wraps(method)
     def call(self: Bridged, /, *args: P.args, **kwargs: P.kwargs) -> T:

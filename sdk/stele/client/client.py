@@ -179,7 +179,7 @@ class Client(AccessControl):
         """Members, leader, progress, zones and warnings, as seen by the node that answers.
 
         "strong" asks the leader, the only node that knows the progress of each member and what a failure
-        would lose. `of`: a ledger, whose cluster answers behind a proxy that routes by ledger.
+        would lose. Behind a proxy that routes by ledger, set `of` to a ledger's name to reach its cluster.
         """
         query = {"consistency": consistency}
         request = Request(
@@ -287,13 +287,14 @@ class Client(AccessControl):
     async def follow_policy(self, policy: Policy, *, usable: bool = False) -> Policy:
         """Update a trust policy to the cluster's present keys, and remember the result.
 
-        Follows key changes only as far as the policy's own quorum proves them. Raises VerificationFailed,
-        with `usable` also if there is no change to follow, and a recovery has left too few of its replicas.
+        Follows key changes only as far as the policy's own quorum proves them. Raises VerificationFailed.
+        With `usable`, it also raises that error if the policy stays unchanged but cannot be met, because a
+        recovery has left too few of the policy's replicas.
         """
         return await follow_keys(self._transport, policy, self._memory, usable=usable)
 
     async def former_keys(self, policy: Policy) -> tuple[FormerKeys, ...]:
-        """Return the cluster's routinely replaced keys, for `former` of an up-to-date policy.
+        """Return the keys retired by routine rotation, for `Policy.former`. `policy` must be up to date.
 
         Raises Unavailable until the policy's quorum has cosigned the last change, and VerificationFailed.
         """

@@ -108,10 +108,10 @@ def _copied(value: Any) -> Any:
 
 
 def parameter_members(parameters: Iterable[object]) -> dict[str, Any]:
-    """The members of a request for the parameters of a statement.
+    """Build the `parameters` and `types` fields of a statement request.
 
-    A Decimal, alone or in a list, is a text with the type "decimal". In a dict, it is part of a document, and
-    only a text. Times need no type: statements read a text as a time where they need one.
+    A Decimal, alone or in a list, is sent as a string tagged "decimal". In a dict it is part of a document,
+    so the string is not tagged. Times need no tag: statements convert a string where they need a time.
     """
     found = list(parameters)
     types = _decimals_in(found, DOCUMENT_DEPTH_MAX)
@@ -242,7 +242,7 @@ def _article(name: str) -> str:
 
 
 def _plain(value: Any, path: str) -> Any:
-    """Convert a value to plain types. Raises Invalid with the path of a member that has none."""
+    """Convert a value to JSON-compatible built-in types. Raises Invalid with an unconvertible part's path."""
     if type(value).__name__.startswith("IonPy"):
         value = _from_ion(value)
     if isinstance(value, enum.Enum):
@@ -298,9 +298,9 @@ def _container(value: Any, path: str) -> Any:
 
 
 def _compare_with_pydantic(value: Any, fields: dict[str, Any]) -> None:
-    """Warn if pydantic would write one of its dataclasses differently.
+    """Warn if pydantic would serialize the dataclass `value` differently from its plain `fields`.
 
-    Its dump cannot replace the fields, because programs have stored documents with those.
+    Stele writes the plain fields anyway, for compatibility with documents that programs have already stored.
     """
     try:
         dump = value.__pydantic_serializer__.to_python(value, by_alias=True, warnings=False)

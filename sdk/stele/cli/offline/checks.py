@@ -147,7 +147,10 @@ def _demanded_signers(path: str, receipt: Receipt, demands: Demands) -> list[Req
 
 
 def _checked_statement(report: ReceiptReport) -> dict[str, Any]:
-    """Evaluate the statement on the proved ranges. No other kind of receipt loads the engine."""
+    """Evaluate a receipt's query on its verified index ranges, and return the fields to print.
+
+    The query engine is imported here, because only this kind of receipt needs it.
+    """
     from stele.complete.claimed_rows import checked_rows
     from stele.wire.numbers import decode_exactly
 
@@ -220,7 +223,10 @@ def _point_out_later_time(report: ReceiptReport) -> None:
 
 
 def check_ledger(found: str, wanted: str | None, policy: TrustPolicy | None) -> None:
-    """Raise Mismatch unless a file is of the ledger `wanted`; without one, only warn."""
+    """Raise Mismatch unless a file's checkpoint origin, `found`, names the ledger `wanted`.
+
+    If `wanted` is None, only warn if `policy` was made for another ledger.
+    """
     name = Origin.parse(found).ledger
     if wanted is not None:
         if name != wanted:

@@ -25,7 +25,7 @@ ROWS_IN_JSON_MAX = 10_000
 """JSON output lists all rows up to this count, which covers any result of earlier releases."""
 
 _VALUE_COLUMN = "_1"
-"""The column of rows that are not objects, as in the output of `stele query`."""
+"""The column name for result rows that are bare values instead of objects, as in `stele query`."""
 
 
 @dataclass(frozen=True)

@@ -93,7 +93,7 @@ def _fact(fact: Fact) -> dict[str, Any]:
 
 
 def file_members(report: ReceiptReport, path: Path | None) -> dict[str, Any]:
-    """What a receipt proves of a file. Raises Mismatch if the one at `path` is another, and InputError."""
+    """The fields to print for a receipt's attachment. Raises InputError, and Mismatch if `path` differs."""
     files = [] if report.block is None else files_in(report.block)
     if path is not None:
         if not files:

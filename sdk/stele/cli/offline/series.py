@@ -1,4 +1,4 @@
-"""Verify that a receipt answers one query in every remaining period of a series."""
+"""Verify that a receipt answers the same query for every undeleted ledger of a time-partitioned series."""
 
 from __future__ import annotations
 

@@ -312,7 +312,10 @@ class Shell:
         report_verified(self._session, self._format, at_checkpoint(document))
 
     def _document(self, words: Sequence[str]) -> tuple[str, str]:
-        """Parse table and key. Raises NotFound or UsageError unless exactly one table has had the key."""
+        """Parse `[TABLE] KEY` into (table, key).
+
+        Without TABLE, raises NotFound or UsageError unless exactly one table has had the key.
+        """
         if len(words) == 2:
             return words[0], words[1]
         (key,) = words

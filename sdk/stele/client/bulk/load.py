@@ -80,10 +80,10 @@ class Refusal(msgspec.Struct, frozen=True):
 class BulkReport(Result, frozen=True):
     """The result of a load.
 
-    `duplicates` (counted in accepted) were committed by an earlier attempt. `refusals` lists the first
-    BULK_REFUSALS_KEPT_MAX refused lines, `refused` counts them all. `replaced` (counted in accepted) wrote a
-    later version under a key that had been used. `left_out` counts the totals and closing remarks of a
-    file that `stele.load.Records` did not send.
+    `accepted` includes `duplicates`, which an earlier attempt had committed, and `replaced`, which wrote a
+    new version of an existing key. `refused` counts the refused lines, and `refusals` lists the first
+    BULK_REFUSALS_KEPT_MAX. `left_out` counts the input file's footer rows, such as totals, that
+    `stele.load.Records` skipped.
     """
 
     accepted: int
@@ -132,13 +132,13 @@ class Load(ABC):
                 raise LoadEnded
 
     async def finish(self, error: Exception | None = None) -> None:
-        """End the source. run() raises `error` if there is one."""
+        """Signal that no more lines will be queued. If `error` is given, run() raises it."""
         async with self._changed:
             self._finished, self._source_error = True, error
             self._changed.notify_all()
 
     async def run(self) -> BulkReport:
-        """Send everything offered. Raises SteleError; its idempotency_key resumes the load."""
+        """Send all lines that `offer` queues. Raises SteleError; its idempotency_key resumes the load."""
         try:
             await self._send_all()
         finally:
@@ -444,7 +444,7 @@ async def _pump(load: Load, lines: Iterable[Line] | AsyncIterable[Line]) -> None
 
 
 async def flush(load: Load, take: Callable[[], Chunk]) -> None:
-    """Offer the lines collected so far every BULK_FLUSH_S, until cancelled. Raises LoadEnded."""
+    """Every BULK_FLUSH_S, queue the lines from `take` on `load`, until cancelled. Raises LoadEnded."""
     while True:
         await asyncio.sleep(BULK_FLUSH_S)
         await load.offer(take())

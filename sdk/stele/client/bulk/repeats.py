@@ -1,4 +1,4 @@
-"""Keep a repeated call from silently writing only the rest of an input that a failed call has read."""
+"""Warn when a failed bulk write is retried with the same iterator, which would skip the consumed items."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ _CONSUMED = (
 )
 
 _consumed: WeakValueDictionary[int, Any] = WeakValueDictionary()
-"""The iterators of failed calls, by their ids."""
+"""The input iterators of failed bulk writes, by `id()`, so that reusing one can log a warning."""
 
 
 @contextmanager
 def noting_consumption(items: object) -> Iterator[None]:
-    """Context manager: if `items` is an iterator, add advice to an exception, and log its later reuse."""
+    """Context manager: note on an exception that the iterator `items` is partly consumed; warn on reuse."""
     if id(items) in _consumed:
         log_warning(_CONSUMED)
     try:

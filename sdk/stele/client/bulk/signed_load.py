@@ -43,7 +43,7 @@ _REFUSED = b"null"
 
 
 class _Line(msgspec.Struct, forbid_unknown_fields=True):
-    """A line to sign, as BulkLine."""
+    """One parsed input line of a bulk load, before it is signed: a put or a delete."""
 
     key: str | None = None
     data: msgspec.Raw | msgspec.UnsetType = msgspec.UNSET
@@ -55,7 +55,7 @@ _decode_line = msgspec.json.Decoder(_Line).decode
 
 
 class SignedLoad(Load):
-    """A load of signed lines. With a policy, it signs only for versions that are proved."""
+    """A bulk load that signs each line. With a trust policy, it verifies each document's version first."""
 
     def __init__(
         self,
@@ -91,7 +91,7 @@ class SignedLoad(Load):
             await self._send(chunk)
 
     async def _send(self, chunk: Chunk) -> None:
-        """Send one chunk until no line is refused because of the version that it was signed for."""
+        """Sign and send a chunk. Re-sign and resend lines that are refused for a stale document version."""
         texts = dict(enumerate(chunk.data.split(b"\n")[:-1], chunk.first))
         lines: dict[int, _Line] = {}
         reasons: dict[int, str] = {}

@@ -35,8 +35,8 @@ from stele.wire.transactions import ApprovalState
 
 _is_salt = re.compile(f"[0-9a-f]{{{2 * SALT_SIZE_BYTES}}}").fullmatch
 _is_of_request = re.compile("r[0-9a-f]{64}").fullmatch
-"""Matches the nonce of an approval request. Replicas accept other nonces without a request: those of a copy
-of the ledger, and of a transaction.
+"""Matches the nonce of an approval request. A signature with another nonce, such as a ledger's copy id or a
+transaction's nonce, would be accepted by replicas without any request.
 """
 
 VALIDITY_MAX = timedelta(days=91)
@@ -81,8 +81,8 @@ class Approvals:
         """Replace all approval rules of a table.
 
         Changing or removing a rule needs the approvals that this rule demands. The change is then pending,
-        and its request is returned. With `since` of the rules on which the change is based, raises
-        ConditionFailed if others have replaced them.
+        and its request is returned. To detect concurrent changes, pass the `since` field of the rules that
+        you read: ConditionFailed is raised if those rules were replaced.
 
         With a policy, the new rules are proved, because a compromised leader could name other keys. Raises
         VerificationFailed, Conflict, NotFound.
@@ -154,9 +154,9 @@ class Approvals:
         return (await self._session.get("/approvals", ApprovalList)).approvals
 
     async def approval(self, id: str) -> Approval:
-        """A request for approval. Once it has ended, `transaction` returns its outcome.
+        """Fetch an approval request. Once it has ended, the method `transaction` returns its outcome.
 
-        Raises NotFound, and VerificationFailed if the server shows another one.
+        Raises NotFound, and VerificationFailed if the server returns a request with a different id.
         """
         found = await self._session.get(f"/approvals/{path_segment(id)}", Approval)
         if found.id != id:
@@ -166,12 +166,12 @@ class Approvals:
     async def approve(
         self, approval: Approval, key: SigningKey, *, warn: Warn = log_warning
     ) -> ApprovalState:
-        """Sign a request. The last required signature carries it out.
+        """Sign an approval request. The last required signature carries it out.
 
         The signed statement is computed here from what the request shows, so a server cannot obtain a
-        signature for anything else. With a policy, the document's present version is proved, or for new
-        rules the present ones. Raises VerificationFailed, Conflict, NotFound, and Invalid for a request to
-        put without its document: long lists omit that, so get the request with `approval`.
+        signature for anything else. With a trust policy, the document's current version is verified first;
+        for a change of rules, the current rules are. Raises VerificationFailed, Conflict and NotFound. Raises
+        Invalid if a put request lacks its document, as in long listings: fetch the request with `approval`.
 
         An erasure covers only the versions in its request. `warn` reports later, readable versions.
         """
@@ -213,7 +213,7 @@ class Approvals:
             )
 
     async def _check_version(self, approval: Approval) -> None:
-        """Raise VerificationFailed for a request about versions that cannot be written or erased yet.
+        """Raise VerificationFailed if a request erases a future version, or writes beyond the next one.
 
         A node could otherwise keep the signature, and use it after changes that the approver has not seen.
         """
@@ -227,7 +227,7 @@ class Approvals:
             )
 
     async def _check_rules(self, approval: Approval) -> None:
-        """Raise VerificationFailed for a request to replace later rules than the present ones.
+        """Raise VerificationFailed if a request is based on approval rules that do not exist yet.
 
         A node could otherwise keep the signature, and undo a change that the approver has not seen.
         """

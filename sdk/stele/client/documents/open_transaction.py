@@ -82,11 +82,11 @@ T = TypeVar("T")
 Sign = Callable[[Sequence[tuple[Operation, int | None]]], Awaitable[list[dict[str, Any]]]]
 
 ANY_KEY = "-"
-"""A placeholder document key, for lookups that only need the proof about the table."""
+"""A placeholder document key, for lookups that only verify a table's existence and declaration."""
 
 BUFFERED_PUTS_MAX = 16
 BUFFERED_PUT_SIZE_BYTES_MAX = 2_048
-"""Limits on the puts buffered until the next statement or the commit. Other puts are sent at once."""
+"""The largest single put that is buffered until the next statement or the commit, instead of sent at once."""
 
 _BUFFERED_LEVELS_MAX = 50
 _READ_SEQ = "Stele-Read-Seq"
@@ -121,8 +121,8 @@ class ProvedLookup(NamedTuple):
 class TransactHints:
     """Hints from earlier runs of `transact` on one Ledger, which let later runs save requests.
 
-    `needs_snapshot`: a function uses `id` or `read_seq`, so transactions must begin first, and keep their
-    snapshot. `writable`: the tables that have taken a put, so that further ones can wait for the commit.
+    `needs_snapshot`: a callback has used `id` or `read_seq`, so transactions must begin before the callback
+    runs, on a fixed snapshot. `writable`: tables where a put has succeeded, so later puts can be buffered.
     """
 
     needs_snapshot: bool = False
@@ -130,13 +130,13 @@ class TransactHints:
 
 
 class Transaction:
-    """Reads one state of the ledger, including its own writes.
+    """An open transaction: reads a consistent snapshot plus its own writes, and commits atomically.
 
     Made by Ledger.transact and Ledger.begin. `id` is the id of the transaction, `read_seq` the block whose
     state it reads. `committed` has the result of the commit; it is None before, and for a read-only
-    transaction. Reads are not verified. In `transact`, the state advances while the transaction waits for a
-    contended document, unless the function uses `read_seq`. The replay of an idempotency key has the `id` and
-    the result of the first commit.
+    transaction. Reads are not verified. In `transact`, the snapshot may move to a newer block while the
+    transaction waits for a contended document, unless the callback uses `read_seq`. The replay of an
+    idempotency key has the `id` and the result of the first commit.
 
     The transaction cannot be committed after Unavailable or TransactionEnded, or after a write that was
     cancelled, was not awaited, or has an unknown outcome. A write that was refused is merely left out. After
@@ -157,8 +157,8 @@ class Transaction:
 
         If `begun` is a TransactHints, the transaction has not begun on the server yet.
 
-        `sign` makes the signatures with which the writes are committed. It gets each with the block as of
-        which its document was proved, None for a write that does not depend on it. `typed` is as for Client.
+        `sign` signs the writes for the commit. It gets (write, seq) pairs: seq is the block at which the
+        document was read and verified, or None for a blind write. `typed` is as for Client.
         """
         self._hints = begun if isinstance(begun, TransactHints) else None
         self._id, self._read_seq = (
@@ -175,20 +175,20 @@ class Transaction:
         self._sending = asyncio.Lock()
         """Held while the transaction begins or sends a write, so that steps arrive in order."""
         self._takes_puts = False
-        """Whether the leader accepts puts with a query or the commit."""
+        """Whether the leader accepts buffered puts inside a query request or a commit request."""
         self._buffered: dict[tuple[str, str], bytes] = {}
         self._commit_body: bytes | None = None
         self._first: Committed | None = None
         """The original commit's result, if this transaction repeats an already committed idempotency key."""
         self.look: Callable[[str, str, int], Awaitable[ProvedLookup]] | None = None
-        """Proves whether a table exists as of a block, and the content of a document in it.
+        """`look(table, key, seq)` reads, with proofs, a document and whether its table exists at a block.
 
-        For statements that are signed.
+        The client uses it to evaluate the statements whose writes it signs.
         """
         self.commit_again: Callable[[dict[str, Any]], Awaitable[None]] | None = None
-        """Callback that commits the signed writes after a conflict, if they are still correct.
+        """Callback that retries a signed statement after a commit conflict, by having a node re-evaluate it.
 
-        Its argument has the signatures, and the values that a node needs to evaluate the statement again.
+        It gets the writes' signatures and the statement's inputs, and succeeds only if the writes are equal.
         """
         self._turn = asyncio.Lock()
         """Serializes writes and statements, because a signed statement takes many requests."""
@@ -238,14 +238,14 @@ class Transaction:
         self._read_seq = seq
 
     def _run_again(self, reason: str) -> SteleError:
-        """Make `transact` run its function again, in a transaction that has begun and keeps its snapshot."""
+        """Return an error to raise, which makes `transact` rerun its callback on a fixed snapshot."""
         error = self.state.spoil(RunAgain(f"transact runs a function again, because {reason}"))
         return self.failure or error
 
     async def prepare_snapshot(self) -> None:
-        """Open a transaction with a fixed snapshot in advance: `id` and `read_seq` cannot await one.
+        """Begin a fixed-snapshot transaction in advance, as the properties `id` and `read_seq` cannot await.
 
-        If a request comes first, that transaction is aborted, and the request begins another as usual.
+        If a request comes before either is read, the prepared transaction is aborted and a new one begins.
         """
         if not self._id and self._prepared is None:
             request = Request("POST", f"{self._ledger_path}/sessions", only_reads=True)
@@ -377,7 +377,10 @@ class Transaction:
         )
 
     async def _flush(self, only: tuple[str, str] | None = None, *, writes: bool = False) -> None:
-        """Begin the transaction, and send the buffered puts, or that of one document."""
+        """Begin the transaction if needed, and send all buffered puts, or just that for the document `only`.
+
+        `writes` says that the calling operation is a write, which affects how a failure to begin is recorded.
+        """
         if not self._id:
             await self._begin({}, writes=writes)
         if not self._buffered or (only is not None and only not in self._buffered):
@@ -416,7 +419,7 @@ class Transaction:
             self._written(self._first.seq)
 
     async def _begin(self, first_read: dict[str, Any], *, writes: bool = False) -> Answer | None:
-        """Begin the transaction. Returns the response to its first read, unless that is still to be made."""
+        """Begin the transaction. Return the response to `first_read`, or None if the caller must send it."""
         async with self._sending:
             if self._id:
                 return None
@@ -512,9 +515,9 @@ class Transaction:
     async def query(self, statement: str, *parameters: object) -> Rows:
         """Run a PartiQL statement and return its rows.
 
-        `parameters` replace the question marks. If the ledger has a signer, INSERT, UPDATE and DELETE are
-        evaluated here, so that only their own changes are signed. They then read the whole table, unless the
-        statement states the keys.
+        `parameters` replace the question marks. If the ledger has a signer, the client evaluates INSERT,
+        UPDATE and DELETE itself, so that it never signs changes chosen by the server. Such a statement reads
+        the whole table, unless it names the document keys.
         """
         writes = may_change(statement)
         with _Call(self.state, writes=writes):
@@ -532,7 +535,7 @@ class Transaction:
         return rows_of(found, typed=self._typed)
 
     async def run_statement(self, members: dict[str, Any], kind: type[T]) -> T:
-        """Send the body of a statement's request, for other dialects; `query` is the usual way."""
+        """Low-level `query`, for other SQL dialects: send `members` as the request body; return a `kind`."""
         with _Call(self.state, writes=may_change(members["statement"])):
             return await self._statement(members, lambda answer: answer.decode(kind))
 
@@ -654,9 +657,9 @@ class Transaction:
     async def commit(self) -> None:
         """Commit all writes in one block, unless anything that was read has changed.
 
-        In `transact`, it may be the last call. Raises ConditionFailed and TransactionEnded, after which
-        nothing was written; Invalid after `abort`; `failure` if there is one; and OutcomeUnknown, after which
-        calling it again gets the outcome.
+        A `transact` callback may call this as its last use of the transaction. Raises ConditionFailed and
+        TransactionEnded, after which nothing was written; Invalid after `abort`; the error in `failure` if an
+        earlier call has set it; and OutcomeUnknown, after which calling `commit` again gets the outcome.
         """
         state = self.state
         if state.phase == "committed":
@@ -727,8 +730,8 @@ class Transaction:
     async def abort(self) -> None:
         """End the transaction without writing.
 
-        In `transact`, the work is not run again, and its result is returned. An abandoned transaction expires
-        after a minute. It cannot undo a commit: it then has no effect, and logs a warning in `transact`.
+        `transact` then returns the callback's result without retrying. After a commit, `abort` has no effect,
+        and logs a warning in `transact`. An abandoned transaction expires after a minute.
         """
         with suppress(SteleError):  # The transaction must end in any case.
             await self._check_shown_seq()
@@ -745,8 +748,8 @@ class Transaction:
     async def _step(self, method: str, suffix: str, body: bytes | None, read: Callable[[Answer], T]) -> T:
         """Send one write of the transaction with a step number. The caller holds `_sending`.
 
-        The leader ends the transaction if a step number comes twice or late. A put may be carried out twice,
-        so each of its attempts takes a new number.
+        The leader ends the transaction if a step number comes twice or late. A put is safe to repeat, so each
+        retry takes a new number; other writes keep their number, so that they never run twice.
         """
         numbers = self._steps if method == "PUT" else repeat(next(self._steps))
         return await self._request(

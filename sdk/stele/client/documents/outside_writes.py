@@ -1,6 +1,6 @@
-"""Notices writes that the function of `transact` makes outside its transaction.
+"""Detects writes that a `transact` callback makes outside its own transaction.
 
-If such a write conflicts with the transaction, each further run would repeat it, and conflict again.
+If such a write conflicts with the transaction, each retry would repeat the write, and conflict again.
 """
 
 from __future__ import annotations
@@ -114,10 +114,13 @@ class ReadSet:
     prefixes: set[tuple[str, str]] = field(default_factory=set)
     statements: set[str] = field(default_factory=set)
     parameters: set[str] = field(default_factory=set)
-    """The texts among the parameters of statements. They can be keys."""
+    """The string parameters of the transaction's statements, which may be keys of documents that it read."""
 
     def conflicts(self, place: Place, failure: SteleError) -> bool:
-        """Whether a write of `place` has changed something that was read, or may have."""
+        """Whether a write to `place`, a (table, key), may have changed anything that the transaction read.
+
+        For reads by statements, this also uses the document or table named in the conflict error `failure`.
+        """
         table, key = place
         if table is None:
             return True
@@ -212,9 +215,9 @@ class OutsideWrites:
     def check_rerun(self, failure: SteleError) -> None:
         """Raise OwnWriteConflict if a write outside the transaction forbids a rerun after `failure`.
 
-        A write that may be deliberate, such as a creation or a conditional write, allows further runs. These
-        must not repeat it. Nor may they write less, for then the function has mistaken its outside write for
-        the finished work.
+        A write that may be deliberate, such as a creation or a conditional write, allows reruns. A rerun must
+        not repeat that write. It must also make at least as many writes in its transaction as this run: fewer
+        would mean that the callback has mistaken its outside write for the finished work.
         """
         reads, begun_seq = self._transaction.reads, self._transaction.begun_seq
         used_keys = {each.idempotency_key for each in self._writes if each.idempotency_key}
@@ -264,7 +267,7 @@ def note_load(session: Session, table: str, idempotency_key: str) -> None:
 
 
 def before_rerun(rewind: Callable[[], None]) -> None:
-    """Call `rewind` before an enclosing `transact` callback runs again, and reads the same open file."""
+    """Register `rewind` to run before any enclosing `transact` retries, to reset an open input file."""
     for run in _running():
         run._rewinds.append(rewind)
 
@@ -312,7 +315,7 @@ def _names_in(statement: str) -> set[str]:
 
 
 def _key_in(row: object) -> str | None:
-    """The key in a row of a statement that writes. With RETURNING, rows need not have it."""
+    """The document key in a result row of INSERT, UPDATE or DELETE; None if RETURNING left it out."""
     key = row.get("documentId") if isinstance(row, dict) else None
     return key if isinstance(key, str) else None
 

@@ -1,7 +1,7 @@
 """Derives the conditions of a write from the results of earlier reads.
 
-A result does not name its table, and a further member would change its equality and its JSON. So its origin
-is recorded here, for as long as the result exists.
+A read result has no field for its table, and adding one would change how results compare and serialize. So
+this module keeps each result's ledger, table and key in a side table, for as long as the result exists.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ CONDITIONS_MAX = 1_000
 
 
 class UncheckedReadWarning(UserWarning):
-    """A write names reads, but has no condition that checks them."""
+    """A write was given the reads that it depends on, but no condition checks that they are still current."""
 
 
 class _Origin(weakref.ref[Any]):
@@ -46,9 +46,9 @@ def read_from(result: R, document: DocumentName) -> R:
 
 
 def conditions_of(ledger: str, reads: Sequence[Read], read_seq: int) -> list[Condition]:
-    """Conditions that each document is as it was read. Warns of reads that name no document.
+    """Build write conditions that each document in `reads` is unchanged since it was read.
 
-    `read_seq` is that of the request: the block of the oldest read.
+    Warns of reads that cannot be traced to a document of `ledger`. `read_seq` is the oldest read's block.
     """
     found: dict[tuple[str, str], Condition] = {}
     is_complete = bool(reads)
@@ -70,7 +70,8 @@ def conditions_of(ledger: str, reads: Sequence[Read], read_seq: int) -> list[Con
 def _condition(read: Read, table: str, key: str, read_seq: int) -> Condition:
     """The condition that a document is still as `read` saw it.
 
-    It is Unchanged, or VersionIs if a change between `read_seq` and the read could make Unchanged fail.
+    Usually Unchanged, which tests for changes after block `read_seq`. If `read` may already have seen such a
+    change, Unchanged would fail needlessly, so the condition is VersionIs.
     """
     if not isinstance(read, Document | Revision):
         return Unchanged(table, key) if read.read_seq == read_seq else VersionIs(table, key, None)

@@ -21,7 +21,7 @@ from stele.client.session import LedgerSession
 _logger = logging.getLogger("stele.client")
 
 _DOUBLINGS_MAX = 60
-"""A larger power could overflow a float."""
+"""Cap on the exponent of the retry backoff. A larger power of two could overflow a float."""
 
 
 class Reruns:
@@ -32,10 +32,10 @@ class Reruns:
         self._count = 0
 
     def wait_s(self, failure: SteleError | None, error: SteleError) -> float:
-        """The delay before the next run.
+        """Return the delay before retrying the transaction, or raise `error` if there is no retry.
 
-        Raises `error` if it is not the `failure` of the transaction, or if the time is over: then as
-        Unavailable if the transaction has ended without a conflict.
+        There is no retry if `error` is not the transaction's own `failure`, or after the deadline. After the
+        deadline, a TransactionEnded is raised as Unavailable.
         """
         if error is not failure:
             raise error

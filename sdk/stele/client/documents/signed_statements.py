@@ -39,16 +39,16 @@ Read = tuple[str, dict[str, Any]]
 
 Get = Callable[[str, str], Awaitable[Read | None]]
 Page = Callable[[str, str], Awaitable[list[Read]]]
-"""The next documents of a table, after a key. Fewer than PAGE_SIZE_MAX are the last ones."""
+"""`page(table, after_key)` reads the next documents. A page shorter than PAGE_SIZE_MAX is the last."""
 
 ID_SIZE_BYTES = 16
 
 
 class Evaluated(NamedTuple):
-    """The writes of a statement, each with its row of the answer.
+    """The result of evaluating a statement in the client. `writes` has (operation, result row) pairs.
 
-    A node that evaluates the statement again makes the same ones if it is given the time `now` and the
-    `new_keys`, in the order of the documents that were inserted without one.
+    A node can reproduce these writes from the statement, the evaluation time `now`, and `new_keys`: the keys
+    generated for documents that were inserted without a key, in order.
     """
 
     writes: list[tuple[Operation, Any]]
@@ -121,9 +121,9 @@ async def operations_of(
 ) -> Evaluated:
     """Evaluate an INSERT, UPDATE or DELETE.
 
-    `tables` are those that the server names, `get` and `page` read the documents. The statement must name
-    tables exactly: a server that hides `cars` could otherwise have a change of `Cars` signed.
-    `taken_keys` gives `Table.taken_keys`, which `get` fills.
+    `tables` are the table names that the server lists; `get` and `page` read the documents. The statement
+    must name tables exactly: a server that hides `cars` could otherwise have a change of `Cars` signed.
+    `taken_keys(table)` has the keys that `get` has so far found to be erased and not reusable.
 
     Raises Invalid, and the errors of reading.
     """

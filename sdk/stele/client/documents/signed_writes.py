@@ -103,10 +103,11 @@ class SignedWrites:
     async def signed_operations(
         self, operations: Sequence[tuple[Operation, int | None]], *, interactive: bool = False
     ) -> list[dict[str, Any]]:
-        """The operations of a transaction's body, signed for the next versions of their documents.
+        """Sign a transaction's operations for their documents' next versions; return them in request form.
 
-        The signatures are valid only together. Each operation has the `read_seq` for `next_version`. Raises
-        as that. An `interactive` transaction has no deletes of documents that it has created itself.
+        The signatures are valid only together. Each operation is paired with the block at which its document
+        was read, or None. With `interactive`, deletes of documents that the transaction itself created are
+        dropped. Raises the same errors as `next_version`.
         """
         writes: list[_Write] = []
         for start in range(0, len(operations), SIGNED_LOOKUPS_MAX):
@@ -182,11 +183,11 @@ class SignedWrites:
         return None
 
     async def next_version(self, table: str, key: Key, read_seq: int | None = None) -> NextVersion:
-        """The table's id, the version of the document's next revision, and whether there is a document.
+        """Return (table id, version of the document's next revision, whether the document exists).
 
-        With a policy they are proved. Raises NotFound, VerificationFailed, and ConditionFailed if the
-        document has then changed since the block `read_seq`: a node could otherwise have an old state
-        updated, and the result signed as the next version.
+        Raises NotFound and VerificationFailed. With a trust policy, the values are verified, and a document
+        that changed after block `read_seq` raises ConditionFailed. Otherwise a node could serve stale
+        content, and get an update of that content signed as the next version.
         """
         return (await self.next_revision(table, key, read_seq))[0]
 
@@ -233,10 +234,10 @@ class SignedWrites:
         return NextVersion(table_id, found["version"] + 1, replaces=True)
 
     async def proved_state(self, table: str, key: Key = "-") -> Proven:
-        """A table with its approval rules, and a document's newest revision, proved as of now.
+        """Fetch and verify a table's current state and approval rules, and a document's newest revision.
 
-        The document need not exist. A node could otherwise keep a signature, and use it for a later revision.
-        Raises NotFound, VerificationFailed.
+        The document need not exist. Without this proof, a node could obtain a signature for a future
+        revision, and use it later. Raises NotFound, VerificationFailed.
         """
         proven = await self._retention.proved_table(table, key)
         if proven.table_state != "active":

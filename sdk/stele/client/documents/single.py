@@ -305,7 +305,7 @@ class Documents:
     ) -> ProvedLookup:
         """Read a document and its table's declaration as of `moment`, with proofs.
 
-        The server has named the moment, so its denial of that moment raises VerificationFailed.
+        The server itself chose `moment`, so a reply that this state does not exist raises VerificationFailed.
         """
         floor = await self._reads.floor(strong=consistency == "strong", min_seq=min_seq)
         found, declaration = await self._reads.get_stored(

@@ -1,4 +1,6 @@
-"""The states of a transaction: what each call may do, and whether the function runs again.
+"""The states of a transaction: what each call may do, and whether `transact` reruns its callback.
+
+A transaction is spoiled once an error, kept in `failure`, has made it impossible to commit.
 
 | state     | read or write        | commit                | abort                                    |
 |-----------|----------------------|-----------------------|------------------------------------------|
@@ -63,7 +65,7 @@ class TransactionState:
         self._id = ""
         self._running_calls = 0
         self._closing: asyncio.Event | None = None
-        """Present while `commit` runs. It is set when the last of the running calls ends."""
+        """None unless `commit` is running. The event fires when all in-flight reads and writes have ended."""
         self._late_writers: list[asyncio.Task[Any]] = []
         self._failed_callers: set[asyncio.Task[Any]] = set()
 
@@ -126,7 +128,10 @@ class TransactionState:
     # The end
 
     async def close(self) -> None:
-        """Before a commit, wait for other tasks' calls. An unawaited or missing write prevents the commit."""
+        """Prepare to commit: wait for the calls that other tasks are making on the transaction.
+
+        Prevents the commit if a write was never awaited, or if there are fewer writes than `required_writes`.
+        """
         closing = self._closing = self._closing or asyncio.Event()
         await asyncio.sleep(0)  # Tasks that the program has just created make their first calls.
         if self._running_calls and self.phase == "open":
@@ -206,7 +211,7 @@ class TransactionState:
         error.add_note(str(self._after_commit("this error came afterwards")))
 
     def reason_to_rerun(self, error: BaseException) -> SteleError | None:
-        """The failure because of which the function runs again after `error`; None if it does not."""
+        """The retryable failure behind `error`, or None if `transact` must not rerun its callback."""
         if not isinstance(self.failure, (RunAgain, *_TEMPORARY)):
             return None
         if isinstance(error, BaseExceptionGroup):

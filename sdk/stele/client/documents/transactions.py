@@ -87,7 +87,7 @@ class Transactions:
                 await asyncio.sleep(wait_s)
 
     async def next_run(self, idempotency_key: Key | None = None) -> Transaction:
-        """A transaction for one run of `transact`. If it can, it begins with its first read."""
+        """Create the transaction for one attempt of `transact`. If possible, it begins only on first use."""
         if idempotency_key is not None:
             key = idempotency_key_of(idempotency_key)
             transaction = self._open(self._hints, await self._floor())
@@ -107,9 +107,9 @@ class Transactions:
         return self._open(begun, floor)
 
     async def _floor(self) -> Floor | None:
-        """The oldest state that the transaction may read; None without both a signer and a policy.
+        """The oldest ledger state to accept when verifying the documents that a signed statement changes.
 
-        With a policy, signed statements change only documents that are proved.
+        None unless the client has both a signing key and a trust policy.
         """
         is_needed = self._session.signer is not None and self._session.verifies
         return await self._reads.floor(strong=True) if is_needed else None
@@ -274,7 +274,7 @@ def _oldest(reads: Iterable[Read], read_seq: int | None) -> int | None:
 
 
 def _parsed(body: bytes) -> tuple[dict[str, Any], list[Operation]]:
-    """The members and the operations of a transaction as JSON text. Raises Invalid."""
+    """Parse a transaction's JSON body into (top-level fields, operations). Raises Invalid."""
     try:
         members = msgspec.json.decode(body, type=dict[str, msgspec.Raw])
         written = msgspec.json.decode(members.get("operations", b"[]"), type=list[_PutText | _DeleteText])

@@ -22,7 +22,7 @@ _CALLS = frozenset(("get", "put", "update", "delete", "scan", "query"))
 
 
 class _Counted(partial[Any]):
-    """A coroutine method that counts its calls until they start.
+    """Wraps an async method to count calls whose coroutine has not started, to detect a missing `await`.
 
     It is a partial object, because `inspect.iscoroutinefunction` then still recognizes the method.
     """
@@ -91,7 +91,7 @@ async def finished(call: Awaitable[T], transaction: Transaction) -> T:
 
 
 def check_finished(result: object, transaction: Transaction) -> None:
-    """Raise Invalid if a function's result is code that would use the transaction after its commit."""
+    """Raise Invalid if a callback returned a coroutine or generator that still needs the transaction."""
     parts: list[Any] = get_referents(result) if type(result) in (tuple, list, dict) else [result]
     for part in [each for each in parts if type(each) in _LAZY]:
         if isinstance(part, CoroutineType):

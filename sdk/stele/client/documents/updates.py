@@ -1,4 +1,4 @@
-"""Updates in requests, and their new values in responses."""
+"""Encode partial document updates for requests, and decode the updated values in responses."""
 
 from __future__ import annotations
 
@@ -28,14 +28,17 @@ def change_body(add: Mapping[str, Any] | None, set_: Members | None, remove: Seq
 
 
 def with_paths(operations: Sequence[Operation | Update]) -> list[Operation | Update]:
-    """The operations, with paths for the names of the models that updates set. Raises Invalid."""
+    """Convert each update whose `set` is a model or struct to a mapping of field paths. Raises Invalid."""
     return [
         replace(each, set=_by_path(each.set)) if isinstance(each, Update) else each for each in operations
     ]
 
 
 def _by_path(members: Members) -> Members:
-    """Quote the names of a model or struct, such as `log.level`. The names of a mapping are paths already."""
+    """Convert a model or struct to {field path: value}; return a mapping unchanged.
+
+    A field name such as `log.level` is quoted, so that it is not read as a path into a nested object.
+    """
     if not is_model(members) and not isinstance(members, msgspec.Struct):
         return members
     try:

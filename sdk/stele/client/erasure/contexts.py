@@ -28,7 +28,10 @@ class Contexts:
         self._of_users = {each.id for each in survey.tables.values() if not each.system}
 
     async def among(self, documents: Iterable[PlannedDocument]) -> list[PlannedDocument]:
-        """Return `documents`, marking contexts among them as kept if their transactions still need them."""
+        """Return `documents`, with those transaction contexts marked as kept that must not be erased.
+
+        A context is a transaction's metadata. Revisions of that transaction that remain may still need it.
+        """
 
         async def judged(document: PlannedDocument) -> PlannedDocument:
             if document.table != self._table or not document.parts:

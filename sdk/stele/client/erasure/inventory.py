@@ -67,7 +67,7 @@ async def concurrently(work: Callable[[T], Awaitable[R]], items: Iterable[T]) ->
 
 
 def check_condition(condition: str, parameters: Sequence[object]) -> None:
-    """Raise Invalid unless a condition stays inside parentheses around it, and has these parameters."""
+    """Raise Invalid unless `condition` is one expression, safe to parenthesize, with a `?` per parameter."""
     try:
         words = [each.word for each in tokenize(condition)[:-1]]
     except QueryInvalid as error:
@@ -87,7 +87,7 @@ def check_condition(condition: str, parameters: Sequence[object]) -> None:
 
 
 class Matches(NamedTuple):
-    """The keys in a table that a condition matches, each with the last version that does."""
+    """The result of searching a table: `keys` maps each matching document to its newest matching version."""
 
     keys: dict[str, int]
     warnings: list[str]
@@ -188,7 +188,7 @@ class Inventories:
         query: dict[str, str],
         keys_max: int = sys.maxsize,
     ) -> Matches:
-        """Evaluate a condition on each revision that `query` lists.
+        """Find the documents with a revision that meets `condition`, within the listing filters `query`.
 
         Ends early once more than `keys_max` documents match.
         """
@@ -265,10 +265,10 @@ def _name_condition(error: Invalid, what: str) -> None:
 
 
 def _spans_of(page: list[StoredRevision]) -> Iterator[tuple[list[str], Sequence[int]]]:
-    """Split a page of revisions into up to three groups; yield each group's keys and blocks.
+    """Split a page of revisions into up to three groups; yield each group's (keys, block numbers).
 
-    The first and the last document each form a group. They may have any number of revisions on other pages,
-    which the group's own block range excludes.
+    The first and the last document each form a group, because they may have many more revisions on other
+    pages. Searching only such a group's range of blocks skips those revisions.
     """
     outer = page[0].key, page[-1].key
     for _, span in groupby(_with_contents(page), key=lambda each: each[0] if each[0] in outer else None):

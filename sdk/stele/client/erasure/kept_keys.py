@@ -1,4 +1,4 @@
-"""Warn when the keys of a subject's documents, which no erasure removes, hold the subject's data."""
+"""Warn when document keys contain data of the person being erased, because erasure never removes keys."""
 
 from __future__ import annotations
 
@@ -10,13 +10,16 @@ from stele.query.syntax.tokens import tokenize
 from stele.rules.declaration import Field
 
 _VALUE_LENGTH_MIN = 3
-"""A shorter value may be part of a key by chance."""
+"""Minimum length of a search value to look for in document keys. Shorter values could match by chance."""
 
 
 def kept_keys_warning(
     selection: Selection, table: str, fields: Sequence[Field], keys: Sequence[str]
 ) -> str | None:
-    """The warning for the selected `keys` of a table whose primary key has these `fields`, if any."""
+    """A warning that `keys` will still hold personal data after the erasure, or None.
+
+    `fields` are the columns of the table's primary key.
+    """
     tokens = tokenize(selection.where or "")
     # A text names a field in doc['phone'].
     named = {each.value.casefold() for each in tokens if each.kind in ("name", "quoted", "text")}

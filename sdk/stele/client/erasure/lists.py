@@ -1,4 +1,4 @@
-"""Make and verify erasure lists, and find what they name in a restored ledger."""
+"""Make and verify erasure lists (files that prove erasures), and find what to erase again after a restore."""
 
 from __future__ import annotations
 
@@ -64,14 +64,17 @@ OTHER_KEYS = (
 
 
 class _Claim(NamedTuple):
-    """An entry of an erasure list, with the last block that the list and this journal share."""
+    """An erasure to repeat after a restore.
+
+    `common_seq` is the last block known to be the same in the original journal and the restored journal.
+    """
 
     erased: Erased
     common_seq: int
 
 
 class _Followed(NamedTuple):
-    """Trust policies for the cluster's keys before (`earlier`) and after (`later`) those the user trusts."""
+    """Trust policies found by following key rotations back (`earlier`) and on (`later`) from trusted keys."""
 
     earlier: list[TrustPolicy]
     later: list[TrustPolicy]
@@ -100,11 +103,12 @@ class ErasureLists:
         since: datetime | str | None = None,
         extend: bytes | None = None,
     ) -> SubjectErasure:
-        """A proved list of all erasures from block `from_seq` or after the time `since`, before `to_seq`.
+        """List, with proofs, the erasures from block `from_seq` or after the time `since`, before `to_seq`.
 
-        `plan_repeat` applies it to a restored ledger. It omits committed files, which follow their documents.
-        The server can omit erasures. The result also has those of the earlier list `extend`. Raises Conflict,
-        Forbidden, Invalid, VerificationFailed.
+        `plan_repeat` applies the list to a restored ledger. Committed attachments are not listed, because
+        they are erased with their documents. Each entry is proved, but the server could leave entries out.
+        The result includes the earlier list `extend`. Raises Conflict, Forbidden, Invalid,
+        VerificationFailed.
         """
         if since is not None:
             try:
@@ -191,7 +195,10 @@ class ErasureLists:
     async def listed(
         self, erasures: Collection[int], written: Iterable[int], kept: list[Kept]
     ) -> SubjectErasure:
-        """Build and verify an erasure list for these blocks. Without a policy, trust the server's key."""
+        """Build and verify an erasure list: the file that proves the erasures in the blocks `erasures`.
+
+        The blocks `written` wrote the erased revisions. Without a trust policy, the server's key is trusted.
+        """
         note = note_of(msgspec.json.decode(await self._receipt_of_block(max(erasures, default=0)))["proof"])
         checkpoint = checked("the checkpoint", note, lambda: parse_checkpoint_text(split_note(note)[0]))
 
@@ -230,9 +237,9 @@ class ErasureLists:
         return SubjectErasure(report.erased, report.kept, report.rules, text)
 
     async def _hold_terms(self, kept: list[Kept]) -> list[bytes]:
-        """Fetch the terms of the concealed holds in `kept`, to be checked against their hash commitments.
+        """Fetch the terms of those legal holds in `kept` that table receipts show only as a hash commitment.
 
-        Including the holds' whole blocks could disclose other holds that were not concealed then.
+        Returns only the terms, because a hold's whole block could disclose other holds stored in plain text.
         """
         ids = sorted({each.hold for each in kept if each.hold is not None})
         blocks = await concurrently(lambda seq: self._session.get(f"/blocks/{seq}", ShownBlock), ids)
@@ -378,7 +385,8 @@ class ErasureLists:
     async def _listed_uploads(self, files: str, claims: dict[Place, list[_Claim]]) -> Only:
         """Find the unfinished uploads in a restored ledger that must be erased again.
 
-        An upload counts if an erasure in `claims` ended it, or erased the file that it became.
+        `claims` has the erasures to repeat, by (table, key). An upload is selected if one of those erasures
+        removed the upload itself, or the attachment that the upload created when it finished.
         """
         found: Only = {}
         for upload in await self._inventories.unfinished_uploads():

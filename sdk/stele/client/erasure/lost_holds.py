@@ -30,14 +30,14 @@ class LostHold(str):
 
 @dataclass(eq=False, repr=False)
 class LostHolds:
-    """Compares the holds of lists and plans with those of the ledger, as the server states them."""
+    """Finds legal holds that an erasure list or plan records, but that the server lacks after a restore."""
 
     _session: LedgerSession
     _inventories: Inventories
     _retention: Retentions
 
     async def of_lists(self, reports: Sequence[ListReport]) -> list[LostHold]:
-        """Return warnings about holds in the erasure lists that are still missing after a restore."""
+        """Return a warning for each legal hold that `reports` record and the restored ledger still lacks."""
         tables = {each.id for each in (await self._inventories.inventory()).tables}
         erased: dict[Place, list[Ranges]] = {}
         for each in (each for report in reports for each in report.erased):
@@ -75,7 +75,7 @@ class LostHolds:
     async def check_resumed(
         self, earlier: Iterable[PlannedDocument], documents: Iterable[PlannedDocument]
     ) -> None:
-        """Raise Conflict if a resumed plan erases what a hold kept, and this journal never had that hold."""
+        """Raise Conflict if resuming an erasure would erase documents whose legal hold a restore has lost."""
         going = {each.place for each in documents if each.parts}
         freed: dict[tuple[str, int], list[str]] = {}
         for each in earlier:
@@ -117,7 +117,7 @@ class LostHolds:
 
 
 def _was_released(kept: Kept, erased: dict[Place, list[Ranges]]) -> bool:
-    """Whether a list proves that the document was erased later, which its hold would have prevented."""
+    """Whether the last version that a hold `kept` is in `erased`, which shows that the hold was released."""
     return any(has_version(each, kept.versions[-1][1]) for each in erased.get((kept.table, kept.key), ()))
 
 

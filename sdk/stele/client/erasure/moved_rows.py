@@ -19,9 +19,9 @@ _NAMED_MAX = 20
 async def moved_rows_warning(
     session: LedgerSession, table: str, selected: Mapping[str, Sequence[StoredRevision]]
 ) -> str | None:
-    """A warning that names other keys which the selected rows may have had; None if there are none.
+    """Return a warning that lists other primary keys that the selected rows may have had, or None.
 
-    The journal does not link the two keys, so the other key is only named: it may be unrelated.
+    The journal does not link a row's old and new key. A listed key may be unrelated, so it is not erased.
     """
     inserts, deletes = set[int](), set[int]()
     for revisions in selected.values():

@@ -46,14 +46,15 @@ def versions_in(ranges: Iterable[tuple[int, int]]) -> Iterator[int]:
 
 
 class PlannedDocument(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """What a plan does with one document. `table` is an id.
+    """What an erasure plan does with one document. `table` is a table id.
 
-    Each of `parts` becomes one erasure, which needs the signatures that `approval` demands. The versions in
-    `kept` stay, and `why` explains `kept_by`. `erased` are gone already. `attachments` is the number of the
-    document's files, or None if it is unknown. `files` names the files that go, if the sender may read them.
+    `parts`: the versions to erase, one entry per request. `approval`: who must sign each request.
+    `kept`: the versions that stay, with the cause as a code in `kept_by` and as text in `why`.
+    `erased`: the versions that are already erased. `attachments`: the number of attached files, or None if
+    unknown. `files`: the names of the files to erase, if the caller may read them.
 
-    `unmatched` are newer than the last version that meets the condition, so they may be another subject's.
-    They are erased too, unless the plan has `keep_newer`.
+    `unmatched`: versions newer than the last one that meets the search condition, which may belong to
+    another person. They are erased too, unless the plan has `keep_newer`.
     """
 
     table: str
@@ -81,7 +82,10 @@ class PlannedDocument(msgspec.Struct, frozen=True, forbid_unknown_fields=True, o
 
 
 class Selection(msgspec.Struct, frozen=True):
-    """The documents of a subject. `is_listed`: the versions in `only` are from verified lists."""
+    """The criteria that select the documents to erase; most are arguments of `plan_erasure`.
+
+    `only` gives exact versions instead. `is_listed`: those versions repeat proved erasures after a restore.
+    """
 
     reason: str = ""
     prefix: str = ""
@@ -96,7 +100,10 @@ class Selection(msgspec.Struct, frozen=True):
 
 
 class LastBlock(msgspec.Struct, frozen=True):
-    """The last block that wrote a document of a plan. A journal with this block has the same documents."""
+    """The newest block that wrote any document in an erasure plan.
+
+    If a restored journal contains this block, it also contains all revisions that the plan refers to.
+    """
 
     seq: Count
     hash: str
@@ -105,8 +112,8 @@ class LastBlock(msgspec.Struct, frozen=True):
 class ErasurePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """The preview of an erasure, as of block `read_seq`.
 
-    `contexts` are those of the blocks that wrote `documents`. Approvals of the plan are valid until
-    `expires`. `fingerprint` is a salted, slow hash of the selection.
+    `contexts` covers the application metadata of the transactions that wrote `documents`. Approvals of the
+    plan are valid until `expires`. `fingerprint` is a salted, slow hash of the search criteria.
     """
 
     erasure_plan: Literal[1]
@@ -135,7 +142,7 @@ class ErasurePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
         )
 
     def encode(self) -> bytes:
-        """The plan as JSON, without the condition, its values and file names: to approve and to resume."""
+        """The plan as JSON, for approval or resuming. Omits the search criteria and attachment names."""
         # Clients of 0.2.0 ignore `selection` and refuse unknown members, as they should with `keep_newer`.
         documents = tuple(
             replace(each, files=(), unmatched=each.unmatched if self.keep_newer else ())
@@ -185,11 +192,11 @@ class PlanApproval(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 @dataclass(frozen=True)
 class SubjectErasure:
-    """The result of erasing a subject: the versions that were `erased` and `kept`.
+    """The result of erasing a person's documents: the versions that were `erased` and `kept`.
 
-    `rules` describes the proved rule of each entry of `kept`, if one applies. `proof` is the erasure list, as
-    JSON text. Store it outside the cluster. `warnings` are those of the plan, such as that keys keep data of
-    the subject.
+    `rules[i]` describes the verified rule, such as a hold, that protects `kept[i]`, or is None. `proof` is
+    the erasure list, as JSON text. Store it outside the cluster. `warnings` come from the plan, for example
+    that document keys, which are never erased, contain personal data.
     """
 
     erased: list[Erased]

@@ -1,4 +1,4 @@
-"""Search for a subject's documents, their files, and the rules that keep them."""
+"""Find a person's documents and attachments to erase, and the holds and other rules that protect them."""
 
 from __future__ import annotations
 
@@ -39,9 +39,9 @@ from stele.wire.inventory import Inventory, StoredRevision, StoredTable
 class ErasureEffects:
     """The side effects of erasing versions of a document.
 
-    `files` are erased with the versions; None if the sender may not read their names.
+    `files` are erased with the versions; None if the caller may not read their names.
 
-    `write_once`: the table is write-once, and its totals change all the same.
+    `write_once`: the table is write-once, yet the erasure will change its sums and counts.
     """
 
     files: list[Attachment] | None
@@ -53,14 +53,14 @@ PLAN_DOCUMENTS_MAX = 100_000
 PART_VERSIONS_MAX = 500
 PART_SIZE_BYTES_MAX = 4 << 20
 SIGNED_PART_VERSIONS_MAX = 32
-"""Size limits of one erasure request.
+"""The most versions in one erasure request that approvers sign.
 
-The server also counts the size of each block, and a signed request cannot be split.
+It is low because the server's size limit also counts each block, and a signed request cannot be split.
 """
 
 WHOLE_TABLE_WARNED_DOCUMENTS = 3
 WHOLE_TABLE_REFUSED_DOCUMENTS = 100
-"""A condition that matches all documents of so large a table is probably a mistake."""
+"""Refuse an erasure condition, as a likely mistake, if it matches a whole table of at least this size."""
 
 _NAMED_MAX = 20
 
@@ -132,7 +132,7 @@ class Survey:
 
     @property
     def last_seq(self) -> int:
-        """The last block that wrote a revision of the documents."""
+        """The newest block that wrote a revision of any document found by this search; 0 if none."""
         return max(
             (each[-1].seq for each in (*self.stored.values(), *self._unmatched.values()) if each), default=0
         )
@@ -173,7 +173,10 @@ class Survey:
                 self.stored[place] = chosen
 
     def _find_unmatched(self, place: Place, earlier: PlannedDocument | None, from_seq: int) -> None:
-        """Find the revisions after a document's last match. With `keep_newer`, leave them out."""
+        """Record a document's revisions that are newer than the last one that meets the search condition.
+
+        With `keep_newer`, also remove them from the revisions to erase.
+        """
         if self.tables[place[0]].system:
             return
         revisions, keeps = self.stored[place], self.selection.keep_newer
@@ -193,7 +196,7 @@ class Survey:
             self.stored[place] = [each for each in revisions if each.version not in versions]
 
     def _is_reassigned(self, place: Place, seq: int) -> bool:
-        """Whether the document's version at block `seq` is spared as possibly another subject's.
+        """Whether the document's version at block `seq` is kept because it may belong to another person.
 
         That applies, with `keep_newer`, to versions after the last version that matches the condition.
         """
@@ -206,7 +209,7 @@ class Survey:
         return others > own
 
     async def _uploads(self, tables: set[str], selected: set[Place]) -> set[Place]:
-        """The records of the subject's unfinished uploads, whose erasure ends them."""
+        """The (table, key) records of unfinished uploads to erase. Erasing a record aborts its upload."""
         files, selection = self.system_table(ATTACHMENTS_TABLE), self.selection
         if files is None or not tables:
             return set()
@@ -262,7 +265,7 @@ class Survey:
         return found
 
     async def _is_for(self, request: Approval) -> bool:
-        """Whether a request to put a document belongs to the subject."""
+        """Whether a put that awaits approval is for a document that this erasure's criteria select."""
         selection, key = self.selection, request.key or ""
         place = request.table_id, key
         if selection.where is None or (
@@ -376,7 +379,7 @@ class Survey:
     async def protection(self, table: str) -> Protection:
         """Fetch a table's retention, holds and approval rule for erasures, without proofs.
 
-        The server enforces these rules, and the erasure list proves those that prevent an erasure.
+        The server enforces the rules anyway, and the final result proves any rule that prevents an erasure.
         """
         if table not in self._protections:
             rules = await self.search.retention.retention(table, verify=False)
@@ -396,7 +399,7 @@ class Survey:
         return self._protections[table]
 
     async def with_effects(self, documents: list[PlannedDocument]) -> list[PlannedDocument]:
-        """Add the files of the documents, and warn of what their erasure also changes."""
+        """Return `documents` with their attachments filled in, and add warnings about side effects."""
         documents = await concurrently(self._with_files, documents)
         going = [each for each in documents if each.parts and not self.tables[each.table].system]
         for table in sorted({each.table for each in going}):
@@ -457,7 +460,7 @@ class Survey:
 
 
 def _parts(revisions: list[StoredRevision], versions_max: int) -> tuple[Ranges, ...]:
-    """Split the revisions of a document into erasures."""
+    """Split a document's revisions into batches that each fit one erasure request; return their versions."""
     parts: list[list[StoredRevision]] = []
     size_bytes = 0
     for each in revisions:

@@ -105,14 +105,14 @@ class Subjects:
         keep_newer: bool = False,
         resume: ErasurePlan | None = None,
     ) -> ErasurePlan:
-        """Preview the erasure of a subject. Changes nothing; `erase_subject` carries the plan out.
+        """Preview the erasure of a subject, such as a person. Changes nothing; `erase_subject` runs the plan.
 
-        It has all versions of the documents whose keys begin with `prefix`, and of which any revision meets
-        the PartiQL condition `where`, such as "patient = ?". `tables` are names or ids; by default all but
-        system tables. Deleted documents and dropped tables count. `reason` is stored in the journal.
+        The plan covers all versions of each document whose key begins with `prefix` and that has a revision
+        meeting the PartiQL condition `where`, such as "patient = ?". `tables` are names or ids; by default
+        all but system tables. Deleted documents and dropped tables count. `reason` is stored in the journal.
 
-        `shared_contexts`: also erase the contexts of blocks that wrote other contents, which stay, unless a
-        hold or retention keeps those.
+        `shared_contexts`: erase a transaction's context (its metadata) even if the transaction also wrote
+        contents that stay. The context is still kept if a hold or retention protects those contents.
         `keep_newer`: keep the versions after the last one that meets `where`, as of a reassigned document.
         `everything`: accept an empty prefix, or a condition that is true of a document without fields, or
         of a whole large table.
@@ -176,8 +176,9 @@ class Subjects:
     ) -> ErasurePlan:
         """Preview the repetition of the erasures in `lists`, after a restore; `erase_subject` carries it out.
 
-        `trust` is the policy of the cluster that made the lists, or its policies of several times; by default
-        this client's. Key changes that this cluster proves are followed. Errors call the lists by `names`.
+        `trust` is the trust policy of the cluster that made the lists, by default this client's. Pass several
+        if its keys changed between lists. Key changes that this cluster proves are followed. `names` label
+        the lists in error messages.
 
         A version is erased only if the block that wrote it is the same in both journals. Raises
         VerificationFailed, NotTrusted without any policy, and Conflict for a list of another ledger.
@@ -269,10 +270,10 @@ class Subjects:
         return LastBlock(seq, (await self._lists.included(seq, seq + 1)).hash)
 
     async def approve_plan(self, plan: ErasurePlan, key: SigningKey) -> PlanApproval:
-        """Sign all erasures of a plan whose approval rules name this key. Sends no signature.
+        """Sign the plan's erasures whose approval rules name `key`. The signatures are returned, not sent.
 
-        The signatures cannot be withdrawn, and are valid until the plan expires. With a policy, it is proved
-        that the versions exist, so that none covers later contents. Raises Invalid if the plan needs no
+        They cannot be withdrawn, and are valid until the plan expires. With a trust policy, the versions are
+        proved to exist, so that no signature can erase a future write. Raises Invalid if the plan needs no
         signature of this key, Conflict, VerificationFailed.
         """
         await self._check_copy(plan)
@@ -331,9 +332,9 @@ class Subjects:
     ) -> SubjectErasure:
         """Erase exactly what a plan shows, permanently, and prove it. Repeat the call after any error.
 
-        It then searches again: what was written since the preview is in the result's `missed`, and what rules
-        keep in its `kept`. The new list also has the erasures of the earlier list `extend`. Waits up to
-        `wait_s` until every node has cleared its files.
+        It then searches again. In the result, `missed` has the versions written since the plan was made, and
+        `kept` those that rules protect. `proof` is an erasure list, which includes the earlier list `extend`.
+        Waits up to `wait_s` until every node has removed the contents from its disk.
 
         Raises Forbidden, Conflict and Invalid before it erases anything, and VerificationFailed if the policy
         rejects the cluster. Later it can raise Unavailable and VerificationFailed.
@@ -392,7 +393,10 @@ class Subjects:
         approved: _Approved,
         observer: Observer,
     ) -> list[int | None]:
-        """Erase the parts of each document. Returns the block of its last erasure, if this call made it."""
+        """Send the planned erasure requests for each document.
+
+        Returns, per document, the block that its last request committed, or None if that committed nothing.
+        """
         done = 0
         with observer.progress("erasing", "documents", total=len(documents)) as meter:
 
@@ -468,7 +472,7 @@ def _check_reason(reason: str) -> None:
 
 
 def check_not_moved(info: LedgerInfo) -> None:
-    """Raise LedgerReadOnly if a search in this copy says nothing about the live ledger."""
+    """Raise LedgerReadOnly if the ledger has moved to another cluster, so that its data here may be stale."""
     if info.move is not None and copy_state(info.importing, info.move) == "moved":
         raise LedgerReadOnly(
             f"nothing was erased: ledger {info.name!r} has moved to cluster {info.move.target}; erase there"
@@ -487,8 +491,8 @@ def to_approve(plan: ErasurePlan, key: SigningKey) -> list[PlannedDocument]:
 def _approved(plan: ErasurePlan, approvals: Sequence[PlanApproval], observer: Observer) -> _Approved:
     """Return the planned erasures that have enough valid signatures of approvers.
 
-    They may be those of an earlier preview, if the document has been written since. Raises Invalid for an
-    expired approval, or a signature of something else.
+    Signatures for an earlier plan still count for the versions that they name, even if the document has newer
+    versions. Raises Invalid for an expired approval, or a signature of something else.
     """
     documents = {each.place: each for each in plan.erasable}
     signatures: dict[tuple[Place, Ranges, str], dict[bytes, Signature]] = {}

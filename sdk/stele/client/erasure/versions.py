@@ -60,8 +60,8 @@ class Erasures:
 
         With a trust policy, it proves the erasure, and that no requested version has its content. `warn`
         is told what cannot be proved. If the server refuses proofs beforehand, for lack of a role or of
-        cosignatures, the default is to warn and erase, and `verify=True` raises instead. That also refuses a
-        repeated `idempotency_key` if the document was written since.
+        cosignatures, the default is to warn and erase, and `verify=True` raises instead. `verify=True` also
+        refuses a repeated `idempotency_key` if the document was written since the first erasure.
 
         Raises Conflict (already erased, or not allowed by the cluster), Invalid, NotFound, OutcomeUnknown,
         VerificationFailed.
@@ -115,7 +115,7 @@ class Erasures:
     ) -> Erasure:
         """Send one erasure, and check that the response matches the request.
 
-        `is_listed` marks the repeat of an erasure from a list, which the source of a move still accepts.
+        `is_listed` marks the repeat of a proved erasure, which a cluster accepts even for a moved-out ledger.
         """
         members = {"table": table, "key": key, "versions": wanted, "reason": reason}
         body = encode_json(members if signed is None else members | {"signed": signed})
@@ -161,10 +161,11 @@ class Erasures:
         *,
         is_covered: bool = False,
     ) -> None:
-        """Raise VerificationFailed if the history has the content of a wanted version.
+        """Raise VerificationFailed if the document's history still has content for a version in `wanted`.
 
-        `table` is a name or an id. "all" means the versions in the first `size` blocks; later ones get a
-        warning. So does a history that cannot be proved, unless the erasure itself has covered the versions.
+        `table` is a name or an id. "all" means the versions in the first `size` blocks; later versions cause
+        a warning. It also warns if the caller may not read the history, unless `is_covered` says that the
+        proved erasure already names all wanted versions.
         """
         name = table_name(table)
         if table not in (name, before.table):
@@ -227,7 +228,7 @@ class Erasures:
 
 
 def _is_requested(made: Erasure, table: str, key: str, versions: _Versions, reason: str) -> bool:
-    """Whether an erasure answers this request. It omits versions that were erased before."""
+    """Whether the erasure `made` matches the request. `made` may omit versions, if erased earlier."""
     if table not in (made.table, table_name(made.table)) or (made.key, made.reason) != (key, reason):
         return False
     if isinstance(versions, str):

@@ -50,7 +50,7 @@ CHUNKS_AT_ONCE = 2
 """Chunks in transit. With more, other clients' writes wait longer."""
 
 ATTEMPTS_MAX = 8
-"""Attempts of an attachment whose upload another request has ended, or whose digest takes long to check."""
+"""Maximum attempts to attach files, if another request ends the upload or the server's hash check is slow."""
 
 _RESTARTED = ("upload-committed", "check-incomplete")
 _NO_ROOM = ("quota-exceeded", "disk-space-short")
@@ -91,12 +91,13 @@ class Attachments:
         warn: Warn = log_warning,
         on_erased: Callable[[int], object] | None = None,
     ) -> list[Attachment]:
-        """The files of a document by name, also after its deletion.
+        """List the files attached to a document, sorted by name, even if the document is deleted.
 
-        `superseded`: also those that are no longer current. `as_of_seq`: the files after that block. `verify`
-        is on by default if the client has a trust policy. It proves each file, but not that none is missing.
-        `warn` is told of each `uncertain` file that the list leaves out. `on_erased` gets the newest block
-        that has erased files of the document. Raises NotFound, Gone (erased), VerificationFailed.
+        `superseded`: include files that are no longer current. `as_of_seq`: list the files as of that block.
+        `verify`, the default with a trust policy, proves each file, but not that the list is complete. `warn`
+        is called for each file left out only because a since-erased file may have replaced it. `on_erased`
+        gets the newest block that has erased files of the document. Raises NotFound, Gone (erased),
+        VerificationFailed.
         """
         key = key_text(key)
         listed = await self._files(table, key, superseded=superseded, as_of_seq=as_of_seq)
@@ -134,7 +135,8 @@ class Attachments:
     ) -> Attachment:
         """Download a file to a path or a binary file, which gets nothing unless size and SHA-256 are right.
 
-        With `verify`, as in `attachments`, these are proved. Raises as `attachments`, and OSError.
+        `verify`, the default with a trust policy, proves the expected size and hash against the ledger.
+        Raises NotFound, Gone (erased), VerificationFailed and OSError.
         """
         key = key_text(key)
         with staged(destination) as copy:
@@ -230,7 +232,7 @@ class Attachments:
     async def _receive(
         self, table: str, key: str, file: Attachment, copy: Staged, progress: OnProgress | None
     ) -> None:
-        """Download a file into `copy`. After a failure, resume through any node until progress times out."""
+        """Download a file into `copy`. Resumes on any node, until no bytes arrive for a whole timeout."""
         path, query = self._files_path(table, key, file.id)
         clock, failures = asyncio.get_running_loop().time, 0
         until_s = clock() + self._session.transport.timeout_s
@@ -361,7 +363,7 @@ class Attachments:
 
     @asynccontextmanager
     async def _releasing_space(self, path: str) -> AsyncIterator[list[str]]:
-        """A list for the ids of uploads, which are aborted if a file has changed or does not fit."""
+        """Yield a list to add upload ids to. Aborts those uploads if a file changes or space runs out."""
         ids: list[str] = []
         try:
             yield ids

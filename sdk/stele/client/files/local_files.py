@@ -50,7 +50,7 @@ class File:
 
 @dataclass(frozen=True)
 class Source:
-    """An opened `File`."""
+    """A file opened for upload as an attachment, with its name and media type."""
 
     name: str
     media_type: str
@@ -143,9 +143,9 @@ def _copy(spool: IO[bytes], destination: Path | IO[bytes]) -> None:
 
 @contextmanager
 def staged(destination: Place) -> Iterator[Staged]:
-    """A temporary file for a download: beside a path, unless that is a device or pipe.
+    """Yield a temporary file for a download, in the destination's folder if that is a regular file path.
 
-    The block must publish it or raise. Raises Invalid.
+    The body of the `with` statement must call `publish()` or raise. Raises Invalid.
     """
     target = Path(destination) if isinstance(destination, str | os.PathLike) else destination
     if not isinstance(target, Path) and (not hasattr(target, "write") or hasattr(target, "encoding")):
