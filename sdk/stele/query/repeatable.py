@@ -14,7 +14,10 @@ def changing_function(statement: str) -> str | None:
 
 
 def changing_call(nodes: tuple[object, ...]) -> str | None:
-    """As `changing_function`, for trees. It also finds functions of the session, which no receipt records."""
+    """The name of a function in the syntax trees whose result can differ between runs, or None.
+
+    Functions that read session state count too, because a receipt does not record that state.
+    """
     calls: list[Call] = [*outermost(nodes, Call)]
     while calls:
         call = calls.pop()

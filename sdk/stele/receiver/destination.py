@@ -80,7 +80,7 @@ class Destination:
         )
 
     def _check_role(self, sender: Whoami, ledger: str) -> None:
-        """Refuse a token before its body is read. Nodes check each write again."""
+        """Refuse a sender without write access before reading the body. Nodes check each write again."""
         if sender.access_control and not any(
             grant.role in ("writer", "admin")
             and grant.ledger in (None, ledger)
@@ -93,9 +93,9 @@ class Destination:
             raise Refusal(HTTPStatus.FORBIDDEN, message)
 
     async def _table_in(self, ledger: Ledger) -> TableInfo | None:
-        """Find the table, or create it. In a series, return None instead of creating it.
+        """Find the table, or create it. In a series of rotating ledgers, return None instead of creating.
 
-        A new period is open for a moment before it has its tables.
+        After a rotation, the new ledger is open for a moment before its tables exist.
         """
         try:
             return await ledger.table(self.table)

@@ -74,7 +74,7 @@ def _has_lines(body: bytes, content_type: str) -> bool:
 
 
 def _objects(line: bytes) -> Iterator[bytes]:
-    """The concatenated objects of a line. The last one includes all that follows it."""
+    """Split a line such as `{…}{…}` into its JSON objects. The last piece includes any trailing text."""
     scanner, start = Scanner(line), 0
     with suppress(Malformed):
         while scanner.peek() == b"{" and (text := scanner.value()).endswith(b"}") and scanner.peek() == b"{":

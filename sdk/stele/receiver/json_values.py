@@ -51,7 +51,7 @@ _surrogate = re.compile(r"[\ud800-\udfff]")
 
 
 def is_small(text: bytes, value_marks: bytes = b",[{") -> bool:
-    """Whether decoding takes little memory. Each value needs one of the bytes in `value_marks`."""
+    """Whether decoding takes little memory. Counts `value_marks` bytes to estimate the number of values."""
     if len(text) <= limits.VALUES_MAX:
         return True
     return len(text) <= limits.DECODED_SIZE_BYTES_MAX and (

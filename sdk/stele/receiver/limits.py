@@ -27,14 +27,14 @@ WAITING_SIZE_BYTES_MAX = 24 << 20
 RECORDS_MAX = 20_000
 """The most records that a receiver of version 0.4.0 accepts in a request."""
 ENVELOPE_FIELDS_MAX = 200_000
-"""The base limit for the number of fields of an OTLP request outside its log records."""
+"""The most fields that an OTLP request may have outside its log records, before a per-record allowance."""
 REPEATED_SIZE_BYTES_MAX = 64 << 20
-"""The base size limit for an OTLP request's resources and scopes, counted once per log record."""
+"""The most bytes of resources and scopes to copy into a request's records, before per-record allowances."""
 ENVELOPE_FIELDS_PER_RECORD = 10
 REPEATED_PER_RECORD_SIZE_BYTES = 4 << 10
-"""How much each log record adds to REPEATED_SIZE_BYTES_MAX.
+"""The extra bytes of copied resource and scope data that an OTLP request is allowed per log record.
 
-ENVELOPE_FIELDS_MAX grows in the same way, so neither limit caps the record count.
+The limit on fields outside records has such an allowance too, so neither limit caps the record count.
 """
 
 WRITING_REQUESTS_MAX = 8
@@ -60,7 +60,7 @@ READABLE_MEMBERS_MAX = 1_000
 READABLE_DEPTH_MAX = 3
 """The nesting limit when a record that cannot be decoded whole is read member by member."""
 INDEXED_SIZE_BYTES_MAX = 256
-"""The largest field that is kept as a field after a node refuses a record as too large to index."""
+"""If a node refuses a record as too large to index, larger fields remain only in the record's raw content."""
 DEPTH_MAX = JSON_DEPTH_MAX - 5
 """The nesting limit of a record. A batch request wraps each document in five more levels."""
 

@@ -85,7 +85,7 @@ class Encoding:
             yield Group(head, islice(children, count))
 
     def _end_group(self, level: int, head: bytes, children: int, records_before: int) -> bool:
-        """Record a finished group if it has children. Returns whether it has children."""
+        """Save a parsed OTLP resource or scope if it has scopes or records. Returns whether it has any."""
         if level == 0:
             self._has_unknown_fields |= bool(head)
         elif children:

@@ -88,7 +88,7 @@ def _spans_time(encoding: Encoding) -> bool:
 def _with_shared_fields(
     encoding: Encoding, resources: Iterator[Group]
 ) -> Iterator[tuple[Group, Group, dict[str, Any] | None, bytes]]:
-    """Each record with the fields of its resource and scope, which are None if they cannot be decoded."""
+    """Yield (resource, scope, their merged fields or None if undecodable, encoded record) for each record."""
     for resource in resources:
         of_resource = _resource_fields(encoding.decode(ResourceLogs, resource.head))
         for scope in resource.children:

@@ -1,4 +1,4 @@
-"""The stored forms of a record, and its key."""
+"""Choose a log record's document key, and whether to store it as JSON, raw text or an attachment."""
 
 from __future__ import annotations
 
@@ -43,7 +43,8 @@ _DIGEST_SIZE_BYTES = 16
 class Record(msgspec.Struct, gc=False):
     """A log record that is ready to be stored.
 
-    `document` is JSON that a node accepts. `source` is the content of the raw form or the attachment.
+    `document` is JSON that a node accepts. `source` has the original bytes, which are stored as raw text or
+    an attached file if the record cannot be an ordinary document.
     """
 
     key: str
@@ -80,7 +81,7 @@ def record_of(
 
 
 def whole_body(body: bytes) -> Iterator[Record]:
-    """The only record of a body that cannot be decoded."""
+    """Yield an undecodable request body as a single log record, with a warning."""
     arrived = Arrival()
     record = record_of(key_by_position(arrived.time, arrived.batch_id, 0), None, body)
     record.warning = "body-undecoded"
@@ -105,7 +106,7 @@ def field_of(value: object, path: str) -> object:
 
 
 def time_of(value: object) -> datetime | None:
-    """A time with a zone, or seconds to nanoseconds since 1970. None if it is unreadable or absurd."""
+    """Parse ISO 8601 with a zone, or a Unix time in s, ms, µs or ns. None if unreadable or implausible."""
     if not isinstance(value, str | int | float):
         return None
     try:
@@ -156,7 +157,7 @@ class KeyRules:
         return None
 
     def former_time_in(self, fields: Mapping[str, object]) -> datetime | None:
-        """The time as 0.4.0 reads it, which takes only one --time-field."""
+        """The record's time as release 0.4.0 would read it. That release takes only one --time-field."""
         for path in TIME_FIELDS if self.time_fields == TIME_FIELDS else self.time_fields[:1]:
             if (time := time_of(field_of(fields, path))) is not None:
                 return time
@@ -168,7 +169,7 @@ class KeyRules:
         return hmac.digest(self.secret, content, "sha256")[:_DIGEST_SIZE_BYTES].hex()
 
     def key_by_content(self, time: datetime | None, content: bytes) -> str:
-        """The key of a record whose content includes its id."""
+        """Derive a document key from a record's time and content hash. For records that carry an id."""
         return (UNTIMED_PREFIX if time is None else time_prefix(time) + "-") + self.digest(content)
 
 

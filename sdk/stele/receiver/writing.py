@@ -157,9 +157,9 @@ class Writing:
             )
 
     def _transaction(self, records: list[Record]) -> Write:
-        """Build a write of the records that fails if any record's `former_key` was ever used.
+        """Build a transaction that stores the records, and fails if one was stored under its 0.4.0 key.
 
-        A key that is unchanged since the table's creation was never written, and so never erased.
+        Each `former_key` must be unchanged since the table's creation, which detects erased keys too.
         """
         puts = [Put(self._table, record.key, msgspec.Raw(record.document)) for record in records]
         unused = [Unchanged(self._table, record.former_key) for record in records if record.former_key]

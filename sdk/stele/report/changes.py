@@ -56,9 +56,9 @@ _decode_recovery = msgspec.json.Decoder(_Recovery).decode
 
 
 class Changes:
-    """Describes the changes in one journal, in its order.
+    """Describes the changes to tables, keys and access in one journal, in block order.
 
-    Pass only blocks that the verifier has accepted: it checks the signatures of rules and releases.
+    Pass only verified blocks: this class does not check the signatures on rule changes and hold releases.
     """
 
     def __init__(self, ledger: str) -> None:
@@ -68,7 +68,7 @@ class Changes:
         self._ids: list[str] = []
         self._opened: dict[int, Hold] = {}
         self._copies: dict[int, int] = {}
-        """Maps the id of each plain hold that was later concealed to the id of its concealed copy."""
+        """Maps the id of a legal hold with public terms to the id of its replacement with hidden terms."""
         self.erased = Map(spilled_store().scratch, None, tuple[str, str], bool)
         """Table id and key of the documents that the report counts as erased."""
         self.system_tables: dict[str, str] = {}
@@ -76,11 +76,11 @@ class Changes:
         self._keys = KeyHistory()
         self._newest_statement = ""
         self.key_names: set[str] = set()
-        """The names of all keys in valid statements so far."""
+        """The names of all signing keys that the journal's valid key records have listed so far."""
 
     @property
     def dropped_tables(self) -> list[str]:
-        """The ids of the tables that are dropped after the revisions so far."""
+        """The ids of the tables that are in the dropped state as of the last processed revision."""
         return sorted(filter(self._is_dropped, self._ids))
 
     @property
@@ -89,7 +89,7 @@ class Changes:
         return {each.id: seq for each in self._tables.values() if (seq := each.entry.write_once_seq)}
 
     def table(self, name: str) -> Table:
-        """The newest entry of a name that the catalogue has."""
+        """The latest definition seen for the table called `name`."""
         return self._tables[name]
 
     def _is_dropped(self, table_id: str) -> bool:
@@ -107,7 +107,7 @@ class Changes:
     ) -> list[Change]:
         """The changes that a revision of block `seq` makes to tables, keys or access.
 
-        The block's `info` has the terms of a concealed hold.
+        `info` is the block's metadata, with the reason and scope of a legal hold that the catalogue hides.
         Raises msgspec.DecodeError for a malformed document of the cluster's own ledgers.
         """
         leaf, data = revision.leaf, revision.data
@@ -161,7 +161,7 @@ class Changes:
         return None
 
     def _of_statement(self, seq: int, leaf: shape.Leaf, document: bytes) -> str:
-        """Describe a document of the table `keys`. The verifier does not check its signatures."""
+        """Validate and describe a change of signing keys. Export verification skips its signatures."""
         try:
             statement = self._keys.replay(seq, leaf.table, leaf.op, document)
         except VerificationError:
@@ -172,7 +172,7 @@ class Changes:
         return _of_keys(statement)
 
     def _of_table(self, table: Table) -> list[Change]:
-        """Every difference from the previous entry with the table's name."""
+        """Remember a table's new definition, and list its differences from the previous definition."""
         now = table.entry
         known = self._tables.get(now.name)
         self._tables[now.name] = table

@@ -34,11 +34,11 @@ LISTED_MAX = 10_000
 """Events of one kind that a report lists. It states how many more there are."""
 
 SUSPECT_DOCUMENTS_MAX = 5
-"""Documents named for an invalid block."""
+"""The most documents that a report names when it describes an invalid block."""
 
 
 class Period(msgspec.Struct, frozen=True):
-    """A period. Times are written as in blocks; the end is exclusive."""
+    """The time range that a report covers. Times have the format of block headers; `end` is exclusive."""
 
     begin: str
     end: str
@@ -79,7 +79,7 @@ class Writer(msgspec.Struct, frozen=True):
 
 
 class Signer(msgspec.Struct, frozen=True):
-    """An author or approver. Counts the revisions, erasures, rules and releases signed in the period."""
+    """A signer's key, and how many reported writes, erasures, rule changes and hold releases it signed."""
 
     key: str
     signed: int
@@ -93,10 +93,10 @@ class ErasedParts(msgspec.Struct):
 
 
 class JournalReport(msgspec.Struct, kw_only=True):
-    """The result for one journal: its verification, and events in the period.
+    """The result for one journal: its verification, and the events in the reporting period.
 
     `fault` is the first error, and `suspect` describes the block where it shows. The report then covers only
-    the first `checked` of `size` blocks. They fit together, but may be altered, too.
+    the first `checked` of `size` blocks. Those blocks are consistent, but are not proved to be unaltered.
     """
 
     ledger: str
@@ -108,7 +108,7 @@ class JournalReport(msgspec.Struct, kw_only=True):
     size: int = 0
     begun_at: str = ""
     ended_at: str = ""
-    """Times of the first and the last block."""
+    """The time of the last block. `begun_at` is the time of the first block."""
     root: str = ""
     state_root: str = ""
     log_key: str = ""
@@ -119,21 +119,21 @@ class JournalReport(msgspec.Struct, kw_only=True):
     """How many of the withheld revisions are in tables that the principal may not read."""
     index_roots_recomputed: int = 0
     index_roots_not_recomputed: int = 0
-    """Roots of provable indexes, also outside the period: see `stele.verify.index_roots.RootCounts`."""
+    """How many index root hashes in the whole journal could not be checked against the documents."""
     corrections: Corrections = ()
-    """Block and time of all corrections of the time, also outside the period."""
+    """The (number, time) of each block in the whole journal that corrects the ledger's clock."""
     early_erasures: tuple[int, ...] = ()
-    """Erasure blocks that were inside a retention by the corrected time, also outside the period."""
+    """The blocks in the whole journal that, by the corrected clock, erased before a retention ended."""
     unkept_contexts: int = 0
-    """How many contexts were erased despite a hold or retention, as version 0.2.0 allowed.
+    """How many transaction contexts (application metadata) were erased despite a hold or retention.
 
-    Includes those outside the period.
+    Version 0.2.0 allowed this. The count covers the whole journal, not only the reporting period.
     """
     ahead: int = 0
     """Blocks that are dated after the report, by a wrong clock. A period that ends now includes them."""
     first_seq: int | None = None
     last_seq: int | None = None
-    """The first and the last block of the period."""
+    """The last block of the reporting period. `first_seq` is the first block."""
     transactions: int = 0
     imported: int = 0
     """How many of the transactions were imported from Amazon QLDB."""
@@ -141,25 +141,25 @@ class JournalReport(msgspec.Struct, kw_only=True):
     signers: list[Signer] = []
     tables: list[TableChanges] = []
     system_tables: list[TableChanges] = []
-    """Contexts and attachments. They count neither in `tables` nor as revisions of `writers`."""
+    """Write counts of the tables for transaction metadata and files. `tables` and `writers` omit these."""
     in_force: list[Rule] = []
     """The rules and holds that were in force at any time of the period."""
     in_force_unlisted: int = 0
     dropped_tables: list[str] = []
-    """The ids of all tables that are dropped at the end of the journal, also outside the period."""
+    """The ids of all tables that are in the dropped state as of the journal's last block."""
     write_once_tables: dict[str, int] = {}
-    """By id, the block since which a table is write-once, also outside the period."""
+    """Maps the id of each write-once table in the whole journal to the block that made it write-once."""
     timestamps: Timestamps | None = None
     """What outside timestamps prove. Set only for the ledger that the report is about."""
     erasures: Listing = msgspec.field(default_factory=Listing)
     erased_parts: ErasedParts = msgspec.field(default_factory=ErasedParts)
-    """Erasures of attachments' parts in the period. `erasures` lists those of the owning revisions."""
+    """The erased parts of attached files in the reporting period. `erasures` lists the files' documents."""
     later_erasures: Listing = msgspec.field(default_factory=Listing)
     """Erasures after the period, of contents that were written in it."""
     erased_documents: dict[str, int] = {}
     """By the id of a user's table, the documents that `erasures` and `later_erasures` concern."""
     time_corrections: Listing = msgspec.field(default_factory=Listing)
-    """All corrections of the time, also outside the period, because the leader chooses their dates."""
+    """All corrections of the ledger's clock. Not filtered by date, since the leader can choose any date."""
     changes: Listing = msgspec.field(default_factory=Listing)
     """Changes of tables: their indexes, retention, holds and approval rules.
 
@@ -193,9 +193,9 @@ class Report(msgspec.Struct, kw_only=True):
     importing: bool = False
     """Whether the server says that the ledger's import is unfinished. Its rules then do not protect it."""
     copy_id: str = ""
-    """Set if the server says that the ledger was imported or recovered.
+    """The id of this copy of the ledger, if the server says that the ledger was imported or recovered.
 
-    `keys` and `access` are of this cluster, and so lack what happened in another one before an import.
+    After an import, the report's `keys` and `access` lack the events in the ledger's previous cluster.
     """
     uncleared: list[str] = []
     """The nodes that have not confirmed that the contents of all listed erasures have left their files."""
@@ -212,14 +212,14 @@ class Report(msgspec.Struct, kw_only=True):
 
     @property
     def has_predecessor(self) -> bool:
-        """Whether a deleted ledger had the name before, as the name of the log's key shows."""
+        """Whether this ledger reuses a deleted ledger's name. Its log key's name then has a ledger id."""
         return Origin.parse(self.journal.log_key.partition("+")[0]).ledger_id is not None
 
     @property
     def unknown_replicas(self) -> list[str]:
-        """Cosigners of the ledger, with names of this cluster, whose keys `$system` lacks.
+        """The cosigners that are named as this cluster's replicas, but have no key in the `$system` ledger.
 
-        The server then shows an old `$system`, which may hide a recovery.
+        If there are any, the server is showing an outdated `$system`, which may hide a recovery.
         """
         if self.keys is None or not self.keys.key_names:
             return []
@@ -266,14 +266,14 @@ def examine(
     export: Callable[[int, int], Iterable[bytes]] | None = None,
     may_read: Callable[[str], bool] = lambda _table: True,
 ) -> JournalReport:
-    """Verify an export under the log's key, and collect events of the period.
+    """Verify an export under the log's key, and collect the events of the reporting period.
 
     `lines` must be in order. `coverage` finds the timestamps of the blocks. Recoveries before
-    `recoveries_since` are left out. `corrections` are those that an earlier call has found: they change
-    the period of blocks before them. `made_at` is the time of the report. `check_withheld` is as
-    `Ledger.check_withheld`, but raises VerificationError. `export` is as `Ledger.export`; it reads the
-    blocks up to the erasures that this finds, and documents that are older than their provable index.
-    `may_read` says whether the roles include a table's contents.
+    `recoveries_since` are left out. `corrections` are the clock corrections that an earlier call has found:
+    they can move earlier blocks to another period. `made_at` is the time of the report. `check_withheld`
+    finds the later erasures that explain contents missing from the export, or raises VerificationError.
+    `export` reads a range of blocks: those up to these erasures, and those with documents that are older than
+    their provable index. `may_read` says whether the caller may read a table's contents.
 
     Failed verification is a finding, not an exception. Raises only the errors of reading `lines` and
     timestamps.
@@ -394,7 +394,7 @@ def examine(
 
 
 def _is_of_roots(block: shape.Block, changes: Changes) -> bool:
-    """Whether a block has only roots of indexes, or counters. Like a seal, it is not a user's transaction."""
+    """Whether a block is internal bookkeeping: it writes only index root hashes or sequence counters."""
     names = (changes.system_tables.get(each.leaf.table, "") for each in block.revisions)
     return bool(block.revisions) and all(is_roots_name(each) or is_counters_name(each) for each in names)
 
@@ -422,7 +422,7 @@ def _shown(line: bytes) -> str:
 def _note_late_erasure(
     found: JournalReport, block: shape.Block, contents: list[int], changes: Changes, period: Period
 ) -> None:
-    """Account for a checked erasure after the journal's end. `contents` has the block of each revision."""
+    """Report a verified erasure that is newer than the export. `contents`: the erased revisions' blocks."""
     # An erasure that is dated in the future may have ended a retention early.
     if block.header.at <= now(CLOCKS_DIFFER_MAX):
         found.withheld -= len(contents)

@@ -38,7 +38,7 @@ class Rule(msgspec.Struct, frozen=True, rename={"since": "from"}):
 
 
 class _Stated(NamedTuple):
-    """A rule in an entry of the catalogue. `value` differs whenever the rule does."""
+    """A table's rule, such as a retention or hold. `value` is compared to detect a change of the rule."""
 
     table_id: str
     kind: Kind

@@ -46,9 +46,9 @@ class Authority(msgspec.Struct):
 
 
 class Gap(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Consecutive blocks without a timestamp, the first of them for more than a day.
+    """A run of blocks whose first block waited more than a day for an RFC 3161 timestamp.
 
-    `begin` is the time of that block, and `end` that of the timestamp; empty if there is none yet.
+    `begin` is the first block's time. `end` is when the run was timestamped; empty if it is still waiting.
     """
 
     first_seq: int
@@ -58,12 +58,12 @@ class Gap(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Timestamps(msgspec.Struct, kw_only=True):
-    """The timestamps that cover blocks of the period.
+    """A summary of how RFC 3161 timestamps cover the blocks of the reporting period.
 
-    `checked` says whether the auditor named authorities, whose signatures were then verified; timestamps with
-    an invalid one cover nothing. `covered` of the `blocks` of the period have a timestamp. Block
-    `slowest_seq` waited longest for its timestamp: `longest_wait_s`. Block `earliest_seq` is dated
-    `longest_lead_s` after its timestamp, if that is more than clocks differ.
+    `checked` says whether the auditor named trusted authorities; timestamps with an invalid signature then
+    cover nothing. `blocks` counts all blocks, and `covered` the timestamped blocks. Block `slowest_seq`
+    waited longest for its timestamp: `longest_wait_s`. Block `earliest_seq` claims a time furthest after its
+    own timestamp: `longest_lead_s`. Leads within the tolerated clock skew are ignored.
     """
 
     checked: bool
@@ -97,7 +97,7 @@ class Coverage:
         stamps_from: Callable[[int], Iterator[Timestamp]],
         made_at: str,
     ) -> None:
-        """`stamps_from` yields the timestamps of checkpoints from a size on, smallest first."""
+        """`stamps_from(n)` yields the timestamps of checkpoints of at least n blocks, smallest first."""
         self._origin = origin
         self._authorities = authorities
         self._stamps_from = stamps_from
@@ -105,7 +105,7 @@ class Coverage:
         self._stamps: Iterator[Timestamp] | None = None
         self._next: Timestamp | None = None
         self._waiting: list[tuple[int, str]] = []
-        """The first block without a timestamp, and the last one, with their times."""
+        """The (number, time) of the first and the last of the blocks that still await a timestamp."""
         self._authors: dict[str, Authority] = {}
         self.found = Timestamps(checked=bool(authorities))
         self.fault = ""
@@ -125,7 +125,7 @@ class Coverage:
             self._next = next(self._stamps, None)
 
     def finish(self) -> Timestamps:
-        """What was found, once all blocks were processed."""
+        """Return the summary of timestamp coverage. Call this after the last block."""
         if self._waiting:
             self._note_wait(self._made_at, "")
         self.found.authorities = list(self._authors.values())
@@ -179,7 +179,7 @@ class Coverage:
             self.found.gaps.append(Gap(first_seq, last_seq, begin, end_text))
 
     def _note_lead(self, stamped: datetime) -> None:
-        """Track the longest time by which a block is dated after its outside timestamp.
+        """Track how far a block's own time is ahead of the RFC 3161 timestamp that covers the block.
 
         Differences within the tolerated clock skew are ignored.
         """

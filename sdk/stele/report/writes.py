@@ -22,7 +22,7 @@ class TableChanges(msgspec.Struct, frozen=True):
     puts: int
     deletes: int
     table_id: str = ""
-    """Distinguishes tables that had the same name. Reports of earlier versions lack the members from here."""
+    """Distinguishes tables that had the same name. Older reports lack this field and the fields below."""
     inserts: int | None = None
     """Puts of a key that was new or deleted."""
     overwrites: int | None = None
@@ -47,7 +47,7 @@ class Writes:
             self._counts[leaf.table, kind] += 1
 
     def tables(self) -> list[TableChanges]:
-        """The tables with counted revisions, by id."""
+        """The write counts of each table that was written in the reporting period, sorted by table id."""
         return [self._of(each) for each in sorted({table for table, _ in self._counts})]
 
     def _of(self, table_id: str) -> TableChanges:

@@ -47,7 +47,10 @@ def table_of(name: str, entry: TableEntry, seq: int, prev_seq: int | None) -> Ta
 def check_change(
     ledger: str, before: Table | None, after: Table, seq: int, at_us: int, waived: Waiver
 ) -> None:
-    """Check a change in block `seq`, with its signatures. `before` is None if the name is new."""
+    """Check that block `seq` may change a table's definition, and has the required signatures.
+
+    `before` is None if no table has had the name.
+    """
     check_step(before, after, seq, waived)
     if before is None or after.entry.is_creation:
         return
@@ -69,7 +72,7 @@ def check_change(
 
 
 def check_step(before: Table | None, after: Table, seq: int, waived: Waiver) -> None:
-    """Check that block `seq` makes at most one permitted change, apart from its signatures."""
+    """Check that block `seq` makes at most one change to a table, and a legal one. Ignores signatures."""
     if before is None or after.entry.is_creation:
         _check_creation(before, after.entry, waived)
         return
@@ -111,12 +114,12 @@ def differences(old: TableEntry, new: TableEntry) -> list[str]:
 
 
 def released_holds(old: TableEntry, new: TableEntry) -> list[Hold]:
-    """The holds that `new` has released. A hold that a concealed copy replaces is not released."""
+    """The legal holds that `old` has and `new` lacks, except those replaced by a copy with hidden terms."""
     return [each for each in old.holds if each not in new.holds and not is_replaced(each, new.holds)]
 
 
 def check_concealed(entry: TableEntry, seq: int, information: bytes) -> Hold | None:
-    """Check the terms of the concealed hold that block `seq` places, if any, and return that hold."""
+    """Validate and return the legal hold with a hidden reason and scope that block `seq` places, if any."""
     stand_in = next((each for each in entry.holds if each.id == seq and is_concealed(each)), None)
     if stand_in is None:
         return None

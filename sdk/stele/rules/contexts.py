@@ -1,4 +1,4 @@
-"""Which revisions keep the context of their transaction when its other contents are erased."""
+"""Decide which revisions keep their transaction's context (application metadata) from being erased."""
 
 from __future__ import annotations
 
@@ -10,13 +10,14 @@ SOURCE_TABLE: Final = "_postgres"
 """The table in which a source for PostgreSQL keeps its state."""
 
 SOURCE_POSITION: Final = "position"
-"""The key of the document that every block of a source writes."""
+"""The key of the document in which PostgreSQL replication saves its WAL position with every block."""
 
 
 def is_content(table_id: str, key: str, op: str, *, counts_position: bool = False) -> bool:
-    """Whether an unerased revision of a user's table keeps its transaction's context from erasure.
+    """Whether a revision is user data: a put, by default other than the saved replication position.
 
-    A hold or retention keeps the context of any revision (`system.check_context_free`).
+    While such a revision is unerased, its transaction's context (application metadata) is kept. Separately,
+    a hold or retention on any kind of revision protects the context (`system.check_context_free`).
     """
     is_position = key == SOURCE_POSITION and table_name(table_id) == SOURCE_TABLE
     return op == "put" and (counts_position or not is_position)

@@ -1,7 +1,7 @@
-"""Convert the JSON of a new document to the stored form of its table, from its digits.
+"""Convert a new document's values to the formats of their declared types, without rounding numbers.
 
 The leader does this for unsigned writes, and a client before it signs. A value that does not fit stays as it
-is, so that the check of the document names it.
+is, so that validation reports it later.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ _Convert = Callable[[Any], Any]
 
 
 def stored_payload(declaration: Declaration, payload: bytes) -> bytes:
-    """Convert a document in canonical JSON. One that would become too large is unchanged."""
+    """Convert canonical JSON to its declared types' formats. Returns `payload` if it would grow too large."""
     convert = _converter(declaration)
     if convert is None or convert(document := _decode(payload)) is document:
         return payload
@@ -68,7 +68,10 @@ def stored_document(declaration: Declaration | None, text: bytes) -> bytes:
 
 
 def with_long_numbers(declaration: Declaration, document: Any) -> Any:
-    """Convert a document from `read_digits`, whose declared decimals may be too long for canonical JSON."""
+    """Convert a document parsed by `read_digits` to the storage formats of its declared types.
+
+    The input's DECIMAL values may have more digits than canonical JSON allows in a number.
+    """
     convert = _converter(declaration)
     return document if convert is None else convert(document)
 

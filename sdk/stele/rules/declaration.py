@@ -1,6 +1,6 @@
 """The declaration of a table: the types of its fields, and its checks.
 
-It is part of the table's entry in the catalogue, so these forms never change.
+Declarations are stored in the catalogue, so the serialized form of these classes must never change.
 """
 
 from __future__ import annotations
@@ -34,14 +34,14 @@ DEFAULT_LENGTH_MAX = 1_000
 ION = "$ion"
 """The member in which documents of QLDB's drivers keep their types. Every table accepts it."""
 UNFIT = "_postgres"
-"""The member of a mirrored row for the values that their fields cannot hold."""
+"""The document member that keeps replicated PostgreSQL values, such as NaN, that do not fit their fields."""
 
 Type = Literal["STRING", "INT", "FLOAT", "BOOL", "DECIMAL", "DATE", "TIMESTAMP", "OBJECT", "ARRAY"]
 Subtype = Literal[
     "", "int2", "int4", "int8", "numeric", "float4", "varchar", "bpchar", "uuid",
     "timestamp", "timestamptz", "jsonb", "bytea",
 ]  # fmt: skip
-"""A type of PostgreSQL whose values differ from those of the field's `Type` (stele.rules.subtypes)."""
+"""A PostgreSQL type that refines a field's base type, such as int2 for INT (stele.rules.subtypes)."""
 Operator = Literal[
     "field", "sum",
     "number", "text", "true", "false",
@@ -79,11 +79,11 @@ class Field(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     """
 
     def notes(self, name: NoteName) -> list[str]:
-        """All values of the extra property `name`, which are stored as comments in `default`."""
+        """All values of the annotation `name`. Annotations are `/* name value */` prefixes of `default`."""
         return [value for each, value in split_notes(self.default)[0] if each == name]
 
     def note(self, name: NoteName) -> str:
-        """The single value of the extra property `name` (a comment in `default`), or ""."""
+        """The first value of the field's annotation `name`, such as "identity"; empty if there is none."""
         return next(iter(self.notes(name)), "") if self.default else ""
 
     def with_note(self, name: NoteName, *values: str) -> Field:
@@ -94,7 +94,7 @@ class Field(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
 
     @property
     def plain_default(self) -> str:
-        """The default as it was written, without notes; empty if there is none."""
+        """The DEFAULT expression without its leading annotation comments; empty if there is none."""
         return split_notes(self.default)[1]
 
     def with_default(self, expression: str) -> Field:
@@ -114,11 +114,12 @@ class Field(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
 
 
 class Condition(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """A node in the tree of a check.
+    """A node in the expression tree of a CHECK constraint. `op` decides which members are set.
 
-    "field" and "sum" have a `path` of exact names; that of a sum passes through one array. "number" and
-    "text" have a `value`: plain digits, or text, which is in the stored form if it is compared with a DATE or
-    TIMESTAMP. All others but "true" and "false" have `operands`; the first one of "in" is the value to find.
+    "field" and "sum" have a `path` of exact names; a sum's path includes the one array to sum over.
+    "number" and "text" have a `value`: plain digits, or text, which is in the stored form if it is compared
+    with a DATE or TIMESTAMP. All others but "true" and "false" have `operands`. For "in", the first operand
+    is the value to find.
     """
 
     op: Operator

@@ -24,7 +24,7 @@ _decode = msgspec.json.Decoder(Document).decode
 
 
 class _Violation(Exception):
-    """A violation whose path grows while it passes the enclosing objects and arrays."""
+    """A constraint violation. As it propagates, each enclosing object or array prepends a step to `path`."""
 
     def __init__(self, rule: str, fact: str, *path: str | int) -> None:
         self.rule, self.fact, self.path = rule, fact, path
@@ -81,7 +81,7 @@ class DocumentRules:
     def stored(self, document: Mapping[str, Any]) -> Document:
         """A copy with the declared fields in their stored form. Raises ConstraintViolated for a wrong type.
 
-        It takes what `stored_value` does, and checks nothing else.
+        Values may be JSON values, Decimal, date or datetime. Only types are checked, not other constraints.
         """
         found = dict(document)
         try:
@@ -93,7 +93,7 @@ class DocumentRules:
         return found
 
     def typed(self, document: Mapping[str, Any]) -> Document:
-        """A copy with Decimal, date and datetime in such fields, where the values fit."""
+        """A copy with valid DECIMAL, DATE and TIMESTAMP fields as Python's Decimal, date and datetime."""
         return self.converted(document, typed_value)
 
     def converted(self, document: Mapping[str, Any], convert: Convert) -> Document:
@@ -114,7 +114,7 @@ class DocumentRules:
 
 @lru_cache(DECLARATIONS_CACHED)
 def rules_of(declaration: Declaration) -> DocumentRules:
-    """Prepare a declaration. Raises DeclarationInvalid if no table can have it."""
+    """Compile a table's schema into a document validator. Raises DeclarationInvalid for a bad schema."""
     return DocumentRules(declaration)
 
 
@@ -156,7 +156,7 @@ _Test = Callable[[Any], object]
 
 
 def _needs_no_conversion(field: Field) -> _Test:
-    """A test for values that `stored_value` would return unchanged. A FLOAT may become an integer."""
+    """A test for values that are already in stored form. Always false for FLOAT, as 1.0 may become 1."""
     return (lambda value: False) if field.type in ("OBJECT", "ARRAY", "FLOAT") else is_stored(field)
 
 

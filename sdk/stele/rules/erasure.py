@@ -1,7 +1,7 @@
 """Whether contents may be erased. Times are microseconds since the epoch.
 
-A check raises RuleBroken, or returns the time that must have come for its result to hold, 0 if none.
-Replicas confirm that time with their own clocks.
+A check raises RuleBroken, or returns the earliest time at which the erasure is allowed; 0 for any time.
+Replicas confirm with their own clocks that this time has passed.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ class Protection(NamedTuple):
 
     @classmethod
     def of(cls, table_id: str, newest: Table, retention: Retention | None) -> Protection:
-        """The protection of table `table_id`, where `newest` is the table that has its name now.
+        """The rules that restrict erasure in table `table_id`. `newest` is the latest table of that name.
 
-        A former table of that name keeps its last `retention`, and its holds.
+        If `newest` has replaced table `table_id`, the old table's holds and last `retention` still apply.
         """
         entry = newest.entry
         if newest.id == table_id:
@@ -42,7 +42,10 @@ class Protection(NamedTuple):
     def check_not_kept(
         self, key: str, written_us: int | None, at_us: int, waived: Waiver = Waiver.NONE
     ) -> int:
-        """Check holds and retention. `written_us` is the latest time of the erased contents, if any."""
+        """Raise RuleBroken if a hold or retention forbids the erasure. Return the retention's end, or 0.
+
+        `written_us` is when the newest content to be erased was written, if there is any.
+        """
         hold = next((each for each in self.holds if each.covers(key)), None)
         if hold is not None and Waiver.ERASURE_ON_HOLD not in waived:
             message = f"document {key!r} is on hold {hold.id} ({hold.reason}): nothing of it can be erased"
@@ -60,7 +63,10 @@ class Protection(NamedTuple):
         return until_us
 
     def check_approved(self, key: str, signers: Iterable[SignerKey], changed_us: int, at_us: int) -> int:
-        """Check the approvals. Contents that have expired since `changed_us` need none."""
+        """Raise ApprovalsMissing unless an erasure has the required signers, or the document has expired.
+
+        Expiry counts from `changed_us`. Returns the expiry time if the erasure relies on it, otherwise 0.
+        """
         if self.rule is None or not (missing := lacking(self.rule, signers)):
             return 0
         days = None if self.retention is None else self.retention.erase_after_days

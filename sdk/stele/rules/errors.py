@@ -1,4 +1,4 @@
-"""Broken rules, and the named exceptions to them."""
+"""The errors for violations of a table's rules, and the waivers that tolerate certain violations."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ Code = Literal[
 
 
 class RuleBroken(Exception):
-    """A rule forbids something. `fact` is for readers of a journal, who need no advice.
+    """A table's rule forbids an operation. `fact` states the violation without advice, for auditors.
 
     Replicas store the message of a refused write or erasure, so its wording is fixed.
     """
@@ -75,7 +75,7 @@ class Waiver(Flag):
 
     NONE = 0
     UNRECORDED_RELEASE = auto()
-    """A hold ends without its signatures in the journal. Any journal may have this."""
+    """A hold is released without its signatures in the journal. Verifiers tolerate this in every journal."""
     UNAPPROVED_NEW_RULE = auto()
     SOONER_EXPIRY = auto()
     HOLD_ON_UNKNOWN_TABLE = auto()
@@ -83,4 +83,4 @@ class Waiver(Flag):
     ERASURE_ON_HOLD = auto()
     EARLY_ERASURE = auto()
     SYSTEM_DOCUMENTS = auto()
-    """A context or a part of a file is written twice, or a file is erased before its revision."""
+    """Transaction metadata or a file part is written twice, or a file is erased while its owner remains."""

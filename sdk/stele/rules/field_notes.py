@@ -29,7 +29,7 @@ _note_at = re.compile(rf"/\* ({_ANY_FORM}) \*/ ", re.ASCII).match
 
 
 def split_notes(default: str) -> tuple[list[Note], str]:
-    """The notes in `Field.default`, and the expression after them, which is empty for NULL."""
+    """Split `/* name value */ … expression` into (annotations, expression). A filler NULL becomes ""."""
     notes: list[Note] = []
     place = 0
     while found := _note_at(default, place):
@@ -40,7 +40,7 @@ def split_notes(default: str) -> tuple[list[Note], str]:
 
 
 def join_notes(notes: Iterable[Note], expression: str) -> str:
-    """The inverse of `split_notes`. Slashes are escaped, because they could open or close a comment."""
+    """Build `/* name value */ … expression`. Slashes are escaped: they could open or close a comment."""
     comments = "".join(
         f"/* {name} {value.replace('%', '%25').replace('/', '%2F')} */ " for name, value in sorted(notes)
     )

@@ -1,7 +1,8 @@
-"""Concealed holds, whose terms are not in the catalogue: receipts show a table's entry to outsiders.
+"""Conceal the terms (author, reason, scope) of legal holds, as receipts show a table's entry to outsiders.
 
-The entry has a stand-in with a salted commitment. The terms and the salt are in the information of the block
-that placed the hold. Both have forms that released verifiers accept (docs/reference/formats.md).
+The catalogue entry has only a placeholder hold with a salted hash of the terms. The terms and the salt are in
+the metadata ("information") of the block that placed the hold. Placeholder and metadata use formats that
+verifiers of earlier releases accept (docs/reference/formats.md).
 """
 
 from __future__ import annotations
@@ -18,9 +19,9 @@ from stele.format.hold import Hold
 from stele.rules.errors import RuleBroken
 
 _NO_KEY = "/"
-"""The document key in the catalogue's placeholder for a concealed hold.
+"""The document key in the placeholder for a legal hold whose real scope is hidden.
 
-No document has this key, so a released verifier does not refuse erasures because of the placeholder.
+No document has this key, so verifiers of earlier releases refuse no erasure because of the placeholder.
 """
 
 _parse_reason = re.compile("concealed [0-9a-f]{64}(?:, replaces ([1-9][0-9]{0,15}))?").fullmatch
@@ -52,13 +53,13 @@ def is_concealed(hold: Hold) -> bool:
 
 
 def replaced_id(hold: Hold) -> int | None:
-    """The id of the earlier, unconcealed hold that this concealed hold replaces, if any."""
+    """If `hold` is a placeholder that hides the terms of an earlier, public hold, the id of that hold."""
     found = _parse_reason(hold.reason) if hold.key == _NO_KEY else None
     return int(found[1]) if found and found[1] else None
 
 
 def is_replaced(hold: Hold, staying: Iterable[Hold]) -> bool:
-    """Whether a concealed copy takes the place of a hold, whose release then needs no signatures."""
+    """Whether `staying` has a copy of `hold` with hidden terms. Removing `hold` then needs no signatures."""
     return any(replaced_id(each) == hold.id for each in staying)
 
 
@@ -70,7 +71,7 @@ def conceal(hold: Hold, salt: str, replaces: int | None = None) -> Hold:
 
 
 def opening_of(hold: Hold, salt: str) -> bytes:
-    """Encode a concealed hold's terms and salt as JSON for its block's information, without `by`."""
+    """Encode a hold's hidden terms and salt as block metadata (JSON), without the block's own `by` member."""
     terms = canonicalize(msgspec.to_builtins(_Terms(hold.by, hold.reason, hold.key, hold.prefix)))
     return canonicalize({"statements": [{"digest": salt, "text": _VERB + terms.decode()}]})
 
@@ -83,7 +84,7 @@ def stands_for(recorded: Hold, hold: Hold, salt: str | None) -> bool:
 
 
 def open_hold(stand_in: Hold, information: bytes) -> tuple[Hold, str]:
-    """A concealed hold and its salt, from the information of its block. Raises RuleBroken."""
+    """Recover (real hold, salt) from a placeholder hold and its block's metadata. Raises RuleBroken."""
     try:
         (opening,) = msgspec.json.decode(information, type=_Information).statements
         terms = msgspec.json.decode(opening.text.removeprefix(_VERB), type=_Terms)

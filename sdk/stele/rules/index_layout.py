@@ -22,7 +22,7 @@ INDEX_FIELD_LENGTH_MAX = 256
 INDEXES_CACHED = 1_024
 
 _BY_VALUE = ("DECIMAL", "DATE", "TIMESTAMP")
-"""The types that documents store as text, and keys hold by value."""
+"""The types that documents store as strings, but index keys encode as numbers or times."""
 
 _NS_PER_S, _NS_PER_US, _DAY_S = 1_000_000_000, 1_000, 86_400
 _STEP = re.compile(r'"((?:[^"]|"")+)"|([^".\[\]]+)')
@@ -96,7 +96,7 @@ _ion_of = attrgetter(_member(0))
 
 
 def _decoder_of(names: list[str]) -> Callable[[bytes], msgspec.Struct] | None:
-    """A decoder of only these members, if msgspec can have one."""
+    """A JSON decoder for only the members `names`; None if a name needs escaping, which msgspec forbids."""
     if any(map(_needs_escape, names)):
         return None
     renamed = {_member(place): name for place, name in enumerate(names)}
@@ -111,7 +111,7 @@ def _member_of(value: Any, name: str) -> Any:
 
 
 class Document:
-    """A document, given as canonical JSON, whose fields are found in any case."""
+    """A document, given as canonical JSON, with case-insensitive lookup of fields."""
 
     __slots__ = ("_folded", "_members", "has_other_case")
 
@@ -133,7 +133,7 @@ class Document:
         return found
 
     def is_spelled(self, path: tuple[str, ...]) -> bool:
-        """Whether the document spells `path` in exactly this case. The field must have a value."""
+        """Whether `path` matches the document's names case-sensitively. The field must have a value."""
         found: Any = self._members
         for step in path:
             if step not in found:
@@ -217,7 +217,7 @@ def parse_field(text: str) -> tuple[str, ...]:
 
 
 def _types(field: Field) -> object:
-    """The `_BY_VALUE` types in a field, such as `{"legs": ["DECIMAL"]}`. Falsy if there are none."""
+    """The DECIMAL, DATE and TIMESTAMP parts of a field, such as `{"legs": ["DECIMAL"]}`. Falsy if none."""
     if field.type in _BY_VALUE:
         return field.type
     if field.items is not None:

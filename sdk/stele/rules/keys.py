@@ -47,9 +47,9 @@ def key_fields(declaration: Declaration | None) -> list[Field]:
 
 
 def document_key(declaration: Declaration | None, document: Mapping[str, Any]) -> str | None:
-    """The key of a new document, whose values are as `stored_value` takes them.
+    """Derive a new document's key from its primary key fields: JSON values, Decimal, date or datetime.
 
-    None without a primary key, and if the values give no key: the check of the document then says why.
+    Returns None if the table has no primary key, or if the values are invalid, which validation then reports.
     """
     try:
         values = [stored_value(each, document.get(each.name)) for each in key_fields(declaration)]

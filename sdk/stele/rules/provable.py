@@ -67,7 +67,7 @@ class _Column:
         self._index, self._text, self._is_stored = index, text, is_stored(field)
 
     def value_in(self, document: Document) -> Any:
-        """The value in its stored form, or None. The document may be older than the declaration."""
+        """This column's value in `document`, or None. Converts values that predate the column's type."""
         value = document.value_at(self.path)
         if value is None:
             return None
@@ -93,14 +93,14 @@ class Provable:
         self._sum = None if definition.sum is None else _Column(name, definition.sum, declaration, _SUMMED)
         self.fields = tuple([each.field for each in self._columns])
         self.scale = self._sum.field.scale if self._sum and self._sum.field.type == "DECIMAL" else None
-        """The decimals of a DECIMAL amount."""
+        """The decimal places of the field that the index sums, if that field is a DECIMAL; else None."""
         self.types = [
             (each.path, each.field.type, each.field.scale) for each in (*self._columns, self._sum) if each
         ]
         """The types that affect the entries. Two declarations with equal `types` give the same entries."""
 
     def entry(self, key: str, document: Document) -> tuple[bytes, int]:
-        """A document's key in the tree, and its amount in units. Raises RuleBroken."""
+        """A document's (key in the index's tree, summed field as an integer). Raises RuleBroken."""
         values = encode([key_value(each.field, each.value_in(document)) for each in self._columns])
         return self.checked_key(values, key), self.units(document)
 
@@ -115,7 +115,7 @@ class Provable:
         return found
 
     def units(self, document: Document) -> int:
-        """A document's amount in its smallest units; 0 without SUM. Raises ConstraintViolated."""
+        """The summed field as an integer (12.50 is 1250), or 0 if none. Raises ConstraintViolated."""
         if self._sum is None:
             return 0
         if (value := self._sum.value_in(document)) is None:
@@ -134,7 +134,7 @@ def tree_key(values: bytes, key: str) -> bytes:
 
 @lru_cache(INDEXES_CACHED)
 def provable_of(definition: IndexDefinition, declaration: Declaration | None) -> Provable:
-    """Prepare an index. Raises RuleBroken if a table with this declaration cannot have it."""
+    """Build the object that computes a provable index's entries. Raises RuleBroken if the schema is unfit."""
     return Provable(definition, declaration)
 
 

@@ -35,7 +35,7 @@ class Referring(NamedTuple):
     targets: Sequence[Target]
 
     def check(self, exists: Callable[[str, str], bool]) -> None:
-        """Raise ConstraintViolated unless all targets exist. An erased document counts as existing."""
+        """Raise ConstraintViolated unless all referenced documents exist. Erased documents count too."""
         for table, key, reference in self.targets:
             if not exists(table, key):
                 field = _field_text(self.entry, reference)
@@ -76,12 +76,15 @@ class References:
     def __init__(self, entries: Iterable[TableEntry], *, is_whole: bool = True) -> None:
         """Collect the foreign keys in the tables' catalogue entries.
 
-        Unless `is_whole`, `entries` may omit tables. References to omitted tables are not checked.
+        Pass `is_whole=False` if `entries` lacks some tables. Foreign keys to those tables are not checked.
         """
         entries = [*entries]
         self._entries = {each.name: each for each in entries if each.state == "active"}
         self.keeping_keys = {each.table for entry in entries for each in references_of(entry.declaration)}
-        """The tables whose erased keys stay taken. A dropped table counts, because UNDROP restores it."""
+        """The tables that foreign keys refer to. INSERT cannot reuse the keys of their erased documents.
+
+        Foreign keys of dropped tables count too, because UNDROP restores them.
+        """
         self._is_whole = is_whole
         self.referrers: dict[str, list[tuple[TableEntry, Reference]]] = {}
         """The referring tables and their foreign keys, by the name of the referenced table."""
@@ -111,14 +114,17 @@ class References:
         return Referring(entry, key, targets) if targets else None
 
     def check_delete(self, table: str, key: str) -> None:
-        """Raise ConstraintViolated if the table is referenced. Nodes store and read its fixed wording."""
+        """Raise ConstraintViolated if a foreign key refers to `table`.
+
+        Do not reword the message: nodes store it and parse it.
+        """
         for entry, reference in self.referrers.get(table, ()):
             field = _field_text(entry, reference)
             fact = f"it cannot be deleted, because field {field} of table {entry.name!r} references the table"
             raise ConstraintViolated(field, RULE, fact).within(table, key)
 
     def check_entry(self, after: TableEntry) -> None:
-        """Check a table's next entry against the other tables. Raises RuleBroken."""
+        """Raise RuleBroken if a table's new definition breaks a foreign key from or to the table."""
         before = self._entries.get(after.name)
         for entry, reference in self.referrers.get(after.name, ()):
             if before is None or entry.name == after.name:
@@ -166,7 +172,7 @@ def _types(fields: Sequence[Field]) -> list[tuple[str, int]]:
 
 
 def _plain_key(values: Sequence[str | int]) -> str:
-    """The key in a table without a primary key; empty if no document can have it."""
+    """The document key that a foreign key names in a table without PRIMARY KEY; empty if it is invalid."""
     try:
         return check_document_key(value_text(values[0]))
     except InvalidName:

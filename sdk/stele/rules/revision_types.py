@@ -1,4 +1,4 @@
-"""The types of a revision in a history."""
+"""Choose the field types with which to read an old revision, after its table's schema has changed."""
 
 from __future__ import annotations
 

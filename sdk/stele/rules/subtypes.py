@@ -60,7 +60,7 @@ def is_well_formed(field: Field) -> bool:
 
 
 def restriction(field: Field) -> tuple[Callable[[Any], object], str] | None:
-    """The subtype's extra test of a stored value, and its error text after "the value …"; or None."""
+    """The (validity test, error phrase) that a PostgreSQL type such as int2 adds to a field, or None."""
     length = field.length or LENGTH_MAX
     match field.subtype:
         case "int2" | "int4" | "int8":

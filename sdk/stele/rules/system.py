@@ -1,4 +1,4 @@
-"""System tables: their names, and how long files and contexts must stay.
+"""System tables: their names, and when attached files and transaction metadata in them may be erased.
 
 Nodes create these tables when they are first needed, and alone write to them. They hold ordinary documents,
 so every verifier can check them. A user's table from an earlier release can have the name of one.
@@ -19,7 +19,7 @@ from stele.rules.holds import is_concealed
 from stele.rules.table import Table
 
 CONTEXTS_TABLE: Final = "_stele_contexts"
-"""The context of a transaction, in the same block, with the transaction's id in hex as key."""
+"""The table for each transaction's application metadata: written in the same block, keyed by its hex id."""
 
 ATTACHMENTS_TABLE: Final = "_stele_attachments"
 """The chunks and manifests of files."""
@@ -31,14 +31,14 @@ ROOTS_TABLE: Final = "_index_roots"
 """The roots of provable indexes. If a user's table has this name, a number follows: `_index_roots_2`."""
 
 COUNTERS_TABLE: Final = "_stele_counters"
-"""The counters of serial and identity columns. A number may follow, as for the roots."""
+"""The table for counters of serial and identity columns. If the name is taken, it gets a suffix like `_2`."""
 
 SystemKind = Literal["contexts", "attachments", "roots", "counters"]
 _KINDS: dict[str, SystemKind] = {CONTEXTS_TABLE: "contexts", ATTACHMENTS_TABLE: "attachments"}
 
 
 def is_roots_name(name: str) -> bool:
-    """Whether a system table with this name has the roots of provable indexes."""
+    """Whether `name` is `_index_roots`, `_index_roots_2` and so on: the table for index root hashes."""
     return re.fullmatch(f"{ROOTS_TABLE}(_[1-9][0-9]*)?", name) is not None
 
 
@@ -50,7 +50,7 @@ def is_counters_name(name: str) -> bool:
 def system_kind(table: str, is_marked: bool) -> SystemKind | None:
     """What a system table holds; None for a user's table.
 
-    `table` is a name or an id, and `is_marked` the member `system` of its entry.
+    `table` is a name or an id. `is_marked` is the `system` flag of the table's catalogue entry.
     """
     if not is_marked:
         return None
@@ -61,7 +61,7 @@ def system_kind(table: str, is_marked: bool) -> SystemKind | None:
 def kind_of_id(table_id: str, newest: Table | None) -> SystemKind | None:
     """What the system table `table_id` holds, such as "contexts"; None for a user's table.
 
-    `newest` is the newest table with that name. It suffices, because a system table is never replaced.
+    `newest` is the latest table with the name in `table_id`. It suffices: system tables are never replaced.
     """
     return system_kind(table_id, newest is not None and newest.entry.system and newest.id == table_id)
 
@@ -75,7 +75,7 @@ def check_not_reserved(name: str) -> None:
 
 
 class Owner(NamedTuple):
-    """A revision of a user's table that owns the context or file manifest in its block."""
+    """A revision in a user's table, to which transaction metadata or a file in the same block belongs."""
 
     table_id: str
     key: str
@@ -89,16 +89,16 @@ class Facts(Protocol):
     """Lookups in a journal's state just before an erasure."""
 
     def owners(self, table_id: str, key: str) -> Iterable[Owner] | None:
-        """The owners of a context or manifest; None if it was never written."""
+        """The revisions that this transaction metadata or file manifest belongs to; None if never written."""
 
     def is_live(self, table_id: str, key: str) -> bool:
-        """Whether an upload's record is written and not erased."""
+        """Whether document `key`, which tracks a file upload, has been written and not erased."""
 
     def is_erased(self, owner: Owner) -> bool: ...
 
     @property
     def protection(self) -> Callable[[str], Protection]:
-        """Finds the protection of a table by its id, with opened holds."""
+        """A function from a table id to the table's erasure rules, with hidden hold terms revealed."""
 
     def newest(self, table_id: str) -> Table | None:
         """The newest table with the same name as table `table_id`."""
@@ -123,12 +123,12 @@ def check_file_ended(table_id: str, key: str, facts: Facts) -> None:
 
 
 def check_context_free(table_id: str, key: str, facts: Facts, at_us: int, *, may_be_older: bool) -> int:
-    """Refuse to erase a context while a hold or retention keeps its transaction's revisions.
+    """Refuse to erase a transaction's metadata (context) while a hold or retention protects its revisions.
 
     Raises RuleBroken, or returns the time in microseconds at which the last retention ended, 0 if none.
 
-    `may_be_older`: version 0.2.0, which lacked this rule, may have erased the context. Only concealed holds
-    count then, because that version cannot have a ledger with them.
+    `may_be_older`: the erasure may be from version 0.2.0, which lacked this rule. Only holds with hidden
+    terms are then enforced: 0.2.0 cannot have such holds, so a later version must have made the erasure.
     """
     if kind_of_id(table_id, facts.newest(table_id)) != "contexts":
         return 0

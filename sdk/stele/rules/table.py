@@ -57,17 +57,18 @@ class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     holds: tuple[Hold, ...] = ()
     """The holds that prevent erasure. A concealed hold has only a placeholder (stele.rules.holds)."""
     released_by: tuple[Signature, ...] = ()
-    """The signatures of the hold that this revision releases."""
+    """The signatures that approve the release of a legal hold, if this revision releases one."""
     released_in: str | None = None
-    """The id of the copy of the ledger for which these signatures were given."""
+    """The `copy_id` of the ledger for which the signatures in `released_by` were made."""
     declaration: Declaration | None = None
     write_once_seq: int | None = None
     """The block after which a key of the table gets no second revision."""
     system: bool = False
     """Whether it is one of the tables in `stele.rules.system`."""
     counters: bool = False
-    """Whether it is the system table of counters. Its entry omits `system`, because released verifiers refuse
-    a system table that they do not know. They take it for a user's table, and released nodes refuse it."""
+    """Whether this is the system table of counters. The entry omits `system`, because older verifiers refuse
+    unknown system tables. Older verifiers thus see a user's table; older nodes refuse the entry.
+    """
 
     def __post_init__(self) -> None:
         if self.counters:
@@ -114,7 +115,7 @@ class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     def number(self, seq: int, prev_seq: int | None) -> int | None:
         """The block that created the table, given the blocks of this revision and the previous one.
 
-        The entry omits it if it is `seq` or, in a drop, `prev_seq` (docs/internals/decisions.md).
+        `created_seq` defaults to `seq`, or to `prev_seq` for a dropped table (docs/internals/decisions.md).
         """
         if self.created_seq is not None:
             return self.created_seq

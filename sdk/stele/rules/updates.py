@@ -25,7 +25,7 @@ Path = tuple[str, ...]
 """Exact names, from the document to a field."""
 
 FIELDS_MAX = 100
-"""The fields that one update names."""
+"""The most fields that one update may name."""
 
 _EXACT = Context(prec=400, Emin=MIN_EMIN, Emax=MAX_EMAX, capitals=1, traps=[Inexact, InvalidOperation])
 _is_ion_decimal = re.compile(r"-?[0-9]{1,200}\.[0-9]{0,200}").fullmatch
@@ -107,7 +107,7 @@ def _holder(document: Document, path: Path, rule: str) -> Document | None:
 
 
 def _ion_entries(document: Document, path: Path, rule: str) -> Document:
-    """The part of `$ion` for the object that holds a field; a detached, empty one if there is none."""
+    """The Ion type annotations (in `$ion`) of the object that contains `path`; a new empty dict if none."""
     entries = document.get(ION)
     for name in path[:-1]:
         entries = entries.get(name) if type(entries) is dict else entries
@@ -146,7 +146,10 @@ def _add(document: Document, path: Path, amount: Decimal, field: Field | None) -
 
 
 def _ion_number(number: Decimal, value: Any, entry: Any, path: Path) -> tuple[Decimal, bool]:
-    """A number that a QLDB driver may have stored, with its scale, and whether it is exact in Ion."""
+    """Apply the Ion type annotation `entry`, which a QLDB driver may have stored, to a number.
+
+    Returns the number with its original decimal places, and whether a sum must be stored as an Ion number.
+    """
     if entry is None:
         return number, type(value) is float
     if entry in ("decimal", "int"):

@@ -1,7 +1,7 @@
 """The member `types` of requests and responses: which JSON values stand for decimals and times.
 
-It is the name of a type, or an object of such trees by member name or array index. For an array, "*" stands
-for every element.
+`types` follows the shape of the value. It is a type name, or an object that maps member names or array
+indexes to nested `types`. For an array, "*" stands for every element.
 """
 
 from __future__ import annotations

@@ -19,14 +19,14 @@ def restricts_writes(entry: TableEntry) -> bool:
 
 
 def check_write(entry: TableEntry, op: str, key: str, signers: Iterable[SignerKey]) -> None:
-    """Check a put or delete, given the keys with valid signatures of it. Raises RuleBroken."""
+    """Raise RuleBroken unless the verified `signers` meet the table's approval rule for a put or delete."""
     rule = entry.rule(op)
     if rule is not None and (missing := lacking(rule, signers)):
         raise ApprovalsMissing(rule, missing, f"{op} of document {key!r} in table {entry.name!r}", op)
 
 
 def restricts_revisions(entry: TableEntry) -> bool:
-    """Whether `check_revision` can refuse anything."""
+    """Whether the table has a schema or is write-once, so that its new revisions need checking."""
     return entry.declaration is not None or _is_write_once(entry)
 
 
@@ -59,9 +59,9 @@ def check_revision(
 
 
 def check_names(entry: TableEntry, signers: Iterable[SignerKey]) -> None:
-    """Check that no approver takes another name than the rules give them.
+    """Check that each approver signs under the name that the table's rules give to the approver's key.
 
-    Signatures are counted by key. Journals, receipts and reports show the name that is stated with it.
+    Approvals are counted by key, but journals, receipts and reports show the name that the signer supplied.
     """
     known = [SignerKey.parse(each) for rule in entry.rules for each in rule.approvers]
     for signer in signers:

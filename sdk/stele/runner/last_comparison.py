@@ -20,10 +20,10 @@ class LastComparison:
     """A Prometheus text file with the last result of `stele source compare`. Methods raise InputError."""
 
     def __init__(self, path: Path, ledger: str) -> None:
-        """Check the file, or create it, so that an alert also follows if no comparison ever ends."""
+        """Load or create the metrics file now, so alerts fire even if `source compare` never finishes."""
         self._path, self._ledger = path, ledger
         self._values: dict[str, float] = {}
-        """The metrics' values, by the label `result`, or else by the metric's name."""
+        """Each sample's value, keyed by its `result` label, or by metric name if it has no such label."""
         try:
             for family in text_string_to_metric_families(path.read_text("utf-8")):
                 for sample in family.samples:

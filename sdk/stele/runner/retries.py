@@ -21,7 +21,7 @@ Result = TypeVar("Result")
 
 
 class SideDown(Unavailable):
-    """A system other than the cluster has failed. A later attempt may succeed, `after_s` from now at best."""
+    """A system other than the cluster has failed. Wait at least `after_s` seconds before a retry."""
 
     side: str
     """The failed system's name in logs and metrics."""

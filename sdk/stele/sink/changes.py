@@ -1,4 +1,4 @@
-"""Changes whose documents stay JSON text, and the selection of tables."""
+"""Represent change stream events without decoding their documents, and filter the events by table."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class RawRevision(msgspec.Struct, frozen=True, gc=False):
 class RawChange(Change, frozen=True):
     """A Change whose documents stay JSON text. `context` is empty if there is none.
 
-    `erases_context`: the key of `erasure` is the id of a transaction, whose context it erases.
+    If `erases_context`, the change erases the metadata of the transaction whose id is `erasure.key`.
     """
 
     revisions: list[RawRevision]  # type: ignore[assignment]
@@ -60,7 +60,7 @@ def is_of_context(erasure: ErasedVersions) -> bool:
 
 
 def contexts_id(change: RawChange) -> str | None:
-    """The id of the system table of contexts, if the change creates it."""
+    """The id of `_stele_contexts`, the table of transaction metadata, if this change creates that table."""
     if not change.revisions or change.revisions[0].table_id != CATALOGUE:
         return None
     entry = change.revisions[0].table_entry()
@@ -69,10 +69,10 @@ def contexts_id(change: RawChange) -> str | None:
 
 
 def selected(change: RawChange, tables: Collection[str]) -> RawChange:
-    """The part of a change that concerns the tables with these names, or all if there are none.
+    """Filter a change down to the tables named in `tables`. An empty `tables` selects all tables.
 
-    The server's filter would omit declarations, and end at a dropped table. In version 0.2.0, it also omits
-    erasures of contexts.
+    The sink filters locally, because a stream filtered by the server omits schema changes and ends at a
+    dropped table. In version 0.2.0, such a stream also omits erasures of transaction metadata.
     """
     revisions, erasure = change.revisions, change.erasure
     if revisions and revisions[0].table_id == CATALOGUE:  # It is the only revision of its block.

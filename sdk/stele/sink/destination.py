@@ -51,4 +51,7 @@ class Destination(Protocol):
         """Connect, and return the checked progress."""
 
     async def write(self, ledger: Ledger, changes: Sequence[RawChange]) -> None:
-        """Store the next changes, and then their position. The first call reaches at least to `begun`."""
+        """Store the next changes, and then their stream position.
+
+        The first call includes all of an interrupted batch: the changes up to `Progress.begun`.
+        """

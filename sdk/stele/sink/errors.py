@@ -15,4 +15,4 @@ class DestinationRefused(Conflict):
 
 
 class PeriodMissed(Conflict):
-    """A period's ledger is gone, and the sink has not delivered its end."""
+    """A ledger of a rotating series disappeared before the sink had delivered its last blocks."""

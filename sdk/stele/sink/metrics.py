@@ -45,7 +45,7 @@ class Metrics(RunMetrics):
         return max(0, self._newest_seq - self.position_seq) + self._other_blocks
 
     async def watch(self, ledger: Ledger) -> None:
-        """Keep the lag current until cancelled."""
+        """Periodically measure how far the sink is behind the ledger, until cancelled."""
         while True:
             await asyncio.sleep(POLL_S)
             try:

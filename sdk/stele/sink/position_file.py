@@ -22,13 +22,13 @@ _logger = logging.getLogger("stele.sink")
 
 
 class _Saved(Progress, frozen=True):
-    """The file's content. `destination` is a digest, because an address may hold a secret."""
+    """The content of a sink's position file. `destination` is a digest, as an address may hold a secret."""
 
     destination: str | None = None
 
 
 class PositionFile:
-    """A file that one sink uses at a time. If it does not exist, the sink begins with block `from_seq`."""
+    """A locked file that records how far a sink has delivered. Without it, the sink starts at `from_seq`."""
 
     def __init__(self, path: Path, from_seq: int | None = None) -> None:
         self._path = path
@@ -73,7 +73,7 @@ class PositionFile:
                 self._save(replace(self._progress, position=(await anext(changes)).position))
 
     def _own_progress(self) -> _Saved:
-        """The progress of the current destination, which lacks the blocks that another received."""
+        """The saved progress. If the destination has changed, `first_seq` skips the blocks already sent."""
         saved = self._progress
         if saved.destination == self._destination:
             return saved
@@ -93,7 +93,10 @@ class PositionFile:
 
     @contextmanager
     def _advising(self) -> Iterator[None]:
-        """Replace the node's advice for a lost position, which assumes that all read blocks were sent."""
+        """Reword PositionLost and LedgerReplaced with instructions for restarting this sink.
+
+        The node's own instructions assume that every block which was read has also been delivered.
+        """
         try:
             yield
         except PositionLost as error:

@@ -175,9 +175,10 @@ class Publication(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Scope(NamedTuple):
-    """The tables to read, each with its descendants. `members` adds all tables of the `publications`.
+    """Selects the tables whose definitions are read from PostgreSQL's catalogue, with their descendants.
 
-    Of a partition, only the columns that are named in `excluded` or numbered in `columns` are read.
+    If `members` is true, all tables in `publications` are selected too. Of a partition, only the definitions
+    of columns excluded from replication are read: by name (`excluded`) or by oid * 2048 + attnum (`columns`).
     """
 
     oids: Collection[int] = ()
@@ -190,7 +191,7 @@ class Scope(NamedTuple):
 
 
 def scope_of(settings: Settings) -> Scope:
-    """The scope that covers all tables, schemas and publications in `settings`."""
+    """The filter for reading PostgreSQL's catalogue: all tables, schemas and publications in `settings`."""
     entries = settings.tables.values()
     return Scope(
         {oid for each in entries for oid in (each.oid, *each.former_oids)},

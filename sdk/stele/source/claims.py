@@ -6,7 +6,7 @@ import msgspec
 
 PREFIX = "stele"
 _SIZES_BYTES_MAX = {"user": 256, "reason": 1200}
-"""The size limit of each claimed value as JSON. It keeps a block's context within its own limit."""
+"""The JSON size limits of an application's user and reason, so that both fit in a block's metadata."""
 
 
 def claim_of(content: bytes, encoding: str) -> dict[str, str]:

@@ -67,8 +67,8 @@ _CHANGED = "the source has changed its settings for this table during the compar
 class Comparison:
     """The result of comparing the database at `lsn` with the ledger at block `seq`.
 
-    `rows` counts the compared rows. `gap` is the reason for a gap, if any. `not_followed` and `not_compared`
-    map quoted table names to explanations.
+    `rows` counts the compared rows. `gap` says why replication may have lost changes, if so. `not_followed`
+    and `not_compared` map quoted table names to explanations.
     """
 
     seq: int = 0
@@ -257,10 +257,10 @@ class _Run:
 
 
 def _classify(look: _Readiness, catalogue: Catalogue, name: str, known: Followed, now: Followed) -> None:
-    """Add a table to `ready`, `awaited`, `stuck` or `not_followed` of `look`.
+    """Decide whether table `name` can be compared now, later or not at all, and record that in `look`.
 
-    `known` is the saved entry, and `now` is derived from the catalogue. The saved trouble takes precedence,
-    because the source's role may have other privileges than the comparing role.
+    `known` is the table's saved state, and `now` is derived from the catalogue. A problem saved in `known`
+    takes precedence, because the replicating role may have other privileges than the comparing role.
     """
     if now.is_kept:
         look.not_followed[now.sql_name] = f"it was dropped, and its documents are kept in {name}"

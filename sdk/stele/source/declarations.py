@@ -1,4 +1,4 @@
-"""Keep the declarations in the ledger in step with the columns in the database."""
+"""Keep the schemas of ledger tables in step with the columns of the PostgreSQL tables that they mirror."""
 
 from __future__ import annotations
 

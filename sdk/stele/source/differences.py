@@ -89,8 +89,8 @@ class Difference(NamedTuple):
     """A row that differs between PostgreSQL and the ledger.
 
     It is "missing" from the ledger, "extra" in the ledger, "altered", or "erased" in the ledger. `data` is
-    the document for PostgreSQL's row and `recorded` is the ledger's, if documents were kept.
-    `is_lost`: the ledger has erased the document or a value in it, and no row has or had its key.
+    the document for PostgreSQL's row and `recorded` is the ledger's, if documents were kept. `is_lost`: the
+    document is wholly or partly erased, and matches no PostgreSQL row by the row's current or former key.
     """
 
     kind: Kind
@@ -214,7 +214,10 @@ class Differences:
             self._database.execute("DELETE FROM ledger WHERE name = ?", (name,))
 
     async def find(self, ledger: Ledger, entries: dict[str, Followed]) -> None:
-        """Compute the tables' differences. The erasures of `Followed.relatives` must be loaded too."""
+        """Compute the differences between the loaded PostgreSQL rows and ledger documents.
+
+        First load the erasures of other ledger tables that recorded the same rows (`Followed.relatives`) too.
+        """
         database = self._database
         with file_errors(_WHAT):
             for name, key, _, is_erased, is_marked in await self.in_thread(database.execute, _LAST_PUTS):
@@ -256,7 +259,7 @@ def _sort_key(
 ) -> bytes:
     """A sort key that pairs the rows of an insert-only table with their documents.
 
-    It ignores the fields whose change `reason` explains. Rows of new partitions sort last.
+    It ignores `reason.fields`, which are expected to differ. Rows of new partitions sort last.
     """
     if reason is None or data is None:
         return digest or b""

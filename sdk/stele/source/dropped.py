@@ -32,7 +32,7 @@ def with_choice(settings: Settings, keeps_dropped: bool | None) -> Settings:
 
 
 async def recalled(ledger: Ledger, settings: Settings) -> Settings:
-    """Restore the settings about dropped tables, if an earlier release has saved without them.
+    """Restore the settings about dropped tables, which an older release omits when it rewrites the settings.
 
     `on_drop` and `is_kept` are taken from the history of the settings document.
     """

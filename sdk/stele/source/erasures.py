@@ -16,9 +16,9 @@ from stele.source.tables import UNFIT, identifier
 from stele.source.unchanged import ERASED
 
 MARKED_SIZE_BYTES_MIN = 1_000
-"""Smaller documents need no check for erasure marks.
+"""The size below which a document cannot contain the marker for an erased column value.
 
-Only a TOAST value can stay erased through an update, and PostgreSQL moves no small row to TOAST.
+The marker replaces only a TOAST value that an UPDATE did not resend, and PostgreSQL TOASTs no small row.
 """
 
 _KEY_CHANGES_MAX = 16
@@ -27,7 +27,7 @@ _decode = msgspec.json.Decoder(dict[str, Any]).decode
 
 
 class Past(NamedTuple):
-    """Whether a ledger table has revisions, and whether it or its `Followed.relatives` have erasures."""
+    """Whether a ledger table has revisions, and whether any table that recorded its rows has erasures."""
 
     has_revisions: bool
     has_erasures: bool

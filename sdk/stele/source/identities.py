@@ -1,7 +1,7 @@
 """Match ledger tables with PostgreSQL's tables across renames and replacements.
 
-An entry follows the table that has the entry's original name. If no table has that name, the entry follows
-its own table through renames. Column exclusions pass to every table that has or had the same rows.
+A ledger table mirrors whichever PostgreSQL table has the original name. If none has that name, it keeps
+mirroring the renamed table. Column exclusions pass to every table that has or had the same rows.
 """
 
 from __future__ import annotations
@@ -41,9 +41,9 @@ def assigned(catalogue: Catalogue, entries: Entries) -> dict[str, Definition]:
 
 
 def enter(entries: Entries, table: Definition, *, is_removed: bool = False) -> str:
-    """Add `table` to the source's table settings, and return its ledger table name.
+    """Add a PostgreSQL table to `entries`, and return the name of its ledger table.
 
-    `identified` sets its OID later.
+    The entry's OID is 0 until `identified()` fills it in. With `is_removed`, the table is not replicated.
     """
     name = stele_name(table.schema, table.name)
     while name in entries:
@@ -125,7 +125,9 @@ def _successor(name: str, entry: Followed, table: Definition, before: Entries) -
 
 
 def _is_copy(table: Definition, other: Followed) -> bool:
-    """Whether `table` looks like a copy of `other`: it has an excluded column and most recorded ones.
+    """Whether `table` looks like a copy of `other`, judging by column names.
+
+    A copy has one of the columns that `other` excludes, and over half of the columns that `other` replicates.
 
     The catalogue has no trace of CREATE TABLE … LIKE, or of a partition that was detached unseen.
     """
@@ -146,9 +148,9 @@ def _resembles(table: Definition, other: Followed) -> bool:
 
 
 def _with_shared_rows(catalogue: Catalogue, entries: Entries, before: Entries) -> Entries:
-    """Propagate exclusions from parents to inheriting tables, and from new partitions to their root.
+    """Propagate excluded columns from parents to inheriting tables, and from new partitions to their root.
 
-    The root also records the former ledger tables of those partitions as its relatives.
+    The root also remembers the ledger tables that used to mirror those partitions, so their erasures apply.
     """
     result = dict(entries)
     present = {each.oid: name for name, each in entries.items()}

@@ -1,4 +1,4 @@
-"""The options of a source, and what they add to its settings."""
+"""Merge the command-line options of `stele source postgres` into the settings saved in the ledger."""
 
 from __future__ import annotations
 

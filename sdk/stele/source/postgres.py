@@ -49,8 +49,8 @@ _logger = logging.getLogger("stele.source")
 class Source:
     """Records the changes of a database in a ledger. `client` needs a trust policy and `typed=False`.
 
-    `reconciled` counts the rows that reconciles in this process have found, by kind. It is None if another
-    process has done the work.
+    `reconciled` counts, by kind, the differing rows that this process found when it resynchronized tables.
+    It is None if another process has done the work.
     """
 
     def __init__(self, client: Client, ledger: str, options: Options, observer: Observer = LOGGING) -> None:
@@ -60,7 +60,7 @@ class Source:
         self.reconciled: Counter[str] | None = None
         self.has_requested = False
         self.gap: Gap | None = None
-        """A gap that was found while running, which the checks at the start may not find again."""
+        """A loss of replicated changes seen while running. Kept because a retry may not detect it again."""
         self._notices: set[str] = set()
 
     async def run(self, mode: Mode = "follow", timeout_s: float = float("inf")) -> None:
@@ -189,7 +189,7 @@ class _Run:
             await self._recorder.close()
 
     async def _checked(self, start: Start) -> Gap | None:
-        """Raise an error if the source cannot start. Return the gap, if any, that a reconcile accepts."""
+        """Raise if replication cannot start. In mode "reconcile", a Gap (lost changes) is returned."""
         gaps = [*start.gaps, *filter(None, [self._source.gap])]
         gap = max(gaps, key=lambda each: (each.is_rewound, not each.keeps_slot), default=None)
         if gap is not None and self._mode != "reconcile":
@@ -209,7 +209,10 @@ class _Run:
         return gap
 
     async def _take_over(self, start: Start, gap: Gap | None) -> None:
-        """Save this run's settings and any gap. An unusable slot resets the position to 0/0."""
+        """Become the ledger's active source by saving the settings, which fences off earlier runs.
+
+        Also records `gap`, a loss of replicated changes. An unusable slot resets the position to 0/0.
+        """
         source, settings, position = self._source, start.settings, None
         context: dict[str, Any] = {}
         if gap is not None:

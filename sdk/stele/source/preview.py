@@ -1,4 +1,4 @@
-"""List what a source would follow with its options."""
+"""List the PostgreSQL tables that `stele source postgres` would replicate with the given options."""
 
 from __future__ import annotations
 

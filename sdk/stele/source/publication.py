@@ -40,7 +40,7 @@ def membership(catalogue: Catalogue, name: str, oid: int) -> str:
 
 
 def gaps_of(catalogue: Catalogue, settings: Settings) -> list[Gap]:
-    """The gaps caused by changes to the publications since `settings` were saved."""
+    """Find publication changes since `settings` were saved that may have made replication miss writes."""
     reasons = [settings.gap] if settings.gap else []
     for name, known in settings.publications.items():
         found = catalogue.publications.get(name)
@@ -66,10 +66,10 @@ def gaps_of(catalogue: Catalogue, settings: Settings) -> list[Gap]:
 
 
 def reason_of(catalogue: Catalogue, settings: Settings) -> Reason | None:
-    """A reason to reconcile all tables if a publication's owner has changed.
+    """A reason to resynchronize all tables, if a publication's owner has changed.
 
-    That change hides other changes to the publication. It changes no rows itself, so any difference that the
-    reconcile finds counts as unexplained.
+    After a change of owner, other alterations of the publication cannot be detected. The change itself alters
+    no rows, so any row that differs counts as unexpected.
     """
     for name, known in settings.publications.items():
         if (found := catalogue.publications.get(name)) and known.owner not in (0, found.owner):
@@ -78,7 +78,7 @@ def reason_of(catalogue: Catalogue, settings: Settings) -> Reason | None:
 
 
 def states(catalogue: Catalogue, settings: Settings) -> dict[str, Published]:
-    """The state to save for each publication. Omits publications whose options were narrowed."""
+    """Each publication's OID, version, owner and LSN, to be saved. Omits those altered to publish less."""
     found = {}
     for name, each in catalogue.publications.items():
         known = settings.publications.get(name)
@@ -117,7 +117,7 @@ def preparation(catalogue: Catalogue, settings: Settings, name: str) -> list[str
 
 
 def adding_advice(catalogue: Catalogue, settings: Settings, name: str, oid: int) -> list[str]:
-    """The statements that publish a table, if the role may not run them."""
+    """SQL for an administrator to add a table to a publication; empty if the source's role can do it."""
     table = catalogue.tables[oid]
     if table.is_owned and _may_alter(catalogue, name):
         return []
@@ -126,7 +126,7 @@ def adding_advice(catalogue: Catalogue, settings: Settings, name: str, oid: int)
 
 
 def dropping_advice(catalogue: Catalogue, oid: int) -> list[str]:
-    """The statements that unpublish a table, if the role may not run them."""
+    """SQL for an administrator to remove a table from publications that the source's role does not own."""
     return [
         f"{_altering(name, 'DROP', catalogue.tables[oid])} -- Until then, updates without a key fail."
         for name, each in catalogue.publications.items()
@@ -135,7 +135,10 @@ def dropping_advice(catalogue: Catalogue, oid: int) -> list[str]:
 
 
 def apply(connection: Connection, change: Change) -> bool:
-    """Make one change, and return whether it was still valid. Raises the errors of psycopg2."""
+    """Execute one change to a publication. Raises the errors of psycopg2.
+
+    Rolls back and returns False if a concurrent schema change has made the statement outdated.
+    """
     query(connection, _BEGIN)
     is_valid = False
     try:
@@ -151,7 +154,7 @@ def apply(connection: Connection, change: Change) -> bool:
 
 
 def _is_unchanged(connection: Connection, table: Definition) -> bool:
-    """Whether the statement has found and locked the intended table, with the same key."""
+    """Whether the name, key, indexes and parents still match `table`, so the intended table was locked."""
     found = read_catalogue(connection, Scope(oids=[table.oid])).tables.get(table.oid)
     return found is not None and all(
         getattr(found, each) == getattr(table, each)

@@ -24,11 +24,11 @@ _TEXTS_MAX = 6
 
 
 class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Why a table needs a reconcile: an event that may have changed rows outside the stream.
+    """Why a table must be reconciled (resynchronized): rows may have changed without replication events.
 
-    A reason explains either all differences, or those in `fields`, in the rows of `partitions`, and possibly
-    deletes. The `rewritten` fields may have new values of the same type. Until the reconcile, the source
-    omits the `withheld` columns, because an excluded column may have had their names.
+    The reason says which differences are expected: all (`explains_all`), deleted rows (`explains_deletes`),
+    values in `fields`, or rows in `partitions`. The `rewritten` fields may have new values of the same type.
+    The `withheld` columns are not recorded until the reconcile: each might be a renamed excluded column.
     `hold` is "possible" if keys may have changed, "held" if the reconcile has stopped because it could
     restore erased rows, and "lifted" after a user has requested it anyway.
     """
@@ -48,7 +48,7 @@ class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
         return self.texts == PARTITION_WRITTEN.texts and not self.explains_deletes
 
     def after(self, other: Reason) -> Reason:
-        """This reason, with its stopped reconcile allowed to proceed if `other` is a user's request."""
+        """This reason, with `hold` changed from "held" to "lifted" if `other` is a user's request."""
         return replace(self, hold="lifted") if (self.hold, other.cause) == ("held", "request") else self
 
     def __str__(self) -> str:
@@ -64,17 +64,17 @@ PARTITION_REMOVED = Reason("schema", ("a partition was detached or dropped",), e
 
 
 def whole(cause: Cause, text: str) -> Reason:
-    """A reason to reconcile under which any row is expected to differ."""
+    """Build a reason to resynchronize a table that treats every row difference as expected."""
     return Reason(cause, (text,), explains_all=True)
 
 
 def of_keys(text: str) -> Reason:
-    """A reason for a change that may have given every row a new key."""
+    """Build a reason to resynchronize a table after a schema change that may have changed every row's key."""
     return Reason("schema", (text,), explains_all=True, hold="possible")
 
 
 def merged(*reasons: Reason | None) -> Reason | None:
-    """Combine reasons into one that explains all their differences; None if there are none."""
+    """Merge reasons to resynchronize a table, uniting their expected differences; None if there are none."""
     given = [each for each in reasons if each is not None]
     return reduce(_both, given) if given else None
 
@@ -101,7 +101,7 @@ def _both(first: Reason, second: Reason) -> Reason:
 
 
 def of_fields(text: str, fields: Collection[str], key: Collection[str]) -> Reason:
-    """A reason for changed values in `fields`. If a field is in `key`, every row may have a new key."""
+    """Build a reason to resynchronize the values in `fields`, or whole rows if a field is part of `key`."""
     if set(fields) & set(key):
         return of_keys(text)
     return Reason("schema", (text,), fields=tuple(sorted(fields)))
@@ -130,10 +130,10 @@ class PartitionShape(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Shape(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The parts of a table's definition whose change can alter rows outside the stream.
+    """The parts of a table's definition whose change can alter rows without replication events.
 
     `columns` maps field names to recorded columns. `key` has the numbers of the key's columns, and `key_oid`
-    identifies its constraint. `excluded` maps each excluded column's number to its version.
+    identifies its constraint. `excluded` maps an excluded column's number to the transaction that altered it.
     """
 
     columns: dict[str, ColumnShape] = {}
@@ -149,7 +149,7 @@ class Shape(msgspec.Struct, frozen=True, omit_defaults=True):
         return [types.get(number, "") for number in self.key]
 
     def without_versions(self) -> Shape:
-        """A copy without versions and file numbers. It keeps what a replacement table inherits."""
+        """A copy without transaction ids and file numbers, for a new table that takes this table's place."""
         return Shape(
             {name: ColumnShape(each.number, each.type) for name, each in self.columns.items()},
             {oid: PartitionShape(each.excluded) for oid, each in self.partitions.items()},
@@ -199,10 +199,10 @@ def _of_partitions(before: Shape, after: Shape) -> Iterator[Reason]:
 
 
 def withholding(before: Shape, after: Shape, names: Collection[str]) -> Reason | None:
-    """A reason to reconcile that keeps possibly excluded columns out of the ledger until then.
+    """If an excluded column was altered, a reason to withhold suspect columns until the table is resynced.
 
-    It lists the `names` that an excluded column may have had between the two table definitions.
-    The stream has column names but no numbers. A name can only pass between columns if both were altered.
+    It lists the `names` that an excluded column may have had between the two table definitions, because
+    replication messages identify columns only by name. A name can pass between columns only if both changed.
     """
     if before.excluded.items() <= after.excluded.items():
         return None

@@ -36,7 +36,7 @@ from stele.source.yielding import Yielded
 
 _WAIT_INITIAL_S = 0.25
 _WAIT_MAX_S = 60.0
-"""The bounds of the backoff before a table that could not be read is retried."""
+"""The longest backoff before a table that could not be read is retried."""
 
 _BLOCKER_NAMED_AFTER_S = 1.0
 _ROWS_PER_TURN = 1_000
@@ -239,7 +239,7 @@ class Reconciler:
 
 
 def _with_volatile(reason: Reason, table: Table) -> Reason:
-    """Add the columns of regclass and similar types to `reason`: renaming an object changes their text."""
+    """Mark regclass and similar columns as expected to differ: renaming an object changes their text."""
     fields = [table.fields[each.name][0] for each in table.columns if each.type_oid in _NAME_TYPES]
     return replace(reason, fields=(*reason.fields, *fields))
 

@@ -1,4 +1,4 @@
-"""The ledger's side of a comparison: from the verified journal, or from one table as it is now."""
+"""Read ledger documents to compare with PostgreSQL: from the verified journal, or a table's current state."""
 
 from __future__ import annotations
 

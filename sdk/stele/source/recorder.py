@@ -33,7 +33,7 @@ from stele.source.state import POSITION, SETTINGS, STATE_TABLE, Position, Settin
 
 BLOCK_WRITES_MAX = 999
 BATCH_WRITES_MAX = 10_000
-"""The limit of writes per request. Each block's position and two conditions count as writes."""
+"""The most writes per request. Each block counts three extra: its saved WAL position and two conditions."""
 SIZE_BYTES_MAX = 4 << 20
 """The size limit of a request, and therefore of a block."""
 
@@ -47,7 +47,7 @@ _logger = logging.getLogger("stele.source")
 
 @dataclass(slots=True)
 class Block:
-    """The writes of one block. `position` and `context` are set when it is complete."""
+    """The writes of one block. Its WAL `position` and metadata (`context`) are set when it is complete."""
 
     writes: list[Put | Delete] = field(default_factory=list)
     size_bytes: int = _BLOCK_OVERHEAD_BYTES
@@ -57,7 +57,10 @@ class Block:
     committed_s: float = 0.0
 
     def add(self, table: str, key: str, data: bytes | None, old_key: str | None = None) -> bool:
-        """Add a put, or a delete without `data`, after a delete of `old_key`. False if they do not fit."""
+        """Add a put of `key`, or a delete if `data` is None. Returns False if the block is too full.
+
+        If the row's key has changed, a delete of `old_key` is added first.
+        """
         count, size_bytes = 1, _WRITE_OVERHEAD_BYTES + len(table) + (2 if key.isascii() else 4) * len(key)
         if old_key is not None:
             count, size_bytes = 2, 2 * size_bytes + 4 * len(old_key)
@@ -93,12 +96,12 @@ class Recorder:
         self._sent: list[Block] = []
         self._sending: asyncio.Task[None] | None = None
         self._writing = asyncio.Lock()
-        """Held while `state` may differ from the ledger's."""
+        """Held during a write, while the cached `state` may lag behind the state saved in the ledger."""
 
     async def save(
         self, settings: Settings, position: Position | None = None, context: dict[str, Any] | None = None
     ) -> None:
-        """Write the settings, after which no block of an earlier run can be committed.
+        """Save the settings in the ledger. This fences off earlier runs: their pending writes will fail.
 
         The write may overtake queued blocks. Give a `position` only if no block is queued.
         """
@@ -193,7 +196,7 @@ class Recorder:
                 wait_s = min(2 * wait_s, RETRY_WAIT_MAX_S)
 
     async def _write(self, blocks: Sequence[Block]) -> list[SteleError]:
-        """Send one request. Returns the errors of the last blocks, which were not committed."""
+        """Send the blocks in one request. A prefix commits; return one error for each remaining block."""
         async with self._writing:
             outcomes = await self.ledger.write_many(
                 [
@@ -268,7 +271,7 @@ class Recorder:
 
 
 async def change_settings(ledger: Ledger, change: Callable[[Settings], Settings]) -> Settings:
-    """Change the settings from another command. A running source then reloads them."""
+    """Edit a source's saved settings from outside its process. A running source then reloads them."""
     if (state := await read_state(ledger)) is None:
         raise NotFound(f"no source has written to ledger {ledger.name!r}")
     settings = change(state.settings)

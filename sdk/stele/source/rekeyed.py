@@ -1,6 +1,6 @@
-"""Avoid key collisions between a change of a table's key and its reconcile.
+"""Avoid document key collisions after a table's primary key changes, until the table is resynchronized.
 
-In that interval, a row's key can equal the key of another row's document. Such a row gets a provisional key.
+In that interval, a row's new key can equal the old key of another row. Such a row gets a provisional key.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ Previous = Callable[[str], Awaitable[dict[str, Any] | None]]
 
 
 class Rekeyed(NamedTuple):
-    """Chooses document keys for a table whose key has changed and is not yet reconciled.
+    """Chooses document keys after a table's primary key has changed, while documents still have old keys.
 
-    `columns` identify a row. If `is_strict`, a document that lacks one of them belongs to another row.
+    A document matches a row if both agree in `columns`. Unless `is_strict`, columns it lacks are ignored.
     """
 
     converter: Converter
@@ -31,7 +31,7 @@ class Rekeyed(NamedTuple):
     async def key(self, texts: Texts, previous: Previous, own_key: str | None = None) -> str:
         """The row's document key, or a provisional key if another row's document already has that key.
 
-        `own_key` is known to belong to the row.
+        `own_key` is a key that this row already holds, and which therefore needs no collision check.
         """
         key = self.converter.key(texts)
         if key == own_key or not (document := await previous(key)):

@@ -1,4 +1,4 @@
-"""Write the revisions of a copy or reconcile, each block marked with its reason."""
+"""Write a table's initial copy or resynchronization to the ledger, labelling each block with the cause."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _REASON_LENGTH_MAX = 500
 
 
 class MarkedBlocks:
-    """Writes one table's reconcile in blocks marked with the reason. The stream must be paused."""
+    """Writes a table's resynchronization in blocks labelled with `reason`. Streaming must be paused."""
 
     def __init__(self, recorder: Recorder, name: str, reason: Reason, metrics: Metrics) -> None:
         self.recorder, self.name = recorder, name
@@ -51,7 +51,7 @@ class MarkedBlocks:
 async def copy_table(
     snapshot: Snapshot, entry: Followed, key_secret: bytes | None, blocks: MarkedBlocks, observer: Observer
 ) -> int:
-    """Copy all rows to a table that has never had a revision, so that nothing needs comparing."""
+    """Copy all rows to a never-written ledger table, without comparing. Returns the number of rows."""
     loop, converter = asyncio.get_running_loop(), Converter(snapshot.table(entry), key_secret=key_secret)
     rows, is_over, reported_s = 0, False, monotonic()
     ((estimate,),) = query(snapshot.connection, "SELECT reltuples FROM pg_class WHERE oid = %s", entry.oid)

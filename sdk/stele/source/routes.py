@@ -68,14 +68,14 @@ class Routes:
         self._described_oid = relation.oid
 
     def begin(self) -> None:
-        """Begin a transaction, and forget the targets if the settings have changed."""
+        """Begin a transaction. Clear the cached relation-to-table routes if the settings have changed."""
         self._described_oid = 0
         if (entries := self._watcher.settings.tables) is not self._entries:
             self._entries = entries
             self.known.clear()
 
     def follower(self, oid: int) -> str | None:
-        """The ledger table that mirrored relation `oid` when the change was made."""
+        """The ledger table that mirrored relation `oid` at the stream's current position, or None."""
         settings = self._watcher.settings
         if (name := _follower(self._watcher.catalogue, settings, self._relations[oid])) is None:
             return None
@@ -83,9 +83,9 @@ class Routes:
         return name if entry.is_recorded and not (entry.is_removed or entry.refusal) else None
 
     async def target(self, oid: int, xid: int, *, is_row: bool) -> Target | None:
-        """Find the target for a change to relation `oid` in transaction `xid`.
+        """Find the ledger table and row converter for a change to relation `oid` in transaction `xid`.
 
-        Makes the table pending if the stream reveals a schema change that the catalogue no longer shows.
+        Schedules a resync if the stream reveals a schema change that the catalogue no longer shows.
         """
         watcher, relation = self._watcher, self._relations[oid]
         # Before a partition's first changed row, the stream describes the root and then the partition.
@@ -121,7 +121,7 @@ class Routes:
         return target
 
     async def note_unreadable(self, name: str, error: Exception) -> None:
-        """Make a table pending, because a change of it cannot be recorded."""
+        """Schedule table `name` for resynchronization, because a streamed change cannot be recorded."""
         reason = whole("resumed", "the stream had changes without a key")
         if (known := self._watcher.settings.tables[name].reason) is None or not known.explains_all:
             _logger.warning("a change cannot be recorded: %s", error)
@@ -184,7 +184,7 @@ def _rekeyed(entry: Followed, relation: Relation, converter: Converter) -> Rekey
 
 
 def _permitted(entry: Followed, relation: Relation, is_seen: bool) -> tuple[Column, ...]:
-    """The streamed columns that are safe to record: none can be a renamed excluded column."""
+    """The streamed columns that are safe to record. Omits any that may be an excluded column, renamed."""
     # A name that the source has never seen may be one that an excluded column had for a while.
     names = {*entry.columns} - {*(entry.reason.withheld if entry.reason else ())}
     if relation.oid != entry.oid or not entry.is_published or not is_seen:
@@ -199,7 +199,7 @@ def _permitted(entry: Followed, relation: Relation, is_seen: bool) -> tuple[Colu
 def _precedes_exclusions(entry: Followed, relation: Relation) -> bool:
     """Whether a Relation message is known to contain no excluded column.
 
-    That holds if its n columns have the names of the table's recorded columns number 1 to n, in order. Any
+    That holds if, for each i, its i-th column has the name of the replicated column whose attnum is i. Any
     dropped or excluded column then comes after them.
     """
     columns = entry.shape.columns if entry.shape and relation.oid == entry.oid else {}

@@ -44,7 +44,10 @@ def is_secret_key(table: Table, key: Collection[str]) -> bool:
 
 
 def needs_acceptance(settings: Settings, entry: Followed, table: Table) -> bool:
-    """Whether a user must confirm a table of a followed schema, because its new key looks secret."""
+    """Whether a user must confirm a table's new key, because the column or table name suggests a secret.
+
+    This applies only to tables in PostgreSQL schemas that are replicated as a whole.
+    """
     is_known = table.key in (entry.accepted_key, *entry.former_keys)
     if is_known or entry.is_removed or entry.is_insert_only or table.schema not in settings.schemas:
         return False

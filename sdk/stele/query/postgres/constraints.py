@@ -1,6 +1,6 @@
 """Check the constraints of a table at each statement, as PostgreSQL does.
 
-The commit checks them again, and alone checks those that need a table which the sender cannot read.
+The commit checks them again. A constraint that needs a table the client may not read is checked only then.
 """
 
 from __future__ import annotations
@@ -151,7 +151,10 @@ class Constraints:
     def checked_further(
         self, changes: Iterable[tuple[Change, Valid | None]], row: Row, columns: Collection[str] | None
     ) -> Iterator[Change]:
-        """Like `checked`, but each change is paired with its result of `valid`, or None to compute it."""
+        """Yield the changes to write, checking each against the table's constraints.
+
+        Each input change is paired with the result of `valid` for its document, or None to compute it here.
+        """
 
         def is_set(names: Iterable[str]) -> bool:
             return columns is None or any(each in columns for each in names)

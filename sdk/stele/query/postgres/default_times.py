@@ -18,7 +18,7 @@ def as_defined(field: Field) -> Field:
 
 
 def as_applied(field: Field) -> Field:
-    """Make a stored DEFAULT mean the same in this session: no offset means UTC. Raises Invalid."""
+    """Add a UTC offset to a stored DEFAULT's time, so the session's zone cannot shift it. Raises Invalid."""
     return field if zones.session() is UTC else _restated(field, "UTC")
 
 

@@ -44,7 +44,10 @@ def definition(text: str, tables: Iterable[Table]) -> tuple[SchemaSteps, str]:
 
 
 def check_syntax(text: str) -> None:
-    """Raise Unparsable for a syntax error, unless it follows a part that depends on existing columns."""
+    """Check the syntax of a CREATE, ALTER or DROP without knowing any table. Raises Unparsable.
+
+    The check stops early at a clause that depends on existing columns, and misses errors after that clause.
+    """
     try:
         parser = _SyntaxParser(text, ())
         parser.statement()
@@ -117,7 +120,10 @@ class _Parser(IdentityParser):
         return draft.creation(is_optional)
 
     def _complete_ignored(self, draft: TableDraft, what: str) -> bool:
-        """Add the constraints of a definition that IF NOT EXISTS ignores. Returns whether they are valid."""
+        """Finish the draft of a definition that IF NOT EXISTS skips, to compare it with the real table.
+
+        Warns of invalid constraints and missing indexes. Returns whether the draft's constraints are valid.
+        """
         draft.ignore_taken_names()
         try:
             for add in self._constraints:

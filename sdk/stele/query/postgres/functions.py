@@ -307,7 +307,7 @@ def _to_key(type_: Type, result: Type, at: int) -> Convert:
 
 
 def _built(name: str, arguments: Sequence[Typed], at: int) -> Typed:
-    """to_jsonb, jsonb_build_array and jsonb_build_object, and the same of json."""
+    """Analyze a call of to_jsonb, jsonb_build_array, jsonb_build_object, or their json variants."""
     result, converter = (JSONB, to_jsonb) if "jsonb" in name else (JSON, to_json)
     if name.startswith("to_"):
         if (type_ := _typed(arguments[0], at).type) in (JSON, JSONB):

@@ -38,7 +38,10 @@ def _reads(value: tree.Node, column: tree.Node) -> bool:
 def _ungrouped(
     node: object, keys: set[tree.Node], variables: dict[str, Range], *, is_nested: bool
 ) -> Iterator[tree.Node]:
-    """The reads of `variables` outside keys and aggregates. In a subquery, a key must be a single column."""
+    """Yield the references to columns of `variables` that are in neither a GROUP BY key nor an aggregate.
+
+    Inside a subquery, only keys that are single columns count.
+    """
     if isinstance(node, tree.Name | tree.Path):
         if node not in keys and not variables_in(node).isdisjoint(variables):
             yield node

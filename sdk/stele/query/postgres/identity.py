@@ -44,7 +44,7 @@ def identity_of(field: Field) -> Identity | None:
 
 
 def with_identity(field: Field, identity: Identity | None) -> Field:
-    """The column with these settings in place of its default."""
+    """A copy of the column whose default is the sequence `identity`. None removes sequence and default."""
     if identity is None:
         return field.with_note("identity").with_default("")
     return field.with_note("identity", " ".join(map(str, identity))).with_default(_DEFAULT)
@@ -70,7 +70,7 @@ def next_numbers(table: str, column: str, count: int, context: RunContext) -> Se
 def numbered(
     table: str, columns: Sequence[str], rows: Iterable[Value], context: RunContext
 ) -> Iterator[Value]:
-    """Fill in the serial and identity columns of new rows, taking no spare numbers. Raises Failed.
+    """Fill in serial and identity columns of new rows, allocating only the numbers needed. Raises Failed.
 
     Each input row ends with a string of the column positions that need a number, such as "0 3".
     """

@@ -1,7 +1,7 @@
 """PostgreSQL's jsonb.
 
-A value is as in a decoded document, where numbers may also be Decimal. A JSON null that is not inside an
-array or object is NULL, since None is SQL's null.
+Values are decoded JSON, whose numbers may also be Decimal. A top-level JSON null is the sentinel
+`jsonb.NULL`, because None means SQL's null there. Inside an array or object, a JSON null is None.
 """
 
 from __future__ import annotations

@@ -17,10 +17,13 @@ def key_name(table: str, declaration: Declaration | None) -> str:
 
 
 def noted_names(declaration: Declaration | None, note: NoteName) -> set[str]:
-    """The names of unique constraints, whose indexes may no longer exist, or of deferred foreign keys."""
+    """Collect the values of the column annotation `note` from all columns of a table.
+
+    Examples are the names of deferred foreign keys, or of unique constraints (whose indexes may be gone).
+    """
     return {name for each in (declaration.fields if declaration else ()) for name in each.notes(note)}
 
 
 def noted_actions(declaration: Declaration | None, name: str) -> list[str]:
-    """The note of a foreign key's actions, if it has one."""
+    """The column annotation "<actions> <name>" of foreign key `name`, as a list of at most one item."""
     return [each for each in noted_names(declaration, "actions") if each.partition(" ")[2] == name]

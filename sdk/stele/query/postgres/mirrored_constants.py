@@ -1,6 +1,6 @@
-"""Read constants of the types that only mirrored columns have.
+"""Parse constants of types, such as inet, that occur only in tables replicated from PostgreSQL.
 
-Most become the text that PostgreSQL prints, because a source stores that text. Rare spellings are refused.
+Most become the text that PostgreSQL prints, because the ledger stores that text. Rare spellings are refused.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Read the fields that mirror PostgreSQL columns, with those columns' types.
+"""Read mirrored columns (those replicated from PostgreSQL) with their original PostgreSQL types.
 
-If a value does not fit its field, the source leaves the field null and sets the value aside in the document's
-member UNFIT.
+If a value, such as NaN, does not fit its field's type, the field is null. The value is then "set aside" in
+the document's overflow member `_postgres` (the constant UNFIT).
 """
 
 from __future__ import annotations
@@ -23,12 +23,15 @@ from stele.rules.declaration import Field
 
 _NEVER_SET_ASIDE = (*INTEGERS, "bool", "uuid", "oid", "money")
 _CONVERTED = ("float4", "numeric", "bpchar", "interval", "jsonb")
-"""The types whose stored values may differ from those of the engine."""
+"""The types whose stored values may need conversion before the query engine can use them."""
 
 
 @dataclass(eq=False, kw_only=True)
 class _MirrorRead(Routine):
-    """Converts a stored field to its mirrored type. Takes UNFIT too, if values can be set aside."""
+    """A function that converts a stored field to the type of the PostgreSQL column it was copied from.
+
+    If the field cannot hold all values of that type, the document's `_postgres` member is a second argument.
+    """
 
     field: Field
     keeps_order: bool
@@ -49,7 +52,10 @@ def _set_aside(field: Field, unfit: Value) -> Value:
 
 
 def column(stored: Typed, field: Field, unfit: Node) -> Typed:
-    """A mirrored column, from its field and the member UNFIT of the same document."""
+    """Build the expression that reads a column replicated from PostgreSQL, with its original type.
+
+    `stored` reads the field. `unfit` reads the member `_postgres`, which has values that did not fit a field.
+    """
     type_ = of_column(field)
     with zones.planning_in("UTC"):  # The zone of a source's session.
         convert, read = _conversion(stored.type, type_), text_forms.reader(type_)
@@ -74,7 +80,7 @@ def column(stored: Typed, field: Field, unfit: Node) -> Typed:
 
 
 def with_texts_set_aside(cast: Typed) -> Typed:
-    """Make a mirrored column's cast to text also return values set aside in UNFIT, such as NaN."""
+    """Make a replicated column's cast to text also return values, such as NaN, kept in `_postgres`."""
     match cast.node:
         case Call(_, (Call(_, (_, _), routine=_MirrorRead() as reading),), routine=Routine() as write) if (
             cast.type == TEXT
@@ -99,7 +105,7 @@ def with_texts_set_aside(cast: Typed) -> Typed:
 
 
 def stored_key(node: Node) -> Node:
-    """Replace a mirrored column with its stored field if both sort alike, so that an index applies."""
+    """Strip a replicated column's type conversion if it preserves order, so that an index applies."""
     match node:
         case Call(_, (stored,), routine=_MirrorRead(keeps_order=True)):
             return stored
@@ -136,7 +142,7 @@ def indexable(condition: Node) -> Node:
 def _narrowed(condition: Node, operand: Node, test: Callable[[Node], Node]) -> Node:
     """Add an indexable filter: `(test(field) OR field IS NULL) AND condition`.
 
-    Nulls pass the filter because their real values may be in UNFIT.
+    Nulls pass the filter, because a field is also null if its value did not fit and is kept in `_postgres`.
     """
     match operand:
         case Call(_, (stored, _), routine=_MirrorRead(keeps_order=True)) if not has_query(condition):

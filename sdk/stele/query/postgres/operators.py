@@ -226,7 +226,10 @@ def operator(name: str, operands: Sequence[Typed], at: int = 0) -> Typed:
 
 
 def _text_of_stored_member(node: Call) -> Call | None:
-    """`column ->> 'name'` as a path, so that a scan neither decodes nor converts the other members."""
+    """Rewrite `column ->> 'name'` to read `column.name` directly; None for a call of another form.
+
+    A scan then neither decodes nor converts the column's other members.
+    """
     match node.arguments:
         case Call(routine=Routine(compute=jsonb.of_document), arguments=(stored,)), Literal_(
             value=str() as name
@@ -287,7 +290,7 @@ def _is_scalar(type_: Type) -> bool:
 
 
 def _local_bounds(name: str, column: Typed, moment: Typed) -> Iterator[Operation]:
-    """Conditions that follow from comparing a date or timestamp with an instant, and suit an index."""
+    """Yield loose, indexable bounds on a date or timestamp column that is compared with a timestamptz."""
     if name not in _COMPARISONS or name == "<>" or not is_local(column.type, moment.type):
         return
     node = column.node
@@ -312,7 +315,7 @@ def _comparison(name: str, left: Typed, right: Typed, at: int) -> Typed:
 
 
 def among(left: Typed, items: Sequence[Typed], at: int = 0) -> Typed:
-    """`left IN (items)`. Several constants get one type, and the rest are compared singly."""
+    """Analyze `left IN (items)`. Constants of a common type form one list; other items are ORed `=` tests."""
     constants = [each for each in items if not any(names_in(each.node))]
     single, parts = items, []
     if len(constants) > 1 and _have_common_type([left, *constants]):
@@ -335,7 +338,7 @@ def _have_common_type(values: Sequence[Typed]) -> bool:
 
 
 def quantified(name: str, left: Typed, array: Typed, is_all: bool, at: int = 0) -> Typed:
-    """`left name ANY (array)`, or ALL."""
+    """Analyze a test such as `left = ANY (array)`. `name` is the operator; `is_all` selects ALL."""
     name = "<>" if name == "!=" else name
     if array.type != UNKNOWN and not array.type.is_array:
         raise Invalid("42809", "op ANY/ALL (array) requires array on right side", at)

@@ -263,7 +263,10 @@ def _bare_name(node: syntax.Node) -> str | None:
 
 
 def _place(node: syntax.Node, columns: Sequence[Column], scope: Scope, clause: str) -> int | None:
-    """The result column that a key names by its number or name. GROUP BY prefers the columns of FROM."""
+    """The index of the result column that a sort or group key refers to by position or name, or None.
+
+    In GROUP BY, an input column takes precedence over a result column of the same name, which gives None.
+    """
     if isinstance(node, syntax.Number | syntax.Constant):
         text = node.text if isinstance(node, syntax.Number) else ""
         if not text.removeprefix("-").isdigit() or len(text) > _POSITION_DIGITS_MAX:

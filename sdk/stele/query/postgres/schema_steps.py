@@ -15,11 +15,11 @@ from stele.rules.declaration import Check, Condition, Declaration, Field, field_
 from stele.rules.keys import RULE as KEY_RULE
 
 ABSENT = "$absent"
-"""The check of `Redeclare.tested` that no document has a value for a new column."""
+"""The name of ALTER TABLE's temporary check that no existing document has a value for a new column."""
 EMPTY = "$empty"
-"""The check of `Redeclare.tested` that no document needs the default of a new column."""
+"""The name of ALTER TABLE's temporary check that a table is empty when it gets a column with a default."""
 _KEPT = "$kept"
-"""The check of `Redeclare.tested` that no protected document has a value in a dropped column."""
+"""The name of the temporary check that dropped columns are empty, in write-once or approval-bound tables."""
 
 _REFUSALS = {
     ABSENT: (
@@ -47,7 +47,7 @@ _REFUSALS = {
 
 
 def without_documents(rule: str, field: Field) -> Declaration:
-    """A declaration whose check `rule` fails for every document."""
+    """A schema that only an empty table satisfies: its check, named `rule`, is always false."""
     is_null = Condition("is-null", (Condition("field", path=(field.name,)),))
     never = Check(rule, Condition("and", (is_null, Condition("false"))))
     return Declaration((replace(field, not_null=False),), (never,))
@@ -60,7 +60,10 @@ def without_values(rule: str, fields: Sequence[Field]) -> Check:
 
 
 class Redeclare(msgspec.Struct, frozen=True, tag=True):
-    """Replace the declaration `before`. The existing documents must obey `tested`, which may be stricter."""
+    """A step that changes a table's schema from `before` to `after`.
+
+    The existing documents are validated against `tested`, which may be stricter than `after`.
+    """
 
     table: str
     before: Declaration | None
@@ -68,7 +71,7 @@ class Redeclare(msgspec.Struct, frozen=True, tag=True):
     tested: Declaration | None
     write_once: bool | None = None
     follows_changes: bool = False
-    """Whether earlier steps are committed, and this one only marks unique indexes as constraints."""
+    """Whether the statement's changes are committed, and this step only marks indexes as constraints."""
 
     def applied(self, current: Declaration | None) -> Declaration | None:
         """Return the new declaration. Raises QueryInvalid if the table changed after planning."""
@@ -91,7 +94,7 @@ class Redeclare(msgspec.Struct, frozen=True, tag=True):
         return replace(self, tested=replace(tested, fields=(*tested.fields, *dropped), checks=checks))
 
     def refusal(self, rule: str, field: str) -> tuple[str, str] | None:
-        """The SQLSTATE and message for a broken rule; None if PostgreSQL has that rule too."""
+        """The SQLSTATE and message if `rule` is a Stele-only limit of ALTER TABLE; otherwise None."""
         types = [
             (each.subtype, each.type)
             for declaration in filter(None, (self.before, self.after))
@@ -122,7 +125,7 @@ class SchemaSteps(msgspec.Struct, frozen=True, tag=True):
     steps: tuple[Step, ...] = ()
     warnings: tuple[str, ...] = ()
     ignored: CreateTable | None = None
-    """A CREATE TABLE IF NOT EXISTS whose table exists."""
+    """The definition that CREATE TABLE IF NOT EXISTS skipped because the table already exists."""
 
     @property
     def needs_counters(self) -> bool:

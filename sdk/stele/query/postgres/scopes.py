@@ -27,9 +27,9 @@ class Column(NamedTuple):
 
 
 class Relation(NamedTuple):
-    """A query of the engine. Its rows are objects whose fields are named by `column_key`.
+    """A query in the engine's tree, with its result columns. Rows are objects keyed by `column_key`.
 
-    The nodes of `columns` have a meaning outside the query only if their type is unknown: they are constants.
+    Do not use a column's expression outside the query, unless its type is unknown: then it is a constant.
     """
 
     node: tree.Node
@@ -70,7 +70,7 @@ class Namespace:
 
 
 class NamedQuery(NamedTuple):
-    """A query of WITH. `size` is its number of expressions, which each use repeats."""
+    """A common table expression (WITH). `size` counts its expressions, which are inlined at each use."""
 
     relation: Relation
     size: int = 0

@@ -66,7 +66,10 @@ class SourceAnalyzer(ExpressionAnalyzer):
         writable: Collection[str] = (),
         dropped: Collection[str] = (),
     ) -> None:
-        """`tables` are the readable tables. `declarations` also covers past sources, by name in the plan."""
+        """Prepare to analyze the statement `text`, which may read `tables`.
+
+        `declarations` has the schemas of tables and of historical table states, by their names in the plan.
+        """
         super().__init__(text, parameter_types)
         self.tables = tables
         self.writable = writable
@@ -74,7 +77,7 @@ class SourceAnalyzer(ExpressionAnalyzer):
         self.declarations = declarations
         self.past_tables: dict[str, tree.PastTable] = {}
         self.reads: dict[tree.Node, tree.Node] = {}
-        """Maps each table column's expression to the stored field that it converts."""
+        """Maps each table column's typed expression to the raw document field that the expression reads."""
         self._composites: list[syntax.Node] = []
 
     def expression(self, node: syntax.Node, scope: Scope) -> Typed:

@@ -161,7 +161,10 @@ def past_sources(
     time_zone: str = "UTC",
     dropped: Iterable[str] = (),
 ) -> Mapping[str, Callable[[Row], Past]]:
-    """The past states that a statement reads, whose declarations `plan` needs. Raises QueryInvalid."""
+    """Find the historical table states that a statement reads. Raises QueryInvalid.
+
+    Maps each state's name to a function that resolves it from the parameters. `plan` needs their schemas.
+    """
     parser = _parser(text)
     if not parser.next_is(*_DEFINING):
         _statement(parser)
@@ -302,7 +305,7 @@ def _described(
 
 
 def _past(analyzer: QueryAnalyzer) -> dict[str, Callable[[Row], Past]]:
-    """For each past source, a function that computes its `Past` from a run's text parameters."""
+    """Map each historical table in FROM to a function that resolves it from the text parameters."""
     if not analyzer.past_tables:
         return {}
     compiler, scope = _planner(analyzer, {}).compiler, EngineScope(tuple(analyzer.tables))

@@ -161,7 +161,7 @@ class Sort(Node):
 class FrameBound(Node):
     """The start or end of a window frame.
 
-    `side` is -1 for PRECEDING, 0 for CURRENT ROW, and 1 for FOLLOWING. No distance is UNBOUNDED.
+    `side` is -1 for PRECEDING, 0 for CURRENT ROW, and 1 for FOLLOWING. `distance` is None for UNBOUNDED.
     """
 
     side: int

@@ -41,7 +41,7 @@ from stele.rules.references import References
 from stele.rules.table import TableEntry
 
 Tables = Mapping[str, Table]
-"""The tables that exist for the sender, by name."""
+"""The tables that are visible to the client who sent the statement, by name."""
 
 _SAME_VALUES = (INTEGERS, ("text", "varchar"), ("timestamp", "timestamptz"), ("bpchar",))
 """A column can change among these types without a new revision of its rows."""
@@ -95,7 +95,7 @@ class TableDraft:
         self._dropped: list[str] = []
         self._restarts: list[Restart] = []
         self._unique: dict[str, str] = {}
-        """The first columns of the new unique constraints, by their names."""
+        """Maps the name of each new unique constraint to its first column."""
 
     def change(self, **members: Any) -> None:
         self.declared = replace(self.declared, **members)
@@ -384,7 +384,7 @@ class TableDraft:
 
 
 def _noted(declared: Declaration, note: NoteName, added: Mapping[str, str]) -> Declaration:
-    """Add notes of constraints to their first columns."""
+    """Record constraints as `note` annotations on columns. `added` maps each text to its column's name."""
     fields = [
         each.with_note(note, *each.notes(note), *[name for name in added if added[name] == each.name])
         for each in declared.fields
@@ -393,7 +393,7 @@ def _noted(declared: Declaration, note: NoteName, added: Mapping[str, str]) -> D
 
 
 def _retyped(identity: Identity, old: Type, new: Type, at: int) -> Identity:
-    """Adjust a sequence's maximum to its column's new type. A serial column's never grows."""
+    """Adjust a sequence's maximum to its column's new type. For a serial column, it can only shrink."""
     if (limit := MAXIMA.get(new.name)) is None:
         raise unsupported("a serial or identity column that is not an integer", at)
     follows = identity.kind != "serial" and identity.most == MAXIMA[old.name]
@@ -418,9 +418,9 @@ def _columns(condition: Condition) -> set[str]:
 
 
 def _tested(declared: Declaration, added: Sequence[Field]) -> Declaration:
-    """The declaration that existing documents must satisfy before columns are added.
+    """The schema that existing documents must satisfy before columns are added.
 
-    New columns must be null in every document. If a new column has a default, the table must be empty.
+    If a new column has a default, the table must be empty. Otherwise no document may have a value for one.
     """
     if any(each.plain_default for each in added):
         return without_documents(EMPTY, added[0])

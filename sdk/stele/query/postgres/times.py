@@ -100,7 +100,7 @@ def _east_us(zone: tzinfo, clock: datetime) -> int:
 
 
 def instant(zone: tzinfo, clock: datetime) -> Timestamp:
-    """The inverse of `local`."""
+    """Convert the wall-clock time `clock` in `zone` to a UTC timestamp."""
     return timestamp(clock if zone is UTC else moved(clock, -_east_us(zone, clock)))
 
 
@@ -135,7 +135,7 @@ def midnight(year: int, month: int, day_of_month: int) -> datetime:
 
 
 def read(name: str, zone: tzinfo, text: str) -> Timestamp:
-    """Parse ISO 8601. Only timestamptz heeds the text's offset or zone, or else `zone`."""
+    """Parse ISO 8601 as the type `name`. Only timestamptz applies a zone: the text's, by default `zone`."""
     if name == "date" and _is_plain_date(text):
         with suppress(ValueError):  # The general parser below reports the error.
             return Timestamp.declared(text)

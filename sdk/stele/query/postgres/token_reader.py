@@ -103,7 +103,7 @@ class TokenReader:
         return Invalid(sqlstate, message, self.token.at if at is None else at)
 
     def wrong(self) -> QueryInvalid:
-        """A syntax error at the next token, unless it belongs to a phrase that is not supported."""
+        """The error for the next token: "not supported" in a known SQL phrase, else a syntax error."""
         for phrase in _UNSUPPORTED:
             parts = phrase.split()
             for start in range(max(self.place - len(parts) + 1, 0), self.place + 1):

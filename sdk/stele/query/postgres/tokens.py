@@ -23,7 +23,7 @@ FUNCTION_WORDS = words(
     "AUTHORIZATION BINARY COLLATION CONCURRENTLY CROSS CURRENT_SCHEMA FREEZE FULL ILIKE INNER IS ISNULL JOIN "
     "LEFT LIKE NATURAL NOTNULL OUTER OVERLAPS RIGHT SIMILAR TABLESAMPLE VERBOSE"
 )
-"""As RESERVED, but they can name a function."""
+"""Reserved words that are still allowed as function names."""
 
 UNREADABLE = "syntax error: this token is invalid or does not end"
 
@@ -63,7 +63,8 @@ _CONSTANTS = ("number", "text", "escaped", "dollar")
 def spans(text: str, *, only_marks: bool = False) -> Iterator[tuple[str, str, int, int]]:
     """The kind, content, start and end of each token. An unreadable rest has the kind "wrong".
 
-    `only_marks`: skip what can neither be nor hide a semicolon or parameter, as is most of a long INSERT.
+    `only_marks`: skip ahead to semicolons, parameters, and tokens that may enclose them, such as strings.
+    This skips most of a long INSERT.
     """
     at = 0
     while at < len(text):

@@ -49,14 +49,15 @@ _ONLY_SCALAR = {
     "cidr": 650, "macaddr": 829, "time": 1083, "timetz": 1266, "varbit": 1562, "int4range": 3904,
     "daterange": 3912, "int8range": 3926,
 }  # fmt: skip
-"""Mirrored types whose arrays are declared as `_other`, the only name that nodes of 0.4.0 can read.
+"""The OIDs of replicated PostgreSQL types that have no array type of their own in Stele.
 
-Those nodes treat the scalar types as `other`.
+Their arrays get the catch-all array type `_other`, the only name that nodes of 0.4.0 can read. Those nodes
+treat the scalar types as the catch-all type `other`.
 """
 _ONLY_MIRRORED = _ONLY_SCALAR | {
     "oid": 26, "xml": 142, "money": 790, "inet": 869, "record": 2249, "anyenum": 3500, "other": 0
 }  # fmt: skip
-"""Types that statements cannot name. `other` stands for all that the map lacks."""
+"""The OIDs of types that replicated columns can have but statements cannot name. `other` is a catch-all."""
 _NAMES = {oid: name for name, oid in (OIDS | _ONLY_MIRRORED).items() if name[0] != "_"}
 _NAMES |= {19: "text", 1560: "varbit"}  # name and bit
 
@@ -124,7 +125,7 @@ class Type(NamedTuple):
 
     @property
     def described(self) -> Type:
-        """The type that clients are told. Gateways have no binary format for most mirrored types."""
+        """The type reported to clients: text or text[] if gateways have no binary format for this type."""
         if self.name in OIDS or self.element.name == "oid":
             return self
         return TEXT.array if self.is_array else TEXT
@@ -177,8 +178,8 @@ FLOATS: Final = ("float4", "float8")
 class Typed(NamedTuple):
     """An expression of the engine, with its type in PostgreSQL.
 
-    One of type UNKNOWN is a Literal_ with a text or None, or a parameter. `settle` gets the type to which
-    such a parameter is coerced; its text is converted to that type before the statement runs.
+    Only string and null literals and parameters have the type UNKNOWN. When such a parameter is coerced,
+    `settle` is called with the target type. The parameter's text is converted before the statement runs.
     """
 
     node: Node
@@ -274,7 +275,10 @@ def with_oid(oid: int, modifier: int) -> Type:
 
 
 def mirroring_field(type_: Type) -> Field:
-    """The field in which a source stores a column. It has no subtype, because it must hold more values."""
+    """The field type that stores a replicated PostgreSQL column of type `type_`.
+
+    It has no `subtype`, whose extra restrictions would refuse values that the field must hold.
+    """
     if type_.is_array:
         return Field("ARRAY", items=mirroring_field(type_.element))
     if type_.name == "numeric" and type_.arguments:

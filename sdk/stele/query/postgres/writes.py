@@ -32,7 +32,7 @@ _KEY_AND_DATA = (Field("STRING", "key"), Field("OBJECT", "data"))
 
 
 def write(analyzer: QueryAnalyzer, node: Insert | Update, tables: Iterable[Table]) -> Relation:
-    """The statement for the engine, and the columns of its RETURNING. Raises QueryInvalid."""
+    """Translate a write to a Relation: the engine's tree and the RETURNING columns. Raises QueryInvalid."""
     writes = _WriteAnalyzer(analyzer, node, {each.name: each for each in tables if not each.is_dropped})
     return writes.insert(node) if isinstance(node, Insert) else writes.update(node)
 

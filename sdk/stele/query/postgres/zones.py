@@ -74,7 +74,7 @@ def zone_name(text: str) -> str:
 
 
 def in_expression(text: str) -> tzinfo:
-    """The zone of AT TIME ZONE or of a literal. Unlike in the setting, CET has no daylight saving time."""
+    """Parse the zone in AT TIME ZONE or a literal. Unlike in SET TIME ZONE, CET means a fixed offset."""
     if len(text) > NAME_LENGTH_MAX:
         raise _unknown(text)
     if (hours := _ABBREVIATIONS.get(text.lower())) is not None:

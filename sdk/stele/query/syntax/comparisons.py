@@ -71,7 +71,7 @@ def is_row(node: Node) -> bool:
 
 
 def is_one_parameter(node: Node) -> bool:
-    """Whether the right side of IN is `(?)`, the only row with one value."""
+    """Whether the right side of IN is `(?)`. The parser makes a one-item row for nothing else."""
     return isinstance(node, Collection) and node.is_row and len(node.items) == 1
 
 

@@ -220,7 +220,7 @@ class DefinitionParser(CheckParser):
     def _constraint(self, path: FieldPath) -> Constraint | None:
         """Parse an optional constraint of the field at `path`, or of the table.
 
-        Fields may be named like these keywords.
+        Keywords such as CHECK and PRIMARY can also be field names, so the parser looks ahead.
         """
         name = None
         if self.next_is("CONSTRAINT") and self.next_is(*_CONSTRAINTS, *_INSTEAD_OF_CONSTRAINT, ahead=2):

@@ -160,7 +160,7 @@ class Parser:
         return found
 
     def operations(self, power: int = 0) -> Node:
-        """As `expression`, at the current level of nesting."""
+        """Parse an expression whose operators bind more tightly than `power`, adding no nesting depth."""
         left = self.negation() if power < _NOT_POWER and self.next_is("NOT") else self.operand()
         while True:
             token = self.token
@@ -239,7 +239,7 @@ class Parser:
             raise QueryInvalid(str(error), self.text, at) from None
 
     def alike(self, *sides: Node) -> list[Node]:
-        """Coerce all operands to times if any is known to be a time, except over Ion."""
+        """Coerce all operands to times if any is known to be a time. Ion dialects coerce nothing."""
         return [*sides] if self.literals.are_exact else comparisons.alike(*sides)
 
     def next_is_interval(self) -> bool:
@@ -266,7 +266,7 @@ class Parser:
         return found
 
     def collection_operand(self) -> Node:
-        """Parse the right side of IN: `(x)` is a list with one element, but `(?)` may get a list."""
+        """Parse the right side of IN. `(x)` is a one-item list; in `(?)`, the parameter may be a list."""
         begin = self.token
         operand = self.expression(PREDICATE_POWER)
         is_list = begin.word == "(" and not isinstance(operand, (Collection, Select, SetOperation))
@@ -375,7 +375,7 @@ class Parser:
         return Path(root, tuple(steps), at=root.at) if steps else root
 
     def field_name(self) -> Name:
-        """Parse the name of a field after a dot, which may be any word, or a text for its exact case."""
+        """Parse a field name after a dot: any word, or a string literal, which is case-sensitive."""
         token = self.token
         if token.kind == "text":
             self.place += 1

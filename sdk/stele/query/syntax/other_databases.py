@@ -18,7 +18,7 @@ HINTED_LENGTH_MAX = 1_000
 
 UPSERT = "write INSERT INTO t VALUE {…} AT 'key' ON CONFLICT DO NOTHING, REPLACE EXCLUDED or UPDATE EXCLUDED"
 IN_PARTS = " LIMIT 1000, until its answer is empty"
-"""The part of a hint that does not apply to schema files, whose large statements run in batches."""
+"""Advice in error hints to repeat a write in batches. Removed for schema files, which batch by themselves."""
 _NAME = r'("[^"]+"|[\w$]+)'
 _RENAME = rf"ALTER TABLE {_NAME} RENAME (?:COLUMN )?{_NAME} TO {_NAME}$"
 

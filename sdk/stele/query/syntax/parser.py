@@ -47,7 +47,7 @@ from stele.query.values.names import words
 class Statement(NamedTuple):
     """A parsed statement, with its number of `parameters`.
 
-    `past_tables` are tables in its tree that do not exist in the ledger (stele.query.plan.past).
+    `past_tables` maps placeholder table names in `tree` to historical reads (stele.query.plan.past).
     """
 
     tree: Node

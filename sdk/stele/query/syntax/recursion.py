@@ -26,7 +26,7 @@ Rename = Callable[[Node, tuple[Name, ...]], Node]
 class Recursion:
     """Validates the recursive query `name` in the statement `text`.
 
-    `rename` renames the columns of any query.
+    The callback `rename(query, names)` returns `query` with its columns renamed.
     """
 
     def __init__(self, name: Name, text: str, rename: Rename) -> None:
@@ -98,8 +98,8 @@ class Recursion:
     def _named(self, query: Node, names: tuple[Name, ...]) -> Node:
         """Rename a query's first columns to `names`.
 
-        Sets their aliases if no clause can use the old names, because a wrapping query cannot tell duplicate
-        names apart.
+        Changes the column aliases directly if no clause can refer to the old names. The fallback, wrapping
+        the query in another, cannot tell columns of the same name apart.
         """
         if names and len(_columns(query)) >= len(names):
             if isinstance(query, SetOperation) and not query.order and _columns(query.right):

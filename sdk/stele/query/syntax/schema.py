@@ -16,8 +16,8 @@ from stele.rules.declaration import Declaration
 class Index(msgspec.Struct, frozen=True):
     """An index. `fields` are paths in the document, such as `address.city`.
 
-    `contents` are those of each field, if the node knows them. `is_watched`: a transaction reads it.
-    A `provable` index has the count of each range, and the total of the field `sum`.
+    `contents` says which kinds of values each field has, if known. `is_watched`: a transaction reads the
+    index. A `provable` index has the count of each range, and the total of the field `sum`.
     """
 
     name: str

@@ -70,7 +70,7 @@ class QueryParser(Parser):
         super().__init__(text, literals)
         self.named_queries: list[_NamedQuery] = []
         self.queries_named = 0
-        """The total size of the named queries inserted so far."""
+        """How many WITH queries have been inlined at their references so far, counting nested ones."""
 
     def unfinished(self) -> QueryInvalid:
         """The error for text after a statement. It often follows a misspelt word."""
@@ -630,7 +630,7 @@ def _single_values(node: Node) -> Node:
 
 
 _DEPTH_OF_WHOLE = 2
-"""The nesting depth of the top-level query. Deeper, a comma after LIMIT may begin another value."""
+"""The nesting depth of the top-level query. Only there is `LIMIT a, b` allowed: deeper, it is ambiguous."""
 
 _SET_OPERATORS = ("OUTER", "UNION", "INTERSECT", "EXCEPT")
 

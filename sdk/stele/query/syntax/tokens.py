@@ -152,7 +152,7 @@ RESERVED = words(
     "GROUP HAVING IN INNER INTERSECT IS JOIN LEFT LIKE LIMIT MISSING NOT NULL NULLS OFFSET ON OR ORDER "
     "OUTER PIVOT RIGHT SELECT THEN TRUE UNION UNPIVOT VALUES WHEN WHERE"
 )
-"""Reserved words, which are names only in quotes. After a dot, they are fields in any case."""
+"""Reserved words, which are names only in quotes. After a dot, they are field names even without quotes."""
 
 KEYWORDS = RESERVED | words(
     "ADD ALTER BEGIN CHECK COMMIT CONSTRAINT CREATE DELETE DROP EXCLUDE EXPLAIN INDEX INSERT INTO LET OVER "

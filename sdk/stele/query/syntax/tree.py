@@ -50,8 +50,8 @@ class Name(Node):
     """An identifier. Unless quoted, it ignores ASCII case (stele.query.values.names).
 
     `scoped`: written `@name`, which prefers a variable to a table. `is_query`: it names a WITH query. The
-    binder may set `origin`, which identifies the variable, or `outer`, the outer query's field that the name
-    means unless a document of its own query has such a field.
+    binder may set `origin`, which identifies the variable, or `outer`, a field of the enclosing query. The
+    name falls back to `outer` unless a document of its own query has a field of this name.
     """
 
     folded: str
@@ -180,7 +180,7 @@ class AsTime(Node):
 
 @dataclass(frozen=True, slots=True)
 class Coerced(Node):
-    """An implicit cast to the `inferred` type: a decimal, a time, or a string with a scale."""
+    """An implicit cast to the `inferred` type: a decimal, a time, or a number's text with fixed decimals."""
 
     operand: Node
 
@@ -189,8 +189,8 @@ class Coerced(Node):
 class Call(Node):
     """A function call.
 
-    `option` is a keyword among the arguments, such as LEADING in TRIM or YEAR in EXTRACT. A call with a
-    `routine` is resolved already, as an aggregate or window with one is. `function` is then its name.
+    `option` is a keyword among the arguments, such as LEADING in TRIM or YEAR in EXTRACT. `routine` is the
+    implementation, if already resolved (as in aggregates and windows). `function` is then the routine's name.
     """
 
     function: str
@@ -225,7 +225,7 @@ class Source(Node):
     The variables hold each element, its position, and its document key. `name` defaults to the expression's
     name, which is case-sensitive if `is_exact`. `is_implied`: no alias was written. `is_closed`: the
     expression cannot refer to the enclosing query. `is_lateral`: it can use the declared fields of earlier
-    sources unqualified. `ignores_with`: in `TABLE q`, a query of WITH is named `q` too.
+    sources unqualified. `ignores_with`: `TABLE q` reads the stored table, although WITH also defines `q`.
     """
 
     expression: Node
@@ -369,10 +369,10 @@ class Select(Node):
 
 @dataclass(frozen=True, slots=True)
 class SetOperation(Node):
-    """A set operator.
+    """A UNION, INTERSECT or EXCEPT.
 
-    `is_bag`: OUTER, which accepts any values; otherwise both sides are queries with columns.
-    With a `recursion`, the right side is repeated on the WorkingTable that has this number.
+    `is_bag`: written with OUTER, so the operands can be any values, not only queries with columns.
+    In WITH RECURSIVE, `recursion` is the id of the WorkingTable on which the right side is run repeatedly.
     """
 
     operator: Literal["union", "intersect", "except"]
@@ -390,7 +390,7 @@ class SetOperation(Node):
 class WorkingTable(Node):
     """The rows of the previous level of a recursive query.
 
-    `recursion` is the `origin` of their variable. It is negative, unlike that of any source.
+    `recursion` is the id (`Name.origin`) of the variable with these rows. It is negative, unlike ids in FROM.
     """
 
     recursion: int
@@ -454,10 +454,10 @@ class Put(Node):
 
 @dataclass(frozen=True, slots=True)
 class Update(Node):
-    """UPDATE, or FROM with edits.
+    """An UPDATE statement, or its form that begins with FROM.
 
-    These are applied to each document of `source` that meets `where`. `nested` are collections in the
-    document; their variables can be edited, too. `others` are tables that only select and give values.
+    `edits` are applied to each document of `source` that meets `where`. `nested` are collections in the
+    document; their variables can be edited, too. `others` are joined tables, which are read but not changed.
     """
 
     source: Source
@@ -482,7 +482,7 @@ class Delete(Node):
 
 @dataclass(frozen=True, slots=True)
 class Define(Node):
-    """CREATE, ALTER, DROP and UNDROP. `table` must exist if it is given."""
+    """CREATE, ALTER, DROP or UNDROP. `table` is the existing table; None for CREATE TABLE and UNDROP."""
 
     change: SchemaChange
     table: Name | None = None

@@ -24,10 +24,10 @@ _SHOWN_LENGTH_MAX = 64
 
 
 def beyond_json(value: object) -> object:
-    """Encode what JSON lacks.
+    """The JSON encoder's hook for values that have no JSON type.
 
-    A time becomes a string, without an unknown time zone, and MISSING inside an array null. A declared
-    decimal becomes a string, too. Other numbers keep all digits.
+    A time becomes a string, which omits the zone if it is unknown. MISSING in an array becomes null. A value
+    of a DECIMAL field becomes a string. Other numbers keep all digits.
     """
     if isinstance(value, Timestamp):
         return value.in_json
@@ -91,7 +91,7 @@ def undeclared_decimals(value: Value, fields: Sequence[Field], path: str = "") -
 
 
 class Encoded(dict[str, Value]):
-    """A new document with its encoded `payload`, cached by a constraint check."""
+    """A new document that carries its JSON (`payload`) from a constraint check, to avoid encoding twice."""
 
     def __init__(self, document: dict[str, Value], payload: bytes) -> None:
         super().__init__(document)
@@ -117,7 +117,7 @@ def document_of(value: Value, declaration: Declaration | None = None) -> bytes:
 
 
 def _storable(value: Value, field: Field | None) -> Value:
-    """Replace times by strings and MISSING by null, recursively. `field` declares `value`."""
+    """Replace times by strings and MISSING by null, recursively. `field` is the schema of `value`."""
     if isinstance(value, dict):
         return {
             name: each

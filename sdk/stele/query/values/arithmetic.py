@@ -1,7 +1,7 @@
-"""Arithmetic: operators, sums, averages and rounding, for numbers of JSON and of Ion.
+"""Arithmetic on JSON and Amazon Ion numbers: operators, sums, averages and rounding.
 
-Quotients, ROUND and the floats of Ion are rounded at once. Other operators are exact, and `nearest` rounds
-the result of a whole expression over numbers of JSON.
+Division, ROUND and operations on Ion floats round their own results. Other operators are exact. For an
+expression over JSON numbers, `nearest` rounds only the final result.
 """
 
 from __future__ import annotations

@@ -46,16 +46,16 @@ class DeclaredDecimal(Decimal):
 
 
 class IonNumber(Decimal):
-    """A number whose type is in a document's `$ion`.
+    """A number with an Amazon Ion type, which a JSON document records in its metadata member `$ion`.
 
-    `stored` has its JSON value and its entry of `$ion`, unless it was computed.
+    `stored` is (JSON value, type annotation in `$ion`) as read from the document; None for a computed number.
     """
 
     stored: tuple[Any, str | None] | None = None
 
 
 class IonDecimal(IonNumber):
-    """A decimal of Ion in a statement over JSON, or computed from one."""
+    """An Amazon Ion decimal in a query over JSON documents, or a result computed from such a decimal."""
 
 
 class Double(IonNumber):

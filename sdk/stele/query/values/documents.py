@@ -26,7 +26,7 @@ _Read = Callable[[Value], Value]
 _Members = Sequence[tuple[str, _Read]]
 
 _NAMES_MAX = 64
-"""With more names, looking for them costs more than decoding all fields."""
+"""The most fields to decode selectively. Beyond this, decoding whole documents is faster."""
 
 _DECODERS_CACHED = 256
 _DATES_CACHED = 4_096
@@ -87,7 +87,7 @@ def decoded(
 def _decoder(
     names: frozenset[str], declaration: Declaration | None, member: str
 ) -> tuple[frozenset[str], Callable[[bytes], list[Any]]]:
-    """Build a decoder for the fields `names`. Return the spellings that it keeps, and the decoder."""
+    """Build a decoder that skips all fields but `names`. Returns (exact-case names it decodes, decoder)."""
     folded = {*map(fold, names)}
     declared = [each.name for each in (declaration or Declaration()).fields if fold(each.name) in folded]
     spellings = frozenset((*names, *declared, ION))

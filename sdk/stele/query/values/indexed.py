@@ -51,8 +51,8 @@ def shape_of(text: str) -> str:
 class TimeTexts(msgspec.Struct, frozen=True, array_like=True):
     """A summary of the formats and UTC offsets of the time strings in a field.
 
-    Their first `length` characters sort by local time, with `separator` before the hour. `shape` is their
-    common `shape_of`, or empty if they differ.
+    The strings' first `length` characters sort by local time. `separator` stands between date and hour.
+    `shape` is their common format, such as "0000-00-00T00:00+01:00", or empty if the formats differ.
     """
 
     length: int = YEAR
@@ -86,13 +86,13 @@ class Contents(msgspec.Struct, frozen=True, omit_defaults=True):
 
     times: TimeTexts | None = None
     has_digit_texts: bool = False
-    """Texts that begin with a digit and are not times."""
+    """Whether the field may have strings that begin with a digit and are not times."""
     has_number_texts: bool = False
-    """Numeric strings, such as "12.5"."""
+    """Whether the field may have numeric strings, such as "12.5"."""
     has_ion_numbers: bool = False
     """Ion numbers that are stored as strings."""
     has_inner_texts: bool = False
-    """Arrays or objects that contain Ion numbers stored as strings, or times."""
+    """Whether the field may have arrays or objects that contain times, or Ion numbers stored as strings."""
     has_other_case: bool = False
     """A document has the field under a name in another case."""
 
@@ -108,7 +108,7 @@ ANYTHING: Final = Contents(TimeTexts(), True, True, True, True, True)
 Declared = Literal["", "number", "time", "inside"]
 """The declared type by which an index orders a field.
 
-Empty: the JSON value is used. "inside": an array or object has declared parts.
+Empty: the JSON value is used. "inside": the field is an array or object with typed elements or members.
 """
 
 
@@ -120,10 +120,13 @@ class Matches(NamedTuple):
 
 
 class IndexField:
-    """Converts the values of conditions to those of one field of an index."""
+    """Translates comparisons on one indexed field into the index values and ranges to scan."""
 
     def __init__(self, declared: Declared, contents: Callable[[bool], Contents]) -> None:
-        """`contents(True)` may scan the table. `contents(False)` may return ANYTHING instead."""
+        """`contents(may_scan)` says which kinds of values the field has.
+
+        With True, it may scan the table to find out. With False, it may return ANYTHING, meaning unknown.
+        """
         self.declared = declared
         self.contents = contents
         self.meets_numbers = False
@@ -137,7 +140,7 @@ class IndexField:
         return as_time(value) if self.declared == "time" else value
 
     def compared(self, operator: str, value: Value) -> list[Span]:
-        """Spans covering `field < value`, or `<=`, `>`, `>=`. `value` comes from `taken`."""
+        """The index ranges for `field < value`, or `<=`, `>`, `>=`. First coerce `value` with `taken()`."""
         kind, later = type(value), operator[0] == ">"
         if kind is bool or self.declared in ("number", "time"):
             is_scalar = kind in (bool, str, Timestamp) or is_number(value)
@@ -169,14 +172,14 @@ class IndexField:
         return [*found, *times.beyond(first if later else last, later=later)]
 
     def others(self, values: Sequence[Value]) -> list[Span]:
-        """Index ranges whose type cannot be compared with `values`. A match there fails a write."""
+        """The index ranges of types not comparable with `values`. A write fails if it finds a row there."""
         if self.declared == "time" or Timestamp not in map(type, values):
             return ranges.others(values)
         contents = self.contents(False)
         return [*ranges.no_times(), *[_DIGIT_TEXTS] * (contents.has_digit_texts and contents is not ANYTHING)]
 
     def equal(self, value: Value) -> Matches:
-        """The index values and spans covering `field = value`. `value` comes from `taken`."""
+        """The index values and ranges for `field = value`. First coerce `value` with `taken()`."""
         kind = type(value)
         if value is MISSING or kind is Bag:
             return Matches([], [])
@@ -224,9 +227,9 @@ def _nearest(number: Value) -> tuple[int | float, bool]:
 
 @lru_cache(1024)
 def _times_around(text: str) -> tuple[Timestamp, Timestamp]:
-    """The two whole-second times between which a non-time string sorts (`sort_text`).
+    """The two consecutive whole-second times whose UTC strings sort just before and just after `text`.
 
-    They are the same for a text before or after all times.
+    Both are the same time if `text` sorts before or after all time strings.
     """
     seconds = range(_FIRST_S, _LAST_S + 1)
     after = _FIRST_S + bisect_left(seconds, text, key=lambda each: Timestamp.at(each * 1_000_000).in_utc)
@@ -235,7 +238,7 @@ def _times_around(text: str) -> tuple[Timestamp, Timestamp]:
 
 
 def _as_json(value: Value) -> Value:
-    """The only JSON value equal to `value`; MISSING if there is none, or may be several."""
+    """Convert `value` to JSON for an exact index lookup; MISSING unless just one JSON value can equal it."""
     value = plain(value)
     if type(value) is list:
         items = [None if each is MISSING else _as_json(each) for each in value]

@@ -33,7 +33,7 @@ _number = re.compile(r"(-?[0-9]+(\.[0-9]*)?)(?:([dDeE])([+-]?[0-9]+))?").fullmat
 
 
 def with_numbers(document: dict[str, Value], declared: Sequence[Field]) -> None:
-    """Give the numbers of a decoded document their types, in place, except in declared fields."""
+    """Convert a document's numbers in place to the Ion types that `$ion` records. Skips declared fields."""
     if type(document[ION]) is dict:
         _typed(document, document[ION], Field("OBJECT", fields=tuple(declared)))
 

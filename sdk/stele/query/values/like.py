@@ -83,5 +83,5 @@ def _characters(pattern: str, escape: str | None) -> Iterator[tuple[str, bool]]:
 
 
 def _length(part: str) -> int:
-    """The number of characters that a part matches."""
+    """The number of characters matched by `part`, the regex for a piece of a LIKE pattern without `%`."""
     return len(re.sub(r"\\(.)", r"\1", part, flags=re.DOTALL))

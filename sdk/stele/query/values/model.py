@@ -58,7 +58,7 @@ class Exact:
     def __init__(
         self, plain: Value, whole: object, plain_of: Callable[[object], Value] | None = None
     ) -> None:
-        """`plain_of` computes the plain value when it is first needed."""
+        """Wrap the Ion value `whole`. Its simplified value is `plain`, or lazily `plain_of(whole)`."""
         self._plain = plain
         self._plain_of = plain_of
         self.whole = whole
@@ -85,9 +85,9 @@ def plain(value: Value) -> Value:
 class Literals(NamedTuple):
     """A dialect's parsers for fractional numbers and Ion literals in a statement.
 
-    `ion` raises ValueError. `are_exact`: documents and parameters may contain Exact values.
-    `edited(whole, before, after)` rebuilds an Exact collection whose plain value was edited, or raises
-    EvaluationFailed.
+    `ion` raises ValueError. `are_exact`: documents and parameters may contain `Exact` wrappers, which keep
+    Ion details such as annotations. `edited(whole, before, after)` rebuilds the Ion collection `whole` after
+    its simplified value has changed from `before` to `after`, or raises EvaluationFailed.
     """
 
     fraction: Callable[[str], Value]

@@ -12,7 +12,7 @@ COLUMNS = "information_schema.columns"
 """The table of declared fields."""
 
 COMMITTED = "_ql_committed_"
-"""Prefix of a table's name, as in Amazon QLDB: the documents as revisions, with their metadata."""
+"""The table name prefix for Amazon QLDB's committed view, which shows documents with revision metadata."""
 
 _SMALL = {ord(letter): letter.lower() for letter in ascii_uppercase}
 

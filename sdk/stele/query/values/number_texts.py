@@ -39,7 +39,7 @@ def are_mixed(left: Value, right: Value) -> bool:
 
 
 def is_unfit(left: Value, right: Value) -> bool:
-    """Whether a declared decimal or time meets a string or number that cannot convert to it."""
+    """Whether one operand is a declared decimal or time, and the other an inconvertible string or number."""
     for own, other in ((left, right), (right, left)):
         if type(own) is DeclaredDecimal:
             return type(as_number(other)) is str
@@ -71,7 +71,7 @@ def is_wrong_extreme(function: str, found: Value, values: Sequence[Value]) -> bo
 
 
 def witnesses_of_order(function: str, values: Sequence[Value]) -> list[Value]:
-    """The few values that an accumulator must keep for a later `is_wrong_extreme`."""
+    """The values to keep to detect a misleading MIN or MAX: the numeric extreme, and one numeric string."""
     numbers = _numbers(values)
     extreme = [EXTREMES[function](numbers, key=_as_number)] if numbers else []
     return [*extreme, *islice(filter(is_number_text, values), 1)] if str in map(type, values) else extreme

@@ -196,7 +196,7 @@ def same(left: Value, right: Value) -> Value:
 
 
 def alike(*values: Value) -> Sequence[Value]:
-    """Convert the strings in `values` if another value is a time or declared decimal."""
+    """Parse the strings in `values` as times or numbers, if another value is a time or declared decimal."""
     types = set(map(type, values))
     if str not in types or TAKING_TEXTS.isdisjoint(types):
         return values

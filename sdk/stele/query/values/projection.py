@@ -24,7 +24,7 @@ No document or statement can have this name, because it is not valid Unicode.
 
 
 class Projection(NamedTuple):
-    """The paths that a statement uses. It reads those in `first` before it calls `complete`."""
+    """The field paths that a statement uses. `first` are those needed to filter rows; the rest can wait."""
 
     used: Paths = WHOLE
     first: Paths = WHOLE

@@ -48,7 +48,7 @@ def compared(operator: str, value: Value) -> Span:
 
 
 def others(values: Iterable[Value]) -> list[Span]:
-    """Spans of the non-null values whose type differs from that of any one of `values`."""
+    """The ranges of all non-null values of other types than `values`; of all types if `values` are mixed."""
     kinds = {order_key(each)[0] for each in values} - {ABSENT}
     if len(kinds) > 1:
         return [KNOWN]
@@ -62,7 +62,7 @@ def like_type(value: Value) -> Span:
 
 
 def no_times() -> list[Span]:
-    """Spans that hold no time strings: other types, and strings without a leading digit."""
+    """The index ranges that cannot hold time strings: other types, and strings without a leading digit."""
     return [*others([""]), compared("<", "0"), compared(">=", ":")]
 
 
@@ -79,9 +79,9 @@ def beginning_with(prefix: str) -> Span:
 
 
 def times(value: Timestamp, *, later: bool) -> list[Span]:
-    """Spans that contain all strings for a time later or earlier than this one.
+    """Index ranges that cover every time string after `value` if `later`, otherwise before `value`.
 
-    Strings begin with a date, which may differ from that in UTC, or only with a month or year.
+    They allow for local dates that differ from the UTC date, and for short forms such as "2026T".
     """
     ordinal = value.instant_ns // DAY_NS
     day, before, after = (
@@ -95,10 +95,10 @@ def times(value: Timestamp, *, later: bool) -> list[Span]:
 
 
 def near_times(first: Timestamp, last: Timestamp) -> list[Span]:
-    """Spans of the time strings within about a day of `first` to `last`.
+    """The index ranges of the time strings within about a day of the interval from `first` to `last`.
 
-    Only these can compare with the two bounds differently as strings and as instants. The spans contain no
-    other strings of digits, such as keys.
+    Only for these strings can text order and time order disagree about a bound. The ranges are date prefixes,
+    so they omit other strings that begin with digits, such as numeric keys.
     """
     ordinals = range(first.instant_ns // DAY_NS - 1, last.instant_ns // DAY_NS + 2)
     days = [date.fromordinal(min(max(each, 1), date.max.toordinal())).isoformat() for each in ordinals]

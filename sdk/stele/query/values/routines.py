@@ -17,8 +17,8 @@ class Routine:
 
     `passing` is "known" if any null argument makes the result null, "all" if `compute` also gets nulls,
     "lazy" if it gets one iterator that evaluates the arguments, and "context" if it gets the run's context.
-    An aggregate gets a list of known values; its `fold` gives a shorter list that can take the place of the
-    first ones.
+    An aggregate gets a list of non-null values. Its `fold` reduces the values collected so far to a shorter
+    list that gives the same final result.
     """
 
     name: str
@@ -26,4 +26,4 @@ class Routine:
     passing: Passing = "known"
     fold: Callable[[list[Value]], list[Value]] | None = None
     shortcut: Callable[[Any], Any] | None = None
-    """Rewrites a call to a cheaper one, or returns None. Not valid where GROUP BY hides the documents."""
+    """Rewrites a call to a cheaper one, or returns None. Not valid after rows have been grouped."""

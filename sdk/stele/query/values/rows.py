@@ -1,6 +1,6 @@
 """Comparisons of rows such as `(a, b)` in three-valued logic, as in SQL. Rows are lists of values.
 
-Unlike in arrays, a null is not equal to another. `equal` compares two values.
+Two nulls are equal in arrays, but not in rows. The `equal` parameters are functions that compare two values.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ def _are_rows(values: list[Value]) -> bool:
 
 
 def _key(row: list[Value]) -> object:
-    """A hash key for a row, under which strings match equal times and declared decimals."""
+    """A hash key for a row. A string that spells a time or number hashes like that time or number."""
     return order_key([*map(as_typed, row)])
 
 

@@ -139,7 +139,7 @@ class Timestamp:
 
     @classmethod
     def stored(cls, text: str) -> Timestamp:
-        """As `parse`, but `str` returns the same text, so that a document keeps it."""
+        """Parse a timestamp and remember `text`, so that writing it back preserves its spelling."""
         found = cls.parse(text)
         found._text = text
         return found
@@ -175,7 +175,7 @@ class Timestamp:
 
     @property
     def declared_type(self) -> str | None:
-        """The type, "date" or "timestamp", if `in_json` is a declared field's stored form."""
+        """The field type ("date" or "timestamp") of a schema-typed date or UTC time; otherwise None."""
         if not self.is_declared:
             return None
         return "date" if self.is_date else "timestamp" if self.offset_min == 0 else None
@@ -296,7 +296,7 @@ class Timestamp:
         return difference // unit_ns if difference >= 0 else -(-difference // unit_ns)
 
     def _months(self) -> tuple[int, int]:
-        """The months since the start of year 0, and nanoseconds since the start of the last one, in UTC."""
+        """This time in UTC as (whole months since the start of year 0, nanoseconds into the month)."""
         day, of_day_ns = divmod(self.instant_ns, DAY_NS)
         # Python has only the years 1 to 9999. The first and the last day may be in another one in UTC.
         cycles = 1 if day < 1 else -1 if day > date.max.toordinal() else 0

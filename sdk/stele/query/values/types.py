@@ -111,11 +111,11 @@ def cast(
     separates_numbers: bool = False,
     formats: bool = True,
 ) -> Callable[[Value], Value]:
-    """The conversion of `CAST`: MISSING if impossible.
+    """Build the function for `CAST(x AS type_)`. It returns MISSING if a value cannot be converted.
 
-    `separates_numbers`: truncate, and tell floats from decimals. `formats`: as `Dialect.formats_as_texts`.
-    `read_decimal` parses a number, and raises ValueError if it is too long. Raises EvaluationFailed for
-    a value out of range.
+    `separates_numbers`: as in Ion, casts to integers truncate, and floats differ from decimals. `formats`:
+    casts to text format numbers and times as query results show them. `read_decimal` parses a number, and
+    raises ValueError if it is too long. Raises EvaluationFailed for a value out of range.
     """
     convert = _ion_converter(type_) if separates_numbers else None
     convert = convert or _converter(type_, arguments, read_decimal, formats=formats)
@@ -127,7 +127,7 @@ def cast(
 
 
 def _ion_converter(type_: str) -> Callable[[Value], Value] | None:
-    """The conversions that differ for Ion."""
+    """The Ion-specific function for a CAST to `type_`; None if the ordinary conversion applies."""
     if type_ in _WHOLE:
         bits = None if type_ in _UNBOUNDED_IN_ION else _BITS.get(type_, 64)
         return lambda value: _to_whole(value, type_, trunc, bits)

@@ -1,7 +1,7 @@
 """Errors for values of wrong types, in strict mode and in statements that write.
 
-Otherwise, an operator returns MISSING for them, and `=` returns FALSE. Statements would then silently skip
-documents, or change others: NOT, CASE and COALESCE turn that into another value.
+Without these errors, an operator returns MISSING for a wrong type, and `=` returns FALSE. A write would then
+silently skip documents, or change the wrong documents if NOT, CASE or COALESCE transforms that result.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ _CONVERTERS: dict[type, _Convert] = {Timestamp: as_time, DeclaredDecimal: as_num
 
 
 def typed(compute: Callable[..., Value], message: str) -> Callable[..., Value]:
-    """Wrap an operator or function: it fails with `message` for values of a wrong type.
+    """Wrap an operator or function to raise EvaluationFailed for a wrong type, not return MISSING.
 
-    Otherwise, it would return MISSING. It may still do so if an operand is MISSING.
+    The error begins with `message`. A MISSING operand can still give a MISSING result.
     """
 
     way_out = "Convert values with CAST(… AS …), or leave out such documents"
@@ -60,7 +60,7 @@ def refuse_numeric(values: Iterable[Value]) -> None:
 
 
 def check_one_type(values: Iterable[Value], *, scalars_only: bool = False) -> None:
-    """Raise EvaluationFailed for known values of several types, which are never equal."""
+    """Raise EvaluationFailed if `values` mix types that can never be equal. Ignores null and MISSING."""
     known = filter(is_known, map(plain, values))
     first = next(known, None)
     for each in known:
@@ -71,7 +71,7 @@ def check_one_type(values: Iterable[Value], *, scalars_only: bool = False) -> No
 
 
 def check_single(left: Value, right: Value, message: str) -> None:
-    """Raise EvaluationFailed with `message` if one of two known values is a scalar, but not the other."""
+    """Raise EvaluationFailed if a scalar is paired with a non-scalar. Null and MISSING always pass."""
     kinds = order_key(left)[0], order_key(right)[0]
     if is_known(left) and is_known(right) and (kinds[0] in SCALARS) != (kinds[1] in SCALARS):
         raise EvaluationFailed(message)
@@ -102,7 +102,7 @@ class Members:
         return self._absent if found is None else found[0].has(found[1])
 
     def _alike(self, value: Value) -> tuple[Members, Value] | None:
-        """The set and `value` with strings coerced to times or decimals; None if not needed."""
+        """Parse strings as times or decimals for an IN test. Returns (members, value); None if unneeded."""
         if type(value) is str:
             convert = _CONVERTERS[type(self._typed[0])] if self._typed else None
         else:
@@ -114,7 +114,7 @@ class Members:
         return self._converted[convert], convert(value)
 
     def has_of_one_type(self, value: Value, *, scalars_only: bool) -> Value:
-        """As `has`, but raise EvaluationFailed on a miss if an element has a different type."""
+        """Evaluate `value IN members`. Raises EvaluationFailed if nothing matches and a type differs."""
         if (alike := self._alike(value)) is not None:
             return alike[0].has_of_one_type(alike[1], scalars_only=scalars_only)
         found = self.has(value)

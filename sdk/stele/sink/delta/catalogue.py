@@ -51,7 +51,7 @@ def rows_of(entries: dict[str, Entry]) -> pa.Table:
 
 
 def note_change(entries: dict[str, Entry], change: RawChange) -> Entry | None:
-    """Update the entries if the block changes a table, and return its entry."""
+    """If `change` creates, alters or drops a table, update that table's item in `entries` and return it."""
     if not change.revisions or change.revisions[0].table_id != CATALOGUE:
         return None
     table = change.revisions[0].table_entry()

@@ -47,7 +47,7 @@ def checked_table(root: Folder, catalogue: Table, name: str) -> Table:
 
 
 def checked_tables(root: Folder, catalogue: Table) -> Iterator[tuple[str, Table]]:
-    """Yield each listed table with its name, as `checked_table`. A dropped table may be absent."""
+    """Check and yield (name, Delta table) for each table in `catalogue`. A dropped table may be absent."""
     for entry, part in product(read_entries(catalogue).values(), PARTS):
         name = f"{entry.folder}/{part}"
         if entry.state == "active" or root.child(name).has_log():
@@ -58,7 +58,7 @@ def checked_tables(root: Folder, catalogue: Table) -> Iterator[tuple[str, Table]
 
 @contextmanager
 def advising_new_folder() -> Iterator[None]:
-    """Replace the node's advice for a lost position, because a copy cannot undo blocks."""
+    """Reword PositionLost and LedgerReplaced to advise a new folder: a Delta copy cannot be rolled back."""
     try:
         yield
     except PositionLost as error:

@@ -47,7 +47,7 @@ Other columns have no statistics, because an erasure cannot remove values from t
 
 _FIELDS_KEY = b"stele.fields"
 _DECODED_SIZE_BYTES = 512 << 10
-"""The JSON text that is decoded at a time, because its objects take far more memory."""
+"""How many bytes of JSON to decode at a time. Decoded objects take far more memory than their text."""
 
 _ROWS_MAX = 4_096
 _FORBIDDEN = re.compile(r"[\x00-\x20,;{}()=]")

@@ -59,10 +59,11 @@ class Difference(NamedTuple):
 
 @dataclass
 class Comparison:
-    """The result as of block `seq`. `unchecked` rows have contents that the ledger no longer shows.
+    """The result of comparing a Delta Lake copy with the ledger as of block `seq`.
 
-    The ledger has `later_blocks` after `seq`. The copy is of `tables`, or of all if that is empty.
-    `keeps_versions`: the bucket may keep replaced files, which are not compared.
+    `unchecked` counts rows whose contents the ledger no longer shows, and `later_blocks` the ledger's blocks
+    after `seq`. `tables` are the copied tables; empty means all. `keeps_versions`: the S3 bucket may keep old
+    versions of files, which are not compared.
     """
 
     seq: int
@@ -81,8 +82,9 @@ class Comparison:
 
 
 async def compare(ledger: Ledger, location: str) -> Comparison:
-    """Compare each table as of its own position, so the sink may be running. Blocks while it reads files.
+    """Compare the Delta Lake copy at `location` with the verified journal. Blocks while it reads files.
 
+    Each Delta table is compared as of the last block it has received, so the sink may be running.
     Raises NotFound, DestinationDown, VerificationFailed, and as `Progress.check`.
     """
     root = folder_at(location)
@@ -183,7 +185,7 @@ class _Sides:
                 self._database.execute("REPLACE INTO ledger VALUES (?,?,?,?,?,?,?)", row)
 
     def _parts(self, table_id: str, seq: int) -> Iterator[tuple[str, pa.Schema, int]]:
-        """The Delta tables of a ledger table that should contain block `seq`, each with its last block."""
+        """Yield (name, base schema, last block) for each Delta table of `table_id` that has reached `seq`."""
         if entry := self._entries.get(table_id):
             for name, own in PARTS.items():
                 part = f"{entry.folder}/{name}"
@@ -206,7 +208,7 @@ class _Sides:
 
 
 def _revision(served: shape.Revision) -> RawRevision:
-    """Convert an exported revision. A withheld content counts as erased after the export's end."""
+    """Convert an exported revision. Content omitted without an erasure counts as erased in a future block."""
     leaf, data = served.leaf, served.data if isinstance(served.data, msgspec.Raw) else ABSENT
     erased = served.erased if isinstance(served.erased, int) else None
     if erased is None and served.salt is msgspec.UNSET:
@@ -215,7 +217,7 @@ def _revision(served: shape.Revision) -> RawRevision:
 
 
 def _content(revision: RawRevision | None, last_seq: int) -> bytes | None:
-    """The digest of a content as of a block; None if it was erased later."""
+    """The digest of a revision's content as of block `last_seq`; None if a later erasure made it unknown."""
     if revision is None:
         return _digest(None, None)
     if revision.erased is not None and revision.erased > last_seq:

@@ -53,7 +53,7 @@ class DeltaDestination:
         self._entries: dict[str, catalogue.Entry] = {}
         self._tables: dict[str, Table] = {}
         self._unrecorded_seqs: dict[str, int] = {}
-        """The last blocks of tables, for the catalogue's next commit."""
+        """The last block written to each Delta table, to be saved in the catalogue's next commit."""
         self.has_warned_of_versions = False
 
     @asynccontextmanager
@@ -84,7 +84,7 @@ class DeltaDestination:
 
     @storage_errors()
     def _check_tables(self) -> set[str]:
-        """Check all tables, and return the positions of those that are ahead of the catalogue."""
+        """Check all Delta tables. Return their stream positions that are past the sink's saved position."""
         self._unrecorded_seqs.clear()
         ahead = set()
         for name, table in checks.checked_tables(self._root, self._catalogue):

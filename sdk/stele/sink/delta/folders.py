@@ -23,7 +23,7 @@ from stele.sink.errors import DestinationDown, DestinationRefused
 class Directory:
     """A folder on a local disk.
 
-    It avoids obstore, which does not fsync, and hides the partial files of a killed process.
+    It does not use obstore, because obstore neither fsyncs nor lists the partial files of a killed process.
     """
 
     def __init__(self, path: Path) -> None:

@@ -1,7 +1,7 @@
-"""The Delta table `lost_periods`: the periods whose ledgers are gone, and whether their copies were complete.
+"""The Delta table `lost_periods`: a rotating series' vanished ledgers, and whether each was fully copied.
 
-It tells a period that was deleted before the first run from a period that the sink has missed. It also lets
-users delete the folders of these periods.
+With this record, the sink can distinguish a ledger deleted before the sink first ran from a ledger that the
+sink has missed. The record also lets users delete the folders with these ledgers' copies.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _logger = logging.getLogger("stele.sink")
 
 @storage_errors()
 def record_lost(root: Folder, periods: Collection[Period], accepted_gaps: Collection[str]) -> None:
-    """Add the periods that the table lacks. Raises PeriodMissed and DestinationDown."""
+    """Add a series' newly vanished ledgers to `lost_periods`. Raises PeriodMissed and DestinationDown."""
     table = Table.ensure(root.child(FOLDER), SCHEMA)
     is_first_run = table.seq < 0
     rows = [row for file in table.files() for row in table.open(file).read().to_pylist()]
@@ -54,7 +54,7 @@ def record_lost(root: Folder, periods: Collection[Period], accepted_gaps: Collec
 
 
 def _is_intact(copy: Folder) -> bool:
-    """Whether a period's tables have all that their catalogue records."""
+    """Whether the Delta tables in `copy` still hold everything that the sink recorded as written."""
     try:
         return all(checked_tables(copy, Table(copy.child(catalogue.FOLDER))))
     except DestinationRefused:

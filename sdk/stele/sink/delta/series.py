@@ -1,4 +1,4 @@
-"""Copy each period of a series to a folder of its own, with one stream at a time."""
+"""Copy each ledger ("period") of a rotating series to its own Delta Lake folder, one ledger at a time."""
 
 from __future__ import annotations
 
@@ -52,9 +52,9 @@ class SeriesSink:
         self._series = Series(series)
         self._list: LedgerInfo | None = None
         self._ledgers: dict[str, LedgerInfo] = {}
-        """The ledgers of the periods in the list, oldest first."""
+        """The series' existing ledgers by name, oldest first."""
         self._copied: dict[str, tuple[str | None, int]] = {}
-        """The copy id and size that each period's folder has. A recovery changes the copy id."""
+        """By ledger name: (the ledger's `copy_id`, blocks copied). A recovery changes the `copy_id`."""
         self._lost: set[str] | None = None
         self._unlisted: set[str] = set()
         self._has_warned_of_versions = False
@@ -85,7 +85,7 @@ class SeriesSink:
                 await self._survey(timeout_s)
 
     def _behind(self) -> dict[str, int]:
-        """The periods that differ from their folders, with their numbers of undelivered blocks."""
+        """Map each ledger whose Delta copy is out of date to its number of blocks still to copy."""
         return {
             name: max(0, ledger.size - self._copied_size(name))
             for name, ledger in self._ledgers.items()
@@ -96,9 +96,9 @@ class SeriesSink:
         return self._copied[name][1] if name in self._copied else 0
 
     async def _copy(self, name: str, timeout_s: float, *, once: bool) -> None:
-        """Copy a period: with `once` until caught up, otherwise until another period is behind.
+        """Copy ledger `name`: with `once` until caught up, otherwise until another ledger needs copying.
 
-        Then refresh the state of all periods.
+        Then refresh the state of all ledgers in the series.
         """
         ledger = self._ledgers[name]
         other_blocks = sum(blocks for other, blocks in self._behind().items() if other != name)
@@ -163,7 +163,7 @@ class SeriesSink:
             self._lost = set(lost)
 
     async def _read_list(self) -> list[LedgerInfo]:
-        """Reload the series' list of periods if it has changed, and return the ledgers as of that list."""
+        """Reload the series' membership until it is stable, and return the cluster's ledgers at that time."""
         name = list_name(self._series.name)
         for _ in range(_LIST_READS_MAX):
             ledgers = await self._client.ledgers()

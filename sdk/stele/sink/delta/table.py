@@ -95,7 +95,7 @@ class Table:
         return -1 if seq is None else seq
 
     def seq_of_table(self, name: str) -> int:
-        """The last block that a commit's `table_seqs` recorded for another table; -1 if there is none."""
+        """The last block of Delta table `name`, as recorded in this table's commits; -1 if there is none."""
         seq = self._delta.transaction_version(f"{_APPLICATION}/{name}")
         return -1 if seq is None else seq
 
