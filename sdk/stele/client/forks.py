@@ -16,11 +16,11 @@ class Inherited(Protocol):
 _watchers: weakref.WeakSet[Inherited] = weakref.WeakSet()
 _pid = os.getpid()
 _locks: dict[int, threading.RLock] = {}
-"""By process id, because a fork may copy a lock that is held."""
+"""Locks for resetting the watchers: one per process id, because a fork may copy a lock that is held."""
 
 
 def watch_forks(watcher: Inherited) -> None:
-    """Have `watcher._after_fork` called in each child, at the latest by `notice_fork`."""
+    """Call `watcher._after_fork` in each child process: at the fork, or else in its first `notice_fork`."""
     notice_fork()  # An earlier fork must not reset the new watcher.
     _watchers.add(watcher)
 

@@ -52,7 +52,7 @@ RETRY_WAIT_MAX_S = 2.0
 RETRY_WAIT_JITTER_S = 0.1
 RERUN_WAIT_INITIAL_S = 0.01
 RERUN_WAIT_MAX_S = 1.0
-"""The initial and the largest bound of the random backoff before a conflicting transaction runs again."""
+"""The longest random backoff before a conflicting transaction runs again."""
 
 ABORT_TIMEOUT_S = 1.0
 """Timeout for aborting a failed transaction. Without the abort, it expires on the node."""
@@ -78,7 +78,7 @@ TRANSACTIONS_OPEN_MAX = 200
 WINDOW_REQUESTS_MIN = 32
 """The lower bound of a client's adaptive limit on concurrent requests.
 
-It is one principal's share of the connections of a node with the lowest limit of open files.
+A node allows each principal this many connections, even with the lowest limit on open files.
 """
 
 BATCH_HOLD_S_MIN = 0.01
@@ -123,7 +123,7 @@ BULK_HELD_BACK_S = 1.0
 """End the request when sent lines stay unacknowledged for this long and there is no more to send."""
 
 BULK_REFUSALS_KEPT_MAX = 1000
-"""Refused lines listed in a report. The count includes all."""
+"""The most refused lines that a bulk load's report lists. Further refused lines are only counted."""
 
 BULK_NO_PROGRESS_S_MAX = 60.0
 """A load fails after this long without an acknowledgement, reconnections included."""
@@ -149,7 +149,7 @@ MEMORY_ENTRIES_MAX = 10_000
 
 MEMORY_LOCK_TIMEOUT_S = 10.0
 MEMORY_LOCK_POLL_S = 0.005
-"""Timeout and polling interval for the lock on a shared checkpoint file. A change holds it for one fsync."""
+"""Polling interval for the lock on a shared checkpoint file. A writer holds the lock for one fsync."""
 
 WITNESS_ATTEMPTS_MAX = 3
 """The most attempts to get a witness's cosignature.
@@ -163,6 +163,6 @@ KEY_CHECKPOINTS_MAX = 20_000
 """The most checkpoints of the ledger of keys that are read to update a trust policy. The result is cached."""
 
 FOLLOW_KEYS_TIMEOUT_S = 10.0
-"""A server that withholds its present keys must not delay a verification error longer than this."""
+"""Timeout for reading a cluster's key history, so that a server cannot stall a verification error."""
 FOLLOW_KEYS_PAUSE_S = 1.0
-"""Interval between attempts: sealing and cosigning a statement about keys takes about this long."""
+"""Pause between reads of a cluster's key history: about the time to seal and cosign a key change."""

@@ -69,7 +69,10 @@ class LocalLedger(Ledger):
             await asyncio.sleep(pause_s)
 
     def _pauses_until_unused(self, timeout_s: float) -> Iterable[float]:
-        """Call this before closing: afterwards, a renamed folder cannot be found."""
+        """Return an iterator of the seconds to sleep until no process uses the ledger's folder.
+
+        Call this before closing: afterwards, a renamed folder cannot be found.
+        """
         return self._user.observer().pauses_until_unused(timeout_s)
 
     @property
@@ -101,7 +104,7 @@ class BlockingLocalLedger(BlockingLedger):
 
 
 class _LocalTransport(Transport):
-    """Every way to close a local ledger closes its transport, also the program's exit."""
+    """A local ledger's transport. Calls `on_close` however the ledger is closed, even at program exit."""
 
     on_close: Callable[[], None] | None = None
 

@@ -48,15 +48,15 @@ else:
 
 
 def key_text(key: UUID | T) -> str | T:
-    """A UUID as text, which write order, signatures and proofs compare. Other values are unchanged."""
+    """Convert a UUID to text; keep other values. Keys are ordered, signed and proved as text."""
     return str(key) if isinstance(key, UUID) else key
 
 
 class ApprovalRules(RulesAnswer, frozen=True):
     """The operations on a table's documents that need signatures.
 
-    `since` is the block of the rules. Proved rules have the table's `erase_after_days`, after which contents
-    are erased without approvals.
+    `since` is the number of the block that set the rules. `erase_after_days` is filled only if the rules
+    come from a proof. After that many days, contents are erased without approvals.
     """
 
     erase_after_days: int | None = None
@@ -65,9 +65,9 @@ class ApprovalRules(RulesAnswer, frozen=True):
 class Revision(Result, frozen=True, weakref=True):
     """One revision in a document's history.
 
-    `data` is None for a delete, and after erasure by the block `erased`. `principal` has written it, with
-    `context`, unless the block `context_erased` has erased that. A verified history has only a proved
-    `principal` and `context`.
+    `data` is None for a delete and after an erasure. `principal` is the author, and `context` is the JSON
+    metadata of the transaction. `erased` and `context_erased` are the numbers of the blocks that erased
+    `data` and `context`, if any. In a verified history, `principal` and `context` are None unless proved.
     """
 
     version: int
@@ -156,7 +156,7 @@ class Put(msgspec.Struct, frozen=True, tag_field="op", tag="put"):
 
 
 class Delete(msgspec.Struct, frozen=True, tag_field="op", tag="delete"):
-    """A delete of a transaction: a revision without data; the history stays."""
+    """An operation that deletes a document by adding a revision without data. The history stays."""
 
     table: str
     key: Key
@@ -206,10 +206,10 @@ class _WriteMembers(NamedTuple):
 
 
 class Write(_WriteMembers):
-    """One transaction of Ledger.write_many. Its members are as the arguments of Ledger.write.
+    """One transaction of Ledger.write_many. Its fields match the arguments of Ledger.write.
 
-    `context` replaces that of `Ledger.with_context` for this transaction. It is an attribute beside the
-    tuple, which unpacks into four values and compares by them.
+    `context` overrides `Ledger.with_context` for this transaction. It is a plain attribute, not a tuple
+    item: unpacking and comparison use only the other four fields.
     """
 
     context: Members | None = None

@@ -123,9 +123,9 @@ def document_path(base: str, table: str, key: str) -> str:
 
 
 class LedgerCopy(NamedTuple):
-    """The copy of a ledger that signed statements name.
+    """Identifies one copy of a ledger, so that a signature is valid only in that copy.
 
-    `copy_id` is None unless it was imported or recovered.
+    `copy_id` is None unless the ledger was imported or recovered.
     """
 
     ledger_id: str
@@ -205,11 +205,11 @@ class LedgerSession:
         return (await self.guard()).ledger_id
 
     async def copy(self) -> LedgerCopy:
-        """The ledger's id, as `ledger_id`, with the id of the copy that the server has.
+        """Return the ledger's id and its copy id, which changes with each import or recovery.
 
-        The latter is never proved. Without a policy, both are read each time, because the cluster may have
-        been recovered since; with one, this would need another policy. Raises VerificationFailed, and
-        Conflict during an import: the ledger has the id of its original then, and no id of its own yet.
+        The copy id is never proved. With a trust policy the ids are cached, because a recovery requires a
+        new policy; otherwise they are read each time. Raises VerificationFailed, and Conflict during an
+        import: the ledger has the id of its original then, and no id of its own yet.
         """
         if self._known_copy is not None and not self._may_move:
             return self._known_copy
@@ -283,9 +283,9 @@ class LedgerSession:
         return self._known_guard
 
     async def guard_of_the_past(self) -> Guard:
-        """Return a Guard for old checkpoints, after reading the cluster's key history.
+        """Read the cluster's key history, and return a verifier (Guard) for old checkpoints.
 
-        It also accepts log keys from before the policy was made. Raises VerificationFailed.
+        The verifier also accepts log keys that are older than the trust policy. Raises VerificationFailed.
         """
         await self._renew_guard()
         return await self.guard()
@@ -307,7 +307,7 @@ class LedgerSession:
         return guard
 
     def _remembered_guards(self, trust: TrustPolicy) -> Iterator[Guard]:
-        """Guards for those of the trusted clusters that have shown a checkpoint of this ledger."""
+        """Yield a checkpoint verifier for each trusted cluster where this ledger was verified before."""
         pinned = self.memory.pinned_key(self.transport.route.endpoints, self.name)
         for each in trust.choices:
             key = each.key_of(self.name, pinned)
@@ -352,13 +352,16 @@ class LedgerSession:
             ) from error
 
     async def for_others(self, make: Callable[[], Awaitable[bytes]]) -> bytes:
-        """Call `make` for a receipt. Unless the policy names cosigners, wait for a majority, or warn."""
+        """Return the receipt that `make` builds, with cosignatures that third parties may require.
+
+        If the trust policy names no cosigners, wait for a majority of the replicas to cosign, or else warn.
+        """
         if (await self.guard()).policy.cosigners():
             return await make()
         return await with_majority(self.transport, self.name, make)
 
     async def with_quorum(self, read: Callable[[], Awaitable[T]], extra_wait_s: float = 0.0) -> T:
-        """Call `read`, following the cluster's keys if its checkpoint lacks signatures.
+        """Call `read`. If its checkpoint lacks required signatures, update the trusted keys and retry.
 
         Keys may have been replaced since the policy was made (stele.verify.succession). Invalid signatures
         and proofs are not retried. At the deadline of the call, the last error is raised.
@@ -408,9 +411,9 @@ class LedgerSession:
             raise last from last.__cause__
 
     async def _across_move(self, read: Callable[[], Awaitable[T]]) -> T:
-        """Call `read`, and again with another policy if the ledger has moved to another cluster.
+        """Call `read`, and again with another trust policy if the ledger has moved to another cluster.
 
-        While a proxy changes its route, both clusters answer. A failure counts only if it outlasts that.
+        While a proxy changes its route, both clusters answer, so failures are retried for `_SWITCH_S`.
         """
         has_seen_move = False
         while True:
@@ -434,9 +437,9 @@ class LedgerSession:
     async def _judge(self, refusal: SteleError, *, final: bool) -> SteleError:
         """Choose the error to raise when required cosignatures are missing, from the newest checkpoint.
 
-        VerificationFailed if no trusted key of the log signed it, or if the present replicas do not succeed
-        those of the policy. NotTrusted if they do, but cannot satisfy it. `final`: the keys were
-        read, and a change had the time to be cosigned. Until then, missing cosignatures are Unavailable.
+        VerificationFailed if no trusted log key signed it, or if the replicas' keys are not successors of the
+        policy's keys. NotTrusted if they are, but cannot satisfy the policy. Missing cosignatures give only
+        Unavailable unless `final`, which says that the key history was read and has had time to be cosigned.
         """
         guard = await self.guard()
         try:
@@ -457,14 +460,14 @@ class LedgerSession:
         return refusal
 
     def drop_unproved_guard(self) -> None:
-        """Ask for the ledger's id again after a failure, because the stated one may be wrong."""
+        """Drop the cached checkpoint verifier if its ledger id is unproved, so the id is fetched again."""
         if self._known_guard is not None and not self._known_guard.id_is_proved:
             self._known_guard = None
 
     async def _renew_guard(self) -> Literal["renewed", "unchanged", "unread"]:
-        """Follow the cluster's keys, and update the policy if they changed.
+        """Read the cluster's key history, and update the trust policy if the keys have changed.
 
-        "unread" if the server does not show them. Raises VerificationFailed.
+        Returns "unread" if the history cannot be fetched. Raises VerificationFailed.
         """
         guard = await self.guard()
         before = guard.policy
@@ -481,7 +484,7 @@ class LedgerSession:
         return "unchanged" if (await self.guard()).policy == before else "renewed"
 
     def _advise(self, guard: Guard, error: SteleError) -> None:
-        """Say how to forget keys that the client followed, which a restored cluster does not know."""
+        """Add to `error` how to clear remembered key rotations, which a restored cluster does not know."""
         if self.memory.carried(str(guard.given)) is not None:
             error.args = (
                 f"{error}. This client remembers later keys than those of its policy. "
@@ -563,7 +566,7 @@ class LedgerSession:
 
 
 def _unconfirmed(error: VerificationFailed) -> VerificationFailed:
-    """The same error with a warning of an impostor."""
+    """Return `error`, adding to its message that the server may be impersonating the cluster."""
     error.args = (
         f"{error}. Too few keys of the policy, or successors that they confirmed, have signed it. "
         "Ask the operators before you trust other keys: an impostor would show keys of its own. "

@@ -1,4 +1,4 @@
-"""Convert times given by callers to the form of queries and proofs."""
+"""Normalize times given by callers to the UTC text that requests and proofs use."""
 
 from __future__ import annotations
 

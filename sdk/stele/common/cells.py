@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 _PLAIN_EXPONENT_MAX = 10_000
-"""A Decimal beyond this keeps its exponent: its zeros could fill the memory."""
+"""A Decimal with a larger exponent is printed in scientific notation: its zeros could fill the memory."""
 
 _encoder = msgspec.json.Encoder()
 _begins_formula = re.compile(r"\s*[=+\-@]").match

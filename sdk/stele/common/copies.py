@@ -26,14 +26,14 @@ _TEXTS = {
 
 
 class CopyWarnings:
-    """Warns once for each ledger and state."""
+    """Warns that a ledger has moved away or is still being imported, once per ledger and condition."""
 
     def __init__(self, warn: Warn = log_warning) -> None:
         self._warn = warn
         self._warned: set[tuple[str, str]] = set()
 
     def note(self, ledger: str, state: str | None) -> None:
-        """Warn if `state` is a known value of the header Stele-Copy."""
+        """Warn if `state`, the Stele-Copy header, says that the ledger has moved or is being imported."""
         current = _redirected.get() or self
         if state is not None and state in _TEXTS and (ledger, state) not in current._warned:
             if len(current._warned) >= _WARNED_MAX:
@@ -47,7 +47,7 @@ _redirected: ContextVar[CopyWarnings | None] = ContextVar("copy_warnings", defau
 
 @contextmanager
 def warning_of_copies(warn: Warn | None) -> Iterator[None]:
-    """Send this context's warnings to `warn`. None drops them, for the code that makes the copy."""
+    """Send warnings about moved or half-imported ledgers to `warn`. None drops them, as for an importer."""
     token = _redirected.set(CopyWarnings(warn or (lambda text: None)))
     try:
         yield

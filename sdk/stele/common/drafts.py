@@ -56,14 +56,14 @@ def draft_file(folder: Path, mode: int, dir_fd: int | None = None) -> Iterator[t
 
 @contextmanager
 def draft_folder(parent: Path) -> Iterator[Path]:
-    """A private, temporary folder. An empty draft beside it holds the lock. Raises OSError."""
+    """Yield a private temporary folder. A locked, empty file beside it marks it as in use. Raises OSError."""
     with draft_file(parent, 0o600) as (path, _):
         path.with_suffix(".d").mkdir(0o700)
         yield path.with_suffix(".d")
 
 
 def _lock(path: Path, file: BinaryIO, dir_fd: int | None, stack: ExitStack) -> bool:
-    """Lock a new draft until `stack` closes. Returns False if another process took it for abandoned."""
+    """Lock a new temporary file until `stack` closes. False if another process's cleanup got to it first."""
     if sys.platform != "win32" and IS_UNIX:
         descriptor = os.dup(file.fileno())  # The file is closed before it is renamed.
         stack.callback(os.close, descriptor)

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from obstore import GetOptions, WritableFile
 
 _TIME_LIMITS = {"TIMEOUT": "365days", "READ_TIMEOUT": "5min"}
-"""Time limits for requests. By default, each may take 30 s, including its content.
+"""Time limits that override the library's default of 30 s per request, including its content.
 
 A download may take any time, as long as data arrives. READ_TIMEOUT also limits the upload of a part,
 because the answer comes after it.

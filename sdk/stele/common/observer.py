@@ -13,7 +13,7 @@ class Meter:
     """The progress of one step. This base class ignores it."""
 
     def update(self, done: int, *, completed: float | None = None) -> None:
-        """Set the number of items done, and the part of the step's total, if known."""
+        """Set the number of items `done`. `completed` is the progress in the unit of the total, if known."""
 
     def describe(self, title: str) -> None:
         """Change the step's title."""

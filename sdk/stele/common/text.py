@@ -48,11 +48,10 @@ def decode(data: bytes, encoding: str = "utf-8") -> str:
 
 
 def restored(text: str | bytes) -> str:
-    """Undo changes of editors and mail programs.
+    """Undo changes of editors and mail programs: remove a byte order mark, and end lines in LF.
 
-    Removes the mark, and ends lines in LF. For formats where line ends matter: trust policies, signed notes,
-    keys. Bytes that are not UTF-8 become surrogates (PEP 383), and the format decides whether they are
-    allowed. Raises NotText.
+    For formats where line ends matter: trust policies, signed notes, keys. Bytes that are not UTF-8 become
+    surrogates (PEP 383), and the format decides whether they are allowed. Raises NotText.
     """
     if isinstance(text, bytes):
         text = decode(text) if is_marked(text) else text.decode("utf-8", "surrogateescape")

@@ -89,7 +89,7 @@ class _Unchanged(io.FileIO):
 
 
 class _Spool:
-    """A temporary copy of a stream that cannot seek. It keeps the position in the stream's place."""
+    """A temporary file with the content of an unseekable stream. Reads and seeks use this file instead."""
 
     def __init__(self, stream: IO[bytes]) -> None:
         self.file = tempfile.TemporaryFile()  # noqa: SIM115
@@ -102,7 +102,7 @@ class _Spool:
             self._stream = stream
 
     def fill(self, stream: IO[bytes], name: str, size_bytes_max: int) -> None:
-        """Copy the stream, or wait for the thread of a cancelled call to do so. Raises InputError."""
+        """Copy the stream to the temporary file, or wait if another thread is doing so. Raises InputError."""
         with self._lock:
             if self._is_whole:
                 return
@@ -118,14 +118,14 @@ class _Spool:
 
 
 _spools: dict[int, _Spool] = {}
-"""By the id of the stream, until a call has succeeded with the stream or the stream is collected."""
+"""Temporary copies of unseekable streams by `id(stream)`, kept for retries until success or collection."""
 
 
 class UserFile:
-    """Context manager: a binary file from its present position on, for reads in any order and thread.
+    """Context manager: thread-safe random access to a binary file, from its current position on.
 
-    Afterwards the file is at its end, or after an exception at its first position. The thread of a cancelled
-    call can no longer move it. The methods block, and raise OSError and InputError.
+    On exit the file is at its end, or after an exception back at its starting position. Worker threads left
+    over from a cancelled call can no longer seek in it. The methods block, and raise OSError and InputError.
     """
 
     def __init__(self, stream: IO[bytes], name: str) -> None:
@@ -177,7 +177,7 @@ class UserFile:
             raise FileChanged(self._name)
 
     def read(self, offset_bytes: int, size_bytes_max: int) -> bytes:
-        """A piece of the measured file. Raises FileChanged if the file has become shorter."""
+        """Read bytes at an offset. Raises FileChanged if the file has become shorter since `measure`."""
         content, size_bytes = b"", min(size_bytes_max, self.size_bytes - offset_bytes)
         with self._lock:
             self._file.seek(self._held_start() + offset_bytes)
@@ -188,7 +188,7 @@ class UserFile:
         return content
 
     def _held_start(self) -> int:
-        """The first position. Raises InputError in a thread that has outlived its call."""
+        """Return the file offset at which reading began. Raises InputError after the `with` block."""
         if self._is_released:
             raise InputError(f"the call that read {self._name} has ended")
         if self._start is None:

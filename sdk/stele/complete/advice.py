@@ -1,4 +1,4 @@
-"""Say why a table cannot be read completely, and which index it needs."""
+"""Explain why a query cannot be proved to miss no row of a table, and which index the table needs."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def lacking_index(entry: TableEntry, readings: Sequence[Reading]) -> NotProvable
 
 
 def scan_warnings(entry: TableEntry, readings: Sequence[Reading]) -> list[str]:
-    """Name the index that would have spared a query the proof of a whole table."""
+    """Return warnings that a query's proof covers a whole table, each with a CREATE INDEX to avoid that."""
     return [
         f"the proof covers all of table {entry.name!r}, because no provable index serves the condition. "
         "On declared fields, this one would: "

@@ -12,9 +12,9 @@ from stele.wire.errors import Invalid, NotProvable
 
 
 def provable_names(statement: str) -> set[Name]:
-    """The names in a statement, any of which may be a table's.
+    """Check that a statement can be verified, and return all its identifiers: any may name a table.
 
-    Raises Invalid unless it only reads documents as of one moment.
+    Raises Invalid if it is not a query, or uses history(), changes() or AS OF.
     """
     try:
         tree, _, past_tables = parse(statement)
@@ -34,9 +34,9 @@ def provable_names(statement: str) -> set[Name]:
 def needed_tables(statement: str, tables: Collection[str]) -> list[str]:
     """The tables that the statement needs to resolve its names.
 
-    Any administrator can create a table with the name of a variable or field, and would then supply its
-    values. So planning begins without tables, and adds one only for a name that it cannot resolve. Raises
-    QueryInvalid, also for a table's name in another case: that spelling could get a table of its own.
+    An administrator could inject values by creating a table named like a variable or field. So planning
+    begins without tables, and adds a table only for a name that it cannot resolve. Raises QueryInvalid, also
+    if a table's name has the wrong letter case: someone could create another table with that spelling.
     """
     names = {each.at: each for each in names_in(parse(statement).tree)}
     needed = resolving_tables(statement, tables)
@@ -72,7 +72,10 @@ def resolving_tables(statement: str, tables: Collection[str]) -> list[str]:
 
 
 def check_unambiguous(read: Iterable[str], needed: Collection[str]) -> None:
-    """Raise QueryInvalid if a node reads a table whose name the client takes for a variable or field."""
+    """Raise QueryInvalid if the server and the client disagree on whether a name is a table.
+
+    `read` are the tables in the server's interpretation of the statement, `needed` those in the client's.
+    """
     name = min(set(read).difference(needed), default=None)
     if name is not None:
         raise QueryInvalid(

@@ -46,7 +46,7 @@ class Part(msgspec.Struct, dict=True):
         return [Range(bytes.fromhex(each.low), bytes.fromhex(each.high)) for each in self.request.ranges]
 
     def total(self, ranges: Sequence[Range]) -> tuple[int, int] | None:
-        """The count and sum over disjoint ranges, or None unless this part proves every range."""
+        """Return (count, sum) over disjoint index ranges, or None if this proof lacks any range's total."""
         if not all(each in self._totals for each in ranges):
             return None
         found = [self._totals[each] for each in ranges]

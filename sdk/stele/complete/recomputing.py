@@ -46,7 +46,7 @@ class Case(msgspec.Struct):
 
 
 class Outcome(msgspec.Struct):
-    """The JSON and the types of each row, or why the proof gives none."""
+    """The result of rerunning a receipt's query on its proved data: (JSON, types) per row, or an error."""
 
     rows: list[tuple[bytes, Any]] = []
     warnings: list[str] = []
@@ -54,7 +54,7 @@ class Outcome(msgspec.Struct):
     has_gaps: bool = False
     is_ordered: bool = False
     has_inner_field: bool = False
-    """Whether a subquery's documents have a field of an outer query. Version 0.3.0 gave wrong rows then."""
+    """Whether a subquery's documents shadow an outer query's field. Version 0.3.0 gave wrong rows then."""
 
 
 def check_repeatable(statement: str) -> None:
@@ -87,7 +87,7 @@ def recompute(case: Case) -> Outcome:
 
 
 def _answer(outcome: Outcome) -> list[bytes]:
-    """The rows without the forms of their numbers: 0, 0.0 and the decimal "0.00" are the same."""
+    """Return the rows as JSON normalized for comparison: 0, 0.0 and the decimal "0.00" become equal."""
     rows = [
         msgspec.json.encode(_as_floats(msgspec.json.decode(text)), order="sorted") for text, _ in outcome.rows
     ]

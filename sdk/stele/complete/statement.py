@@ -22,7 +22,10 @@ IndexName = tuple[str, str]
 
 
 class Outline(NamedTuple):
-    """What a query's text alone shows. `may_be_ambiguous`: a node would take a field for a table."""
+    """Facts about a query that follow from its text alone, without table definitions.
+
+    `may_be_ambiguous`: the server may resolve a name to a table where the client sees a field.
+    """
 
     tables: tuple[str, ...]
     is_by_keys: bool
@@ -43,7 +46,7 @@ def outline_of(text: str) -> Outline:
 
 
 class Statement:
-    """A planned query. It holds only for tables with these `entries`. Get one from `statement_of`."""
+    """A planned query, valid only for the table definitions in `entries`. Get one from `statement_of`."""
 
     def __init__(
         self,
@@ -84,7 +87,7 @@ class Statement:
             and not any(tree.outermost(select.columns, (tree.Aggregate, tree.Window)))
             and (not select.order or any(each.access.is_ordered for each in readings))
         )
-        """Whether LIMIT can end the reading."""
+        """Whether the query can stop reading rows once it reaches its LIMIT."""
 
     def page_end(self, parameters: Sequence[Value]) -> int:
         """An estimate of LIMIT + OFFSET."""

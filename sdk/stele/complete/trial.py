@@ -1,4 +1,4 @@
-"""Run a query on what is proved so far, and note all that it reads."""
+"""Run a query on the verified data fetched so far, and record its reads to find the missing proofs."""
 
 from __future__ import annotations
 
@@ -53,10 +53,10 @@ class Trial:
     ) -> None:
         """Prepare a run of `statement` on the data in `proved`.
 
-        Totals of the `signed` tables are computed from their rows. Without `has_subtotals`, so are the totals
-        of all groups. A receipt must not disclose a whole table only to show that no document has a field. So
-        `for_receipt` looks for the field in the proved documents alone, as any trial does without a provable
-        index.
+        Counts and sums normally come from an index's stored totals. They are computed from rows for the
+        `signed` tables, and for all GROUP BY groups unless `has_subtotals`. With `for_receipt`, or without a
+        provable index, the check whether any document has a given field uses only the proved documents: a
+        receipt must not disclose a whole table just for that check.
         """
         self.statement = statement
         self.parameters = parameters
@@ -70,18 +70,21 @@ class Trial:
         self.keys: dict[tuple[str, str], None] = {}
         self.scanned: set[str] = set()
         self.exhausted: dict[IndexName, int] = {}
-        """For each index whose proved prefix was too short, the number of entries in that prefix."""
+        """For each index of which the query needed more entries than were fetched, the number fetched."""
         self.assumed_absent: set[tuple[str, str]] = set()
         """Pairs of table and field, where no proved document has the field but an unproved one may."""
         self.has_inner_field = False
-        """Whether the documents of a subquery have a field that an outer query declares."""
+        """Whether a field in a subquery's documents shadows a declared field of an outer query's table."""
         self._for_receipt = for_receipt
         self._proved = proved
         self._signed = signed
         self._has_subtotals = has_subtotals
 
     def run(self) -> list[Value]:
-        """Run the query. An error, which gaps may cause, sets `failure` and gives []. Raises NotProvable."""
+        """Run the query, and return the rows produced before it first needed data that is not yet proved.
+
+        A QueryError, which missing data may cause, sets `failure` and gives []. Raises NotProvable.
+        """
         try:
             return [each for each in self.rows() if not self.has_gaps]
         except QueryError as error:
@@ -164,7 +167,7 @@ class Trial:
         return self._documents(table, self._entries(table, wanted))
 
     def _entries(self, table: str, wanted: IndexRead) -> Iterable[Entry]:
-        """Record an index read, and return its proved entries. The result is a list only if complete."""
+        """Record an index read. Return a list if all its entries are proved, else an iterable of a prefix."""
         self.reads.setdefault((table, wanted.index), []).append(wanted)
         for part in self._parts(table, wanted.index):
             if (found := part.within(wanted.ranges, descending=wanted.descending)) is not None:
@@ -206,7 +209,7 @@ class Trial:
 
 
 def _added(wanted: dict[Range, None], ranges: Sequence[Range]) -> bool:
-    """Add ranges to those of one request, unless they are too many."""
+    """Add `ranges` to `wanted`. Return False, adding none, if the total would exceed RANGES_MAX."""
     if len(wanted) + sum(each not in wanted for each in ranges) > RANGES_MAX:
         return False
     wanted.update(dict.fromkeys(ranges))

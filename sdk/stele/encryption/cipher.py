@@ -18,7 +18,7 @@ _PIECES_AHEAD_MAX = 4
 
 
 class _Buffers:
-    """The file that pyrage reads and writes. It hands over one output for each input."""
+    """A file object for pyrage, backed by queues. For each piece from `inputs`, it puts one in `outputs`."""
 
     def __init__(self) -> None:
         self.inputs: SimpleQueue[bytes | None] = SimpleQueue()

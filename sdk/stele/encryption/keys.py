@@ -71,7 +71,7 @@ def _recipient(text: str, number: int) -> tuple[str, object]:
 
 @dataclass(frozen=True)
 class Identities:
-    """Secret keys. False if there are none."""
+    """Secret keys for decryption. An instance without keys is falsy."""
 
     keys: tuple[Any, ...] = field(default=(), repr=False)
 

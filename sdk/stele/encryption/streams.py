@@ -65,7 +65,7 @@ def encrypting(target: Writable, recipients: Recipients | None) -> Iterator[Writ
 
 
 def decrypted(pieces: Iterable[bytes], identities: Identities, name: str) -> Generator[bytes, None, None]:
-    """The plaintext in pieces, which are whole only if no error follows.
+    """Yield the plaintext in pieces. The plaintext is complete only if the iteration ends without error.
 
     Raises IdentityNeeded and DecryptionFailed.
     """

@@ -39,7 +39,7 @@ def key_id_of(token: str) -> str | None:
 
 
 def without_secrets(text: str) -> str:
-    """The text with only the key ids of the API tokens in it, and without sign-in tokens."""
+    """Redact the secrets in a text: API tokens keep only their key id, and sign-in tokens are masked."""
     text = _ENCODED_JSON.sub(lambda found: "eyJ..." if found[1] else found[0], text)
     return _TOKEN.sub(r"stele_\1_...", text)
 

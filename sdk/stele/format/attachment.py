@@ -1,4 +1,4 @@
-"""The documents of a file in the system table `_stele_attachments`.
+"""The documents that store an attached file in the system table `_stele_attachments`.
 
     u.OWNER.ID          the upload: the members of the manifest, and `principal`
     c.OWNER.ID.NUMBER   a chunk: {"data": base64}; NUMBER has four digits
@@ -7,8 +7,8 @@
 OWNER is the number of the owning table, a dot, and the SHA-256 of the owning document's key. ID is random.
 Keys outlast an erasure, so they tell nothing of the file but its number of chunks.
 
-An erased manifest takes the file's name with it. The reason of that erasure therefore names the file that it
-had superseded, which must not become current again.
+Erasing a manifest also erases the file's name. An older file of the same name must not become current
+again, so the erasure records that older file's ID in its `reason`.
 """
 
 from __future__ import annotations
@@ -91,7 +91,7 @@ decode_record = msgspec.json.Decoder(UploadRecord).decode
 
 
 class FileKeys(NamedTuple):
-    """The keys of one file's documents. `owner` is from `owner_part`."""
+    """The keys of an attachment's manifest, chunks and upload. `owner` identifies the owning document."""
 
     owner: str
     id: str
@@ -119,7 +119,7 @@ class FileKeys(NamedTuple):
 
     @property
     def table_number(self) -> int:
-        """The number of the owner's table."""
+        """The number of the table with the document that this file is attached to."""
         return int(self.owner.partition(".")[0])
 
 

@@ -81,11 +81,11 @@ def information_bytes(by: str, idempotency_key: str | None = None, further: byte
 
 
 def statements_information(statements: Sequence[tuple[str, bytes]], salts: Sequence[bytes]) -> bytes:
-    """The member "statements" of a transaction's information, for `information_bytes`.
+    """Encode the SQL statements of a transaction as JSON for its block's metadata (`information_bytes`).
 
-    `statements` are pairs of a text without contents and the text as sent: a canonical array of the whole
-    text and its parameters. Only a digest of the latter is stored. It depends on the `salts` of all revisions
-    in the block, so that erased contents cannot be guessed from it.
+    Each statement is a pair: (text with its values redacted, canonical JSON array of the full text and the
+    parameters). The second item is stored only as a digest. The digest includes the `salts` of all
+    revisions in the block, so that erased contents cannot be guessed from it.
     """
     shared = _sha256(b"".join(salts))
     made = []

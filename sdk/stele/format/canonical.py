@@ -158,9 +158,9 @@ def encode_parsed(value: object) -> bytes:
 def plain_values(text: bytes, values: Sequence[object], colons: int) -> list[bytes] | None:
     """Encode many decoded values as canonical JSON in one call of msgspec.
 
-    msgspec decoded the values from `text`. `colons` is the number of colons in `text` outside of them. Each
+    msgspec decoded `values` from `text`. `colons` counts the colons of `text` that belong to no value. Each
     value must pass `may_write`, or have been decoded as a `PlainObject` from text that passes `may_be_plain`.
-    Returns None unless the result is proven to equal that of `parse`.
+    Returns None if the result might differ from that of `parse`, for example because of duplicate keys.
     """
     if _BACKSLASH in text and b"\\u" in text:
         return None
@@ -174,7 +174,7 @@ def plain_values(text: bytes, values: Sequence[object], colons: int) -> list[byt
 
 
 def may_be_plain(text: bytes) -> bool:
-    """Whether JSON text is ASCII without ".", as fast decoding as `PlainObject` needs."""
+    """Whether JSON text is ASCII and contains no ".". Only such text is tried on the fast path."""
     # A point may belong to a fraction, which the decoder would refuse; failing costs more than it saves.
     return _POINT not in text and text.isascii()
 
@@ -393,9 +393,9 @@ _digits_decode = json.JSONDecoder(
 
 
 def read_digits(data: bytes) -> object:
-    """Parse JSON whose numbers may have no canonical form. `canonicalize` refuses each LongNumber left.
+    """Parse JSON, keeping each number that has no canonical form as a LongNumber (its digits as text).
 
-    `parse` must have refused the text with one of NUMBER_ERRORS.
+    Only for text that `parse` refused with one of NUMBER_ERRORS. `canonicalize` rejects a LongNumber.
     """
     return _digits_decode(data.decode())
 

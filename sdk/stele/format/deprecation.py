@@ -17,15 +17,15 @@ def warn_replaced(old: str, new: str) -> None:
 
 
 def moved(old: str, /, *homes: str, **renamed: str) -> None:
-    """Let the module `old` find the names that `old_names.MOVED` lists for it.
+    """Keep names that have left the module `old` importable from it. Call this at the end of `old`.
 
-    Call it at the end of `old`. `homes` are further modules to search, where `renamed` maps old names to new.
+    Names are looked up in `old_names.MOVED`, then in the modules `homes`. `renamed` maps old names to new.
     """
     vars(sys.modules[old])["__getattr__"] = lambda name: find_moved(old, name, homes, renamed)
 
 
 def find_moved(old: str, name: str, homes: Sequence[str] = (), renamed: Mapping[str, str] = {}) -> object:
-    """Find a name for the `__getattr__` of the module `old`, and warn its caller."""
+    """Return the object that used to be `old.name` from its new module, with a DeprecationWarning."""
     missing = AttributeError(f"module {old!r} has no attribute {name!r}")
     # Every `from module import name` asks for `__path__`, which must not load the table.
     if name.startswith("__") and name != "__all__":
@@ -81,7 +81,7 @@ class OldModules:
         return ModuleSpec(name, cast(Any, self), is_package=is_package)
 
     def create_module(self, spec: ModuleSpec) -> None:
-        """Use an ordinary module."""
+        """Return None, so that importlib creates the module object in the default way."""
 
     def exec_module(self, module: ModuleType) -> None:
         successors, _ = _moves(module.__name__)

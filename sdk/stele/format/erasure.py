@@ -21,7 +21,7 @@ from stele.format.limits import INTEGER_MAX
 from stele.format.signed_write import Signed, erasure_statement
 
 CONTEXT_REASON = "the contents of its transaction are erased"
-"""The reason recorded when a context is erased with its transaction's last content."""
+"""The reason recorded for erasing a transaction's context (metadata) once all its contents are erased."""
 
 _Version = Annotated[int, msgspec.Meta(ge=0, le=INTEGER_MAX)]
 
@@ -50,7 +50,7 @@ class Erasure(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ErasureInformation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The information of an erasure block."""
+    """The metadata of an erasure block: who erased which revisions, why, and with which signatures."""
 
     by: str
     erasure: Erasure
@@ -75,9 +75,9 @@ def version_ranges(versions: Iterable[int]) -> tuple[tuple[int, int], ...]:
 def erasure_information_bytes(
     by: str, erasure: Erasure, idempotency_key: str | None = None, signed: Signed | None = None
 ) -> bytes:
-    """The information of an erasure block.
+    """Encode an erasure block's metadata as canonical JSON.
 
-    `signed` has the signatures of its `erasure_statement`.
+    `by` is the principal who erases. `signed` has the signatures that approve the erasure.
     """
     # Only lists take the fast path of `canonicalize`.
     named = msgspec.to_builtins(erasure) | {"versions": [*map(list, erasure.versions)]}

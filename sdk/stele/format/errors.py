@@ -55,7 +55,7 @@ class InvalidTile(FormatError):
 
 
 class InvalidErasure(FormatError):
-    """Information that does not belong to an erasure block."""
+    """A block's metadata is not a valid description of an erasure."""
 
 
 class InvalidSignedWrite(FormatError):

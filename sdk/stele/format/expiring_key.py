@@ -17,7 +17,7 @@ _DAYS_CACHED = 64
 
 
 def expiring_key(name: str, days: int) -> str:
-    """The key `name`, for `days` days from today (UTC)."""
+    """Return an idempotency key, `expires-DATE-name`, whose DATE is `days` days from today (UTC)."""
     return f"{_prefix(datetime.now(UTC).date(), days)}{name}"
 
 

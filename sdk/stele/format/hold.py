@@ -1,4 +1,4 @@
-"""Holds on contents, as in a table's document of the catalogue, and the signatures that release them."""
+"""Legal holds, which prevent erasure: their stored form, and the signatures that release them."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ _KEY_SIZE_BYTES = 32
 
 
 class Hold(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A hold on one document, on the keys with a prefix, or on the whole table.
+    """A legal hold, which prevents the erasure of one document, a key prefix, or the whole table.
 
     `id` is the block that placed it. Of the `release_keys` (verifier keys), `release_quorum` must sign its
     release.
 
-    `table_id` names a dropped table whose name another one has taken. Its holds are in the document of the
-    newer table.
+    `table_id` is set if the held table was dropped and its name reused. The hold is then stored in the
+    catalogue entry of the new table.
     """
 
     id: int
@@ -75,8 +75,8 @@ def check_release(
 ) -> None:
     """Raises InvalidSignedWrite unless enough of the hold's keys have signed its release, and no others.
 
-    `signatures` are pairs of an Ed25519 public key and its signature. `table` is the id of the table that has
-    the hold's name now, `copy` as in `release_text`.
+    `signatures` are pairs of an Ed25519 public key and its signature. `table` is the id of the table whose
+    catalogue entry stores the hold. `copy` is the ledger's copy id, assigned by an import or recovery.
     """
     text = release_text(ledger, hold.table_id or table, hold.id, copy).encode()
     keys = {release_key(each) for each in hold.release_keys}
@@ -100,9 +100,9 @@ def check_release(
 def check_recorded(
     ledger: str, table: str, hold: Hold, signatures: Sequence[Signature], copy: str | None
 ) -> bool:
-    """Check the signatures of a release in the journal; False if it has none, but the hold demands some.
+    """Verify the recorded signatures for a legal hold's release. False if required but none is recorded.
 
-    Earlier versions checked them, and did not record them. Raises InvalidSignedWrite.
+    Earlier Stele versions checked these signatures without recording them. Raises InvalidSignedWrite.
     """
     if not signatures:
         return hold.release_quorum == 0

@@ -22,7 +22,7 @@ from stele.format.limits import TREE_BUCKET_ENTRIES_MAX
 Read = Callable[[str], bytes | None]
 """Returns the row of the node at a path."""
 Changes = Mapping[bytes, tuple[int, bytes] | None]
-"""Changes to index entries: by key, (amount to sum, `tag_of` hash), or None to remove."""
+"""By index key: (the value to sum, a hash that ties the entry to its revision), or None to remove it."""
 
 _BUILT_AT_ONCE = 4_096
 _DIGITS = "0123456789abcdef"
@@ -32,7 +32,7 @@ _totals_in_slot = struct.Struct(">xQ32s").unpack_from
 
 
 class TreeDamaged(FormatError):
-    """A stored node is missing or unreadable. The message has no path, because paths are content."""
+    """A stored node is missing or unreadable. The message omits its path, which reveals indexed values."""
 
 
 class Summary(NamedTuple):
@@ -49,7 +49,7 @@ class Summary(NamedTuple):
 class Bucket(msgspec.Struct, array_like=True, tag=0, gc=False):
     """A leaf node of the index tree, with its entries sorted by key.
 
-    Each of `items` is an entry's amount, followed by the hash of its tag and key.
+    A tag is a hash that ties an entry to its revision. An item is the value to sum, then hash(tag, key).
     """
 
     keys: list[bytes]
@@ -78,7 +78,7 @@ class Bucket(msgspec.Struct, array_like=True, tag=0, gc=False):
         return Bucket(self.keys[start:end], self.tags[start:end], self.items[start:end])
 
     def change(self, key: bytes, entry: tuple[int, bytes] | None) -> int:
-        """Add, replace or remove an entry. Returns by how much the sum has grown."""
+        """Set an entry, or remove it if None. Return the change in the sum of this leaf's values."""
         at, removed = bisect_left(self.keys, key), 0
         if at < len(self.keys) and self.keys[at] == key:
             removed = int.from_bytes(self.items[at][:32], signed=True)
@@ -93,7 +93,7 @@ class Bucket(msgspec.Struct, array_like=True, tag=0, gc=False):
 
 
 class Inner(msgspec.Struct, array_like=True, tag=1, gc=False):
-    """A node whose keys begin with `prefix`. Each of the 16 `slots` is empty, or a digit and a summary."""
+    """A branch for keys under `prefix`. Each of 16 `slots` is empty or a child's digit, count, sum, hash."""
 
     prefix: str
     slots: list[bytes]
@@ -138,7 +138,7 @@ _decode: Callable[[bytes], Node] = msgspec.msgpack.Decoder(Node).decode
 
 
 def tag_of(salt: bytes, leaf_hash: bytes, created_seq: int) -> bytes:
-    """Bind an entry to its revision. Without the salt, the tree cannot confirm a guess."""
+    """Hash that ties an index entry to its revision. Salted, so that values cannot be guessed from it."""
     return sha256(b"\x05" + salt + leaf_hash + created_seq.to_bytes(8)).digest()
 
 
@@ -202,7 +202,7 @@ class IndexTree:
         return entries, total
 
     def update(self, changes: Changes) -> None:
-        """Make changes, and hash each affected node once. Counts and sums change by differences."""
+        """Apply `changes`, hashing each affected node once. Counts and sums are updated incrementally."""
         if not changes:
             return
         top = self.read("")
@@ -234,7 +234,7 @@ class IndexTree:
     def _leave(self, visit: _Visit, above: _Visit, parent: Inner) -> _Visit:
         """Store an updated node, and update its parent's slot, count and sum.
 
-        `above` is the visit of `parent`, and is returned.
+        `visit` and `above` hold the traversal state of the node and of `parent`. Returns `above`.
         """
         path, entries = visit.path, visit.entries
         parent.set_slot(_PLACES[path[-1]], entries, visit.sum, self._store(path, visit.node, entries))
@@ -267,7 +267,7 @@ class IndexTree:
         return node.digest()
 
     def _split(self, bucket: Bucket) -> Inner:
-        """The inner node that replaces a bucket. The nodes below it are stored."""
+        """Split an overfull leaf into a subtree. Store all its nodes but the root, and return the root."""
         top = _inner_over(bucket)
         full, below = [(top, bucket)], list[tuple[Inner, str, Node]]()
         while full:
@@ -291,7 +291,7 @@ def _common(first: str, last: str) -> str:
 
 
 def _branches(prefix: str, keys: list[bytes]) -> Iterator[tuple[str, int, int]]:
-    """Divide sorted keys by their digit after the prefix: each path, with the places of its keys."""
+    """Group sorted keys by the hex digit after `prefix`. Yield (prefix + digit, start index, end index)."""
     start = 0
     while start < len(keys):
         path = keys[start].hex()[: len(prefix) + 1]
@@ -335,9 +335,9 @@ class _Bounds(NamedTuple):
 def opened(
     read: Read, low: bytes, high: bytes, *, rows: bool = False, descending: bool = False
 ) -> Iterator[tuple[str, Node]]:
-    """The nodes that prove a range, with their paths, in pre-order. Raises TreeDamaged.
+    """Yield (path, node) for the nodes that prove a range, in pre-order. Raises TreeDamaged.
 
-    These are the nodes that a bound cuts and, with `rows`, all within the range.
+    These are the nodes whose key span straddles `low` or `high` and, with `rows`, all nodes in between.
     """
     bounds = _Bounds(low.hex(), high.hex())
     paths = [] if read("") is None else [""]
@@ -350,7 +350,7 @@ def opened(
 
 
 def built(entries: Iterable[tuple[bytes, int, bytes]]) -> Iterator[tuple[str, bytes]]:
-    """Paths and rows of the tree with these sorted keys, amounts and tags. The top comes last.
+    """Build a tree from sorted (key, value to sum, `tag_of` hash). Yield (path, encoded node), root last.
 
     Only the nodes above the greatest key so far can still change, so only they stay in memory.
     """

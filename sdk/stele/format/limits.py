@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 DOCUMENT_SIZE_BYTES_MAX: Final = 1 << 20
-"""A document, as sent and in its canonical form."""
+"""The maximum size of a document, both as sent and as canonical JSON."""
 
 JSON_DEPTH_MAX: Final = 64
 """Levels of nested objects and arrays, including the outermost."""
@@ -30,7 +30,7 @@ TREE_SIZE_MAX: Final = 2**53 - 1
 """Blocks of a journal: `seq` must stay an exact JSON integer."""
 
 SIGNATURES_PER_WRITE_MAX: Final = 16
-"""Authors and approvers together. Also the maximum number of approvers in a rule."""
+"""The most signatures on a write, counting authors and approvers. Also the most approvers in a rule."""
 
 VERIFIER_KEY_LENGTH_MAX: Final = 512
 """Characters in the verifier key of an author or approver."""
@@ -48,7 +48,7 @@ BATCH_TRANSACTIONS_MAX = 1_000
 """Independent transactions in one request."""
 
 CONTEXT_SIZE_BYTES_MAX: Final = 2_048
-"""The context of a transaction, in its canonical form. With escapes, its header is three times as long."""
+"""The maximum size of a transaction's context as canonical JSON. Escaping it for HTTP can triple that."""
 
 TREE_KEY_SIZE_BYTES_MAX = 256
 """The largest key in a provable index: the encoded values, the document's key, and a zero byte."""

@@ -108,7 +108,7 @@ def table_number(table_id: str) -> int:
 
 
 def split_table_id(table: str) -> tuple[str, str]:
-    """A table's name and the unchecked text of its number, which is empty for a name."""
+    """Split "cars@1" into ("cars", "1"), and "cars" into ("cars", ""). The number is not validated."""
     return table.partition("@")[::2]
 
 

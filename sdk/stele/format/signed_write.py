@@ -44,7 +44,7 @@ from stele.format.times import format_time, parse_time
 
 ED25519 = b"\x01"
 PASSKEY = b"\xffstele-webauthn-es256"
-"""Key types. C2SP reserves ff, followed by a name, for types without a number."""
+"""The key type of WebAuthn passkeys. C2SP reserves ff, followed by a name, for types without a number."""
 
 STATEMENT = "stele.write/v1"
 Guarded = Literal["put", "delete", "erase"]
@@ -56,7 +56,7 @@ _KEY_ID_SIZE_BYTES = 4
 _NONCE_LENGTH = 32
 _FLAGS_AT = HASH_SIZE_BYTES
 _AUTHENTICATOR_DATA_SIZE_BYTES_MIN = 37
-"""The hash of the RP id, the flags and the signature counter."""
+"""The size of WebAuthn's fixed fields: relying party id hash (32), flags (1) and signature counter (4)."""
 _USER_PRESENT, _USER_VERIFIED = 0x01, 0x04
 
 _origin = re.compile(r"https?://([a-z0-9._-]+)(?::[0-9]+)?").fullmatch
@@ -127,7 +127,7 @@ class ApprovalRule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class Approvals(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """The approval rules of a table since block `since`.
 
-    `signed` has the approvals of this change by the approvers in the previous rules.
+    `signed` has the signatures with which the previous rules' approvers agreed to these rules.
     """
 
     since: int
@@ -140,7 +140,7 @@ class Approvals(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_de
 
 
 class _Write(msgspec.Struct, frozen=True):
-    """The statement of a write. In this order, its JSON is canonical, and encoded much faster."""
+    """The message signed for a write. Its fields are sorted, so that the fast encoder's JSON is canonical."""
 
     commitment: str
     expires: str | UnsetType
@@ -262,10 +262,10 @@ def _decoded(text: str) -> bytes:
 
 
 def check_new_assertion(signature: Signature) -> None:
-    """Raise InvalidSignedWrite unless a passkey has signed whole data, on a page of its RP id.
+    """Raise InvalidSignedWrite if a passkey's data is truncated, or was signed on another host or site.
 
-    Browsers let every subdomain of the RP id use the passkey, and frames within other sites. Only the API
-    checks this: signatures that were committed without it must stay valid.
+    Browsers also let subdomains of the relying party id, and frames in other sites, use the passkey. Only the
+    API makes this check, because signatures that are already committed must stay valid.
     """
     key = SignerKey.parse(signature.key)
     if key.type != PASSKEY:
@@ -327,7 +327,7 @@ def transaction_nonce(statements: Iterable[bytes]) -> str:
     """Compute the nonce that binds the signed writes of one transaction together.
 
     If there are several writes, each is signed with this nonce, and so is valid only with the others. Build
-    `statements` without `expires`, and with the nonce that a single write would have.
+    the input `statements` without `expires`, and with the ledger's copy id (or None) as their nonce.
     """
     return hashlib.sha256(b"".join(sorted(statements))).hexdigest()[:_NONCE_LENGTH]
 
@@ -357,7 +357,7 @@ def rules_statement(
 ) -> bytes:
     """The statement to sign for new approval rules.
 
-    `since` is that of the rules they replace.
+    `since` is the number of the block that set the rules being replaced, if any.
     """
     members = {"rules": msgspec.to_builtins(tuple(rules)), "since": since, "table": table}
     return _statement(ledger, "rules", members, expires, nonce)

@@ -34,7 +34,7 @@ INNER_PREFIX: Final = b"\x03"
 KEY_PREFIX: Final = b"\x04"
 
 BUCKET_HEAD_SIZE_BYTES: Final = 2
-"""The bytes before a bucket's rows in its hash input: the prefix, and half its depth."""
+"""The size of the header in a leaf node's hash input: the type byte 02, and a byte for depth / 2."""
 
 BUCKET_SIZE_BYTES_MAX: Final = BUCKET_HEAD_SIZE_BYTES + BUCKET_ROWS_MAX * ROW_SIZE_BYTES
 
@@ -109,7 +109,7 @@ def digit(key_hash: bytes, depth: int) -> int:
 
 
 def is_bucket(rows: bytes) -> bool:
-    """Whether a node with these rows is a bucket."""
+    """Whether these rows are few enough to form a leaf node (a bucket) rather than an inner node."""
     return len(rows) <= BUCKET_ROWS_MAX * ROW_SIZE_BYTES
 
 

@@ -11,7 +11,7 @@ import msgspec
 
 
 def work_out_structures(*packages: str) -> None:
-    """Prepare all structures defined so far in these top-level packages."""
+    """Make msgspec cache the type information of every Struct defined so far in these top-level packages."""
     found: list[type[msgspec.Struct]] = [msgspec.Struct]
     for structure in found:
         found += structure.__subclasses__()

@@ -47,7 +47,7 @@ class TilePlace:
         return text if self.width == TILE_WIDTH else f"{text}.p/{self.width}"
 
     def tree_size(self, level: int) -> int:
-        """The size that a tree needs to contain all these hashes at `level`."""
+        """The number of leaves that a tree needs for all of this tile's hashes to exist at `level`."""
         return (self.index * TILE_WIDTH + self.width) << (TILE_HEIGHT * level)
 
 

@@ -27,7 +27,10 @@ class Cancellation:
         self._cause = ""
         self._is_asked = False
         self.is_committing = False
-        """True from the start of a commit until the client has its outcome, or a part's outcome is known."""
+        """True from the start of a commit until the client has been told the outcome.
+
+        For an intermediate commit of `stele.commit_in_parts`, only until the gateway knows the outcome.
+        """
 
     @asynccontextmanager
     async def statement(self, timeout_s: float | None, has_left: Callable[[], bool]) -> AsyncIterator[None]:

@@ -48,10 +48,11 @@ A message is held as bytes, as decoded values, as statements and as a request to
 
 
 class Conversation:
-    """Answers a client's messages in order.
+    """Answers a PostgreSQL client's messages in order.
 
-    A client sees output only after Sync or Flush, so a message may wait for the next. This shows whether an
-    Execute is a transaction of its own, and saves the request to describe a statement that runs at once.
+    A client sees output only after Sync or Flush, so the gateway may look at the next message first. The
+    lookahead tells whether an Execute is a transaction of its own, and lets a Describe followed by an Execute
+    share one request to the node.
     """
 
     def __init__(self, channel: Channel, session: Session, catalogue: Catalogue, metrics: Metrics) -> None:

@@ -103,7 +103,7 @@ class Executor:
             raise Refusal(IN_TRANSACTION, DEFINITION_NOT_ALONE)
 
     def check_cosigned(self, portal: Portal) -> None:
-        """Refuse rows that were read before stele.cosigned was set."""
+        """Raise Refusal if the session requires replica-signed results, but the cursor predates that."""
         if self._settings[COSIGNED] == "off" or portal.sent is None or portal.is_cosigned:
             return
         if first_word(portal.sent.text) != "EXPLAIN" and _returns_stored_rows(portal.statement):
@@ -284,7 +284,7 @@ class Executor:
         return part._replace(rows=rows, tag=wire.command_tag("INSERT", count))
 
     async def _check_keys_differ(self, parts: Sequence[Statement]) -> None:
-        """Refuse an upsert that has one key in two parts. A node sees only one part."""
+        """Refuse a split upsert if two of its batches have the same key. A node sees only one at a time."""
         seen: set[object] = set()
         for part in parts if "conflict" in parts[0].text.lower() else ():
             upsert = await asyncio.to_thread(_syntax, Prepared(part.text, 0, []))

@@ -1,4 +1,4 @@
-"""The functions of the session and `stele_receipt`, in a SELECT that has only calls with constants.
+"""Answers a SELECT that only calls session functions, such as `SELECT version()`, or `stele_receipt`.
 
 Drivers send such queries when they connect. The gateway answers them itself, because nodes of version 0.3.0
 lack these functions.

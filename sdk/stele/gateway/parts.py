@@ -19,7 +19,7 @@ ADVICE = f"SET {COMMIT_IN_PARTS} = on, which commits in parts"
 PARTLY_COMMITTED = "25000"
 FAILED_TRANSACTION = "25P02"
 PART_ROWS_MAX = 1_000
-"""The nodes' limit for a transaction."""
+"""The most rows in one commit of a split write. It equals the server's limit for a transaction."""
 
 _RETRIED = (SERIALIZATION_FAILURE, "57P03")
 """The SQLSTATEs that promise a client that nothing was written."""
@@ -61,7 +61,7 @@ class Tally:
         )
 
     def explain(self, refusal: Refusal) -> Refusal:
-        """Add to an error which parts are already committed. Keep the error's text for a later rollback."""
+        """Return the error, extended to say what is already committed. Save its text for a later rollback."""
         if refusal.sqlstate != FAILED_TRANSACTION:
             self.failure = str(refusal)
         self.is_uncertain |= refusal.sqlstate == OUTCOME_UNKNOWN

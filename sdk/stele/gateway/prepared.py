@@ -108,7 +108,7 @@ class Portal:
     is_read: bool = False
     """Whether nothing remains in `batches`."""
     is_in_transaction: bool = False
-    """Whether `batches` come from the ledger's transaction, which runs one statement at a time."""
+    """Whether the rows stream from an open Stele transaction, which runs only one statement at a time."""
     scope: Literal["portal", "cursor", "held", "session"] = "portal"
     """The portal's kind, which decides its lifetime.
 
@@ -117,7 +117,7 @@ class Portal:
     sent: Statement | None = None
     read_seq: int | None = None
     erased: int = 0
-    """The number of erased rows in the tables of the query `sent`. Set with `read_seq` when it ends."""
+    """The number of erased rows in the tables that this portal's query read. Set when the query finishes."""
 
     @property
     def size_bytes(self) -> int:

@@ -96,7 +96,7 @@ def _time_zone(text: str) -> str:
 class _Setting(NamedTuple):
     default: str
     check: _Check | None = None
-    """None for a setting that cannot be changed."""
+    """Validates and normalizes a new value. None for a setting that cannot be changed."""
 
 
 _KNOWN = {
@@ -185,7 +185,7 @@ class Settings:
 
     @property
     def query_timeout_s(self) -> float | None:
-        """The query timeout to request from a node: its longest, or None for its default.
+        """The query timeout to request: LONGEST for the node's maximum, or None for the node's default.
 
         The gateway enforces statement_timeout itself.
         """
@@ -243,7 +243,7 @@ class Settings:
         self.values = Values({**self._initial, **kept}, self._initial)
 
     def roll_back(self, earlier: Values) -> None:
-        """Restore earlier values. stele.cosigned stays on, or the retry of a read would be unverified."""
+        """Restore earlier settings, but never turn stele.cosigned off: a retried read would be unverified."""
         pairs = zip(earlier, self.values, strict=True)
         self.values = Values(
             *[{**old, COSIGNED: "on"} if new[COSIGNED] == "on" else old for old, new in pairs]

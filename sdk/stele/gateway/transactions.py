@@ -71,7 +71,7 @@ class Transactions:
         self.status = TransactionStatus.IDLE
         self._uncommitted = Tally()
         self.committed = Tally()
-        """What stele.commit_in_parts has committed. It outlasts a failed commit, whose error reports it."""
+        """The writes that stele.commit_in_parts has committed. Kept after a failed commit, for its error."""
         self.definition: Statement | None = None
         """A CREATE, ALTER or DROP that waits for the commit, because nodes take none in a transaction."""
 
@@ -218,7 +218,7 @@ class Transactions:
             self._note_committed(written, is_notable=False)
 
     def _note_committed(self, written: Tally, *, is_notable: bool) -> None:
-        """Add a part to `committed`. Only the first part, or one that `is_notable`, sends a notice."""
+        """Count an intermediate commit's writes. Send a NOTICE if it is the first, or if `is_notable`."""
         if written.statements and (is_notable or not self.committed.statements):
             self._notify("NOTICE", "00000", f"{COMMIT_IN_PARTS} has committed a part: {written}")
         self.committed.add(written)

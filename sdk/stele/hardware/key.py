@@ -24,7 +24,7 @@ _ED25519: Final = bytes.fromhex("06032b6570")
 """The object identifier 1.3.101.112, in DER."""
 
 _ED25519_NAMED: Final = b"\x13\x0cedwards25519"
-"""Another encoding of the same curve, allowed by PKCS#11 3.0: a PrintableString."""
+"""The curve Ed25519 as a DER PrintableString, which PKCS#11 3.0 allows in place of the OID."""
 
 SEED_MESSAGE: Final = b"stele: a secret that others derive from this key"
 """The message whose signature is the seed for secrets derived from a hardware key.

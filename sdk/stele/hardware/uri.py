@@ -26,8 +26,8 @@ _percent_encoded = re.compile(r"(?:[A-Za-z0-9\-._~:\[\]@!$'()*+,=&/?|]|%[0-9A-Fa
 def is_key_uri(text: object) -> bool:
     """Whether a setting is the URI of a key in hardware rather than a file.
 
-    Also after stray spaces or quotes, which `KeyUri.parse` refuses: as a file name, such a URI would get a
-    new key in software.
+    Leading spaces and quotes are ignored, so that `KeyUri.parse` gets to reject them. Otherwise the mistyped
+    URI would count as a file name, and a new key would be generated in that file.
     """
     return str(text).lstrip(whitespace + "\"'").lower().startswith(_SCHEME)
 

@@ -1,8 +1,8 @@
-"""End an exported journal at an earlier block.
+"""Cut an exported journal off at a chosen block, for a point-in-time import.
 
-The file lacks the contents that later blocks have erased, so these erasures are appended, with their
-principals, reasons and times. They are ordinary blocks, which nodes and verifiers check against all rules.
-They depend only on the file and the end, so an interrupted import can be repeated.
+Blocks after the cut may have erased earlier contents, which the file therefore lacks. Those erasures are
+appended after the cut, with their principals, reasons and times, as ordinary blocks that must obey all rules.
+The result depends only on the file and the chosen block, so an interrupted import can be repeated.
 """
 
 from __future__ import annotations
@@ -84,11 +84,11 @@ class EarlyEnd:
 
     @property
     def erasures(self) -> int:
-        """The number of appended erasures."""
+        """The number of erasures from after the cut-off block that are appended to the truncated journal."""
         return len(self._new_seqs)
 
     def lines(self, blocks: Iterator[bytes]) -> Iterator[bytes]:
-        """Yield the export's blocks up to the chosen end, and then the appended blocks."""
+        """Yield the export's blocks up to the cut-off block, then the blocks that replay later erasures."""
         for line in islice(blocks, self._count):
             block = decode_block(line)
             for each in block.revisions:
@@ -128,9 +128,9 @@ class EarlyEnd:
         self._change(release.block.header, release.block.info, entry)
 
     def _place_again(self, name: str, hold: Hold) -> None:
-        """Append a block that restores a hold which was released for an erasure.
+        """Append a block that restores a legal hold which was released to allow an erasure.
 
-        The hold was in force at the end, and may cover other contents than the erased ones.
+        The hold was in force at the import's cut-off block, and may cover more than the erased contents.
         """
         entry, seq = self._newest(name).table.entry, self._last.seq + 1
         terms, salt = self._outline.terms(name, hold)
@@ -186,9 +186,9 @@ class EarlyEnd:
         return block
 
     def _verify(self, observer: Observer) -> None:
-        """Verify the shortened journal before any of it is imported. Raises Conflict.
+        """Verify the truncated journal, with its replayed erasures, before importing it. Raises Conflict.
 
-        A cluster that refused an appended block would be left with an import that cannot finish.
+        A cluster that refused one of those erasures would be left with an import that cannot finish.
         """
         report = self._export.report
         chain = Chain(report.ledger, report.name, store=spilled_store(), new_rows=SpilledRows)

@@ -70,7 +70,7 @@ class ExportSummary:
         self.erased: dict[int, Erased] = {}
         """The erased revisions, by the number of the erasure's block."""
         self.records: dict[int, shape.Block] = {}
-        """Erasures and corrections of the time."""
+        """The erasure blocks and the time-correction blocks, by block number."""
         self._after_seq = after_seq
         self._written: dict[Document, list[_Written]] = {}
         for block in map(decode_block, lines):
@@ -98,7 +98,7 @@ class ExportSummary:
             self.erased.setdefault(erased_by, Erased(document, covered)).revisions.append(written)
 
     def change_at(self, table: str, seq: int) -> Change:
-        """The newest entry as of block `seq` with the name of `table`, which may be an id."""
+        """Return the last catalogue change up to block `seq` for a table name. An id stands for its name."""
         changes = self.changes[table_name(table)]
         return changes[bisect_right(changes, seq, key=lambda each: each.seq) - 1]
 
@@ -109,7 +109,10 @@ class ExportSummary:
         return open_hold(hold, shape.canonical(self.change_at(table, hold.id).block.info))
 
     def releases(self, seq: int, end_seq: int) -> Iterator[tuple[Change, Hold]]:
-        """The holds as of `end_seq` that were released for the erasure in block `seq`. Raises RuleBroken."""
+        """Yield (releasing catalogue change, hold) for the holds that would block the erasure in `seq`.
+
+        These holds were in force at block `end_seq`, and released before block `seq`. Raises RuleBroken.
+        """
         for table_id, key in self.erased[seq].covered:
             table = self.change_at(table_id, end_seq).table
             for hold in Protection.of(table_id, table, None).holds:
@@ -134,7 +137,7 @@ class ExportSummary:
         ]
 
     def information(self, seq: int, end_seq: int) -> shape.Information:
-        """The information of erasure block `seq`, limited to versions up to `end_seq`. Raises RuleBroken."""
+        """Erasure block `seq`'s metadata, without versions after block `end_seq`. Raises RuleBroken."""
         block, (table_id, key) = self.records[seq], self.erased[seq].document
         table, signed = self.change_at(table_id, end_seq).table, block.info.signed
         erasure = cast("shape.Erasure", block.info.erasure)
@@ -158,7 +161,8 @@ class ExportSummary:
     def nearest_ends(self, end_seq: int) -> tuple[int, int]:
         """Find the nearest blocks before and after `end_seq` at which an import can end.
 
-        An import can end only where all later erasures that it must append have the required signatures.
+        A truncated import must replay later erasures of the contents that it includes. It can end only at a
+        block whose approval rules and holds are satisfied by the signatures in the export.
         """
         refused = []
         for seq in self.erased.keys() & self.records.keys():

@@ -1,7 +1,7 @@
 """Export a journal to a file.
 
-Revisions that are erased meanwhile look withheld, because their erasure is after the last block, and no
-cluster imports them. The export is therefore extended by the later blocks, and the revisions get their marks.
+A revision that is erased during the export has neither content nor an erasure in the file, so an import would
+fail. The export is therefore extended by the later blocks, and such a revision gets its erasure's number.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ def export_journal(
     """Export as `stele export` does, proved if the client has a trust policy.
 
     `recipients` are public keys to encrypt for. Returns the number of revisions that lack their contents.
-    Raises Unavailable if erasures have overtaken the export, InputError, VerificationFailed.
+    Raises Unavailable if concurrent erasures made the file unfit for import, InputError, VerificationFailed.
     """
     file, keys = os.fspath(file), Recipients.parse(recipients)
     if file.endswith(".age") and not keys:
@@ -105,7 +105,7 @@ def _write(
     observer: Observer,
     replaces: str = "-",
 ) -> tuple[int, int]:
-    """Write blocks to a file. Returns how many contents it lacks, and its end."""
+    """Write blocks to a file. Return (number of revisions with content withheld, next block number)."""
     withheld = 0
     with destination(file, mode=_EXPORT_MODE, recipients=recipients) as out:
         lines = journal.export(from_seq, to_seq, verify=journal.verifies)
@@ -141,9 +141,9 @@ def _warn_of_lost_blocks(file: str, head: ExportHead, observer: Observer) -> Non
 def _repeat_encrypted(
     journal: BlockingLedger, file: str, recipients: Recipients, observer: Observer
 ) -> tuple[int, int]:
-    """Redo an encrypted export under a temporary key, extend it, and encrypt it to `file`.
+    """Redo an encrypted export under a temporary key, add concurrent erasures, and encrypt it to `file`.
 
-    This process cannot decrypt `file` to extend it. Returns as `_extend`.
+    This process cannot decrypt `file` itself. Returns (revisions with content withheld, next block number).
     """
     own, identities = temporary_keys()
     with TemporaryDirectory(dir=Path(file).parent) as folder:
@@ -175,9 +175,9 @@ def _extend(
     recipients: Recipients,
     identities: Identities,
 ) -> tuple[int, int]:
-    """Extend an export by the erasures that were committed meanwhile.
+    """Add the latest blocks to an export, so that it includes the erasures committed while it ran.
 
-    Returns how many contents it still lacks, and its new end.
+    Returns (number of revisions whose content is still withheld, next block number).
     """
     for _ in range(_EXTENSIONS_MAX):
         with ExitStack() as reading, TemporaryFile(dir=Path(file).parent) as tail:
@@ -236,7 +236,7 @@ def _decoded(line: bytes, kind: type[_Shape]) -> _Shape:
 
 
 def withheld_in(line: bytes, to_seq: int) -> int:
-    """Count a block's revisions without content or an erasure before `to_seq`."""
+    """Count a block's revisions whose content is missing but was not erased before block `to_seq`."""
     return sum(each.is_withheld or (each.erased or 0) >= to_seq for each in _decoded(line, _Block).revisions)
 
 
@@ -274,7 +274,7 @@ class LateErasures:
                 self._found[erasure.table, erasure.key].append((block.header.seq, erasure))
 
     def marked(self, line: bytes) -> bytes:
-        """An exported block, in which withheld revisions that were erased name their erasure."""
+        """Return an exported block, with `erased` (a block number) set on revisions erased since."""
         block = _decoded(line, _Block)
         withheld = [each for each in block.revisions if each.is_withheld]
         for revision in withheld:

@@ -172,7 +172,7 @@ def _early_end(export: VerifiedExport, until: Until, observer: Observer) -> Earl
 def _resumable(ledger: BlockingLedger, lines: Iterator[bytes], size: int) -> Iterator[bytes]:
     """Yield the lines; raise Conflict if an interrupted import chose another last block.
 
-    In that case, erased revisions in the `size` blocks already imported name other erasure blocks.
+    This shows in the `size` blocks already imported: their `erased` block numbers differ from the lines'.
     """
     for line in lines:
         block = _decode(line)
@@ -192,7 +192,10 @@ def _resumable(ledger: BlockingLedger, lines: Iterator[bytes], size: int) -> Ite
 
 
 def _check_not_original(info: LedgerInfo, head: ExportHead) -> None:
-    """Raise Conflict if the ledger is the exported one itself, which its owner may be about to delete."""
+    """Raise Conflict if the import's target is the very ledger that the export was made from.
+
+    Otherwise the import would seem to succeed, and the owner might delete the only copy.
+    """
     origin = (head.checkpoint or "").partition("\n")[0]
     if (
         info.id == head.ledger
@@ -235,8 +238,8 @@ def _check_only_seals(ledger: BlockingLedger, last_seq: int, size: int | None) -
     Only seals, index roots and erasures of attachments may follow, and they must not move the time into the
     future. `size`, if given, limits the check to the journal's first `size` blocks.
 
-    Imported blocks are not held to approvals and holds as writes are, and the journal does not show where an
-    import has ended. An administrator could import the file first, with blocks of their own added.
+    This detects an administrator who imported the file first, with forged blocks added. Imports do not
+    enforce approvals and legal holds as writes do, and the journal does not show where an import ended.
     """
     last_us = 0
     for block in ledger.blocks(last_seq, limit=None if size is None else size - last_seq):
@@ -258,7 +261,10 @@ def _check_only_seals(ledger: BlockingLedger, last_seq: int, size: int | None) -
 
 
 def _erases_file(ledger: BlockingLedger, information: dict[str, Any]) -> bool:
-    """Whether a block erases a part of a file. Nodes allow that only after its revision or upload ended."""
+    """Whether a block's metadata describes the erasure of a part of an attachment.
+
+    Nodes allow that only as cleanup, once the attachment's revision or upload is gone.
+    """
     if information.keys() != {"by", "erasure"}:
         return False
     table_id = information["erasure"]["table"]
@@ -269,7 +275,7 @@ def _erases_file(ledger: BlockingLedger, information: dict[str, Any]) -> bool:
 
 
 def _has_only_roots(ledger: BlockingLedger, block: dict[str, Any]) -> bool:
-    """Whether a block has the roots of provable indexes, which precede a seal."""
+    """Whether a block writes only root hashes of provable indexes, as nodes do before sealing the state."""
     tables = {table_name(each["leaf"]["table"]) for each in block["revisions"]}
     if not tables or not all(map(is_roots_name, tables)):
         return False

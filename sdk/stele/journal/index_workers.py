@@ -27,7 +27,7 @@ BACKLOG_ENTRIES_MAX = 20_000
 """Up to this many entries are handled in the verifier's process: starting a worker takes as long."""
 
 _PIPE_SIZE_BYTES = 1 << 20
-"""Bounds the tasks that wait for a worker, where the system lets a program choose it."""
+"""The buffer size of a worker's pipe, if the OS allows setting it. It bounds the queued tasks."""
 
 _HEAD_SIZE_BYTES = 8
 _READY = b"ready\n"
@@ -44,7 +44,7 @@ class _Task(msgspec.Struct, array_like=True):
 
 
 class _Failure(msgspec.Struct, array_like=True):
-    """The first task that has failed. Without `roots`, it could not be done, and `what` says why."""
+    """A worker's first failed task. `roots` is (expected, found), or None for the file error in `what`."""
 
     number: int
     what: str
@@ -70,10 +70,10 @@ def usable_cores() -> int:
 
 
 class IndexWorkers:
-    """Context manager that supplies a verifier's `new_replay`. Trust the result only after the exit.
+    """Context manager that recomputes index root hashes in workers. Pass `new_replay` to the verifier.
 
-    Roots are compared later than the verifier reaches them. So leaving the context raises the Mismatch of the
-    first wrong root, also in place of an error that came after it. It raises OSError if a worker has died.
+    Roots are checked asynchronously, so trust the result only after the exit. The exit raises Mismatch for
+    the first wrong root, even in place of a later error, and OSError if a worker has died.
     """
 
     def __init__(self, cores: int) -> None:
@@ -81,7 +81,7 @@ class IndexWorkers:
         self._workers = [_Worker() for _ in range(min(cores - 1, WORKERS_MAX) if find_interpreter() else 0)]
         self._trees, self._tasks = count(), count()
         self._unused: list[int] = []
-        """Trees that the verifier has dropped."""
+        """The ids of index trees that the verifier no longer uses. The next `submit` frees them."""
 
     def __enter__(self) -> IndexWorkers:
         return self
@@ -181,7 +181,7 @@ class _Worker:
             self.close()
 
     def _flush(self) -> bool:
-        """Do or send the backlog. False once a task has failed."""
+        """Send queued tasks to the worker process, or run them here if there is none. False on failure."""
         tasks, self._backlog = self._backlog, []
         if self._process is None or self._process.stdin is None:
             for task in tasks:

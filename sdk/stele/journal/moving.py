@@ -1,8 +1,8 @@
 """Move a ledger to another cluster while it is in use.
 
-This is a two-phase commit whose decision the source records. Until then, the copy is an unfinished import,
-which takes no writes. From then on, the source takes no contents. The clusters hold all progress, so a move
-can be repeated from any machine.
+This is a two-phase commit, and the source cluster records the decision. Before the decision, the copy is an
+unfinished import, which rejects writes. After it, the source rejects writes of documents. The clusters hold
+all progress, so a move can be repeated from any machine.
 """
 
 from __future__ import annotations
@@ -37,21 +37,21 @@ from stele.journal.importing import chunks, wait_for_indexes
 from stele.verify.succession import KEY_LEDGER
 
 ROUND_S_MAX = 1.0
-"""By default, writes stop after a round of copying that took at most this long."""
+"""By default, the source's writes are paused for the cutover once a copy pass takes at most this long."""
 
 _ERASING_S_MAX = 600.0
 _ERASING_POLL_S = 0.1
 
 _ROUNDS_MAX = 100
 _SLOW_ROUNDS_MAX = 5
-"""Rounds in a row that are no shorter than the shortest so far, after which a move gives up."""
+"""Moving a ledger fails after this many consecutive copy passes without a new fastest pass."""
 
 
 class MovedLedger(msgspec.Struct, frozen=True):
-    """The result of a move. It is `proved` if both clients have a trust policy.
+    """The result of moving a ledger to another cluster. `proved` if both clients have a trust policy.
 
-    `size` counts the blocks that both clusters share. `pause_s` lasted from the stop of writes to the end
-    of the switch; it is None if an earlier, interrupted call has stopped them.
+    `size` counts the blocks that both clusters share. `pause_s` is the time from pausing the source's writes
+    to the end of the cutover; None if an earlier, interrupted call had already paused the writes.
     """
 
     ledger: str
@@ -124,7 +124,7 @@ def abort_move(ledger: BlockingLedger) -> LedgerInfo:
 
 
 class _Mover:
-    """The stages of one move."""
+    """The stages of moving one ledger from a source cluster to a target cluster."""
 
     def __init__(self, source: BlockingClient, target: BlockingClient, name: str, observer: Observer) -> None:
         self._source, self._target, self._name, self._observer = source, target, name, observer
@@ -184,7 +184,7 @@ class _Mover:
         return reason if days else None
 
     def wait_for_erasures(self) -> None:
-        """Wait until the source has finished the erasures that the pause has interrupted."""
+        """Wait until the source finishes the erasures that were interrupted when its writes were paused."""
         deadline_s = time.monotonic() + _ERASING_S_MAX
         while self.original.info().erasing:
             if time.monotonic() > deadline_s:
@@ -195,7 +195,7 @@ class _Mover:
             time.sleep(_ERASING_POLL_S)
 
     def prepare(self, round_s_max: float) -> None:
-        """Copy blocks and build indexes while the source takes writes, until a round fits `round_s_max`."""
+        """Copy blocks and build indexes with the source live, until a pass takes at most `round_s_max`."""
         self._warn_of_grants()
         self._round()
         self.copy.import_blocks(b"", index=True)
@@ -234,7 +234,7 @@ class _Mover:
             raise
 
     def finish(self) -> int:
-        """Make the copy live, and prove it. Returns the size with which the ledger has moved."""
+        """Open the copy for writes, and check it against the source. Return the number of blocks moved."""
         info = self.original.info()
         size = (info.departure or info).size
         if self._size < size:

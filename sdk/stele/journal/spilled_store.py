@@ -90,7 +90,10 @@ class SpilledStore(Store):
         self._cache(number, page)
 
     def saved(self) -> SavedStore:
-        """Write all pages, and return what `restore` needs. `unpaged_bytes` must have been 0 throughout."""
+        """Flush all pages, and return the state that `restore` needs.
+
+        Only pages are saved, so the budget for data outside pages, `unpaged_bytes`, must be 0 from the start.
+        """
         self._flush([(number, self._cached[number]) for number in self._dirty])
         extents = {name: (bytes(at.pages), at.count) for name, at in self.extents.items()}
         return bytes(self._checksums), extents

@@ -146,7 +146,7 @@ class VerifiedExport:
             yield from batch
 
     def reread(self, source: Source) -> Iterator[bytes]:
-        """The lines of the open file. Raises InputError before any that was not verified."""
+        """Yield the file's lines again. Raises InputError rather than yield a line that has changed."""
         for batch, digest in zip_longest(_batches(journal_lines(source)), self._digests):
             if batch is None or _digest(batch) != digest:
                 raise InputError(f"{self.path} has changed since it was verified: repeat the command")

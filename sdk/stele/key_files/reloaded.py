@@ -12,7 +12,7 @@ from typing import Generic, TypeVar
 logger = logging.getLogger(__name__)
 
 REFUSED_AGAIN_S = 60.0
-"""How often refused files are tried again."""
+"""The interval between attempts to reload certificate or key files that were rejected as invalid."""
 
 Made = TypeVar("Made")
 
@@ -20,7 +20,7 @@ _Fingerprint = tuple[tuple[int, int, int], ...]
 
 
 def _admit(_new: object, _current: object) -> None:
-    """Accept all files that `load` accepts."""
+    """The default `admit` callback of Reloaded: it never rejects a reloaded value."""
 
 
 class Reloaded(Generic[Made]):
@@ -55,7 +55,7 @@ class Reloaded(Generic[Made]):
 
     @property
     def refused(self) -> str:
-        """Why the files, as they are now, are not in use; empty if they are."""
+        """Why the last reload of the watched files failed; empty if their current content is in use."""
         self.current()
         return self._refused
 
@@ -80,7 +80,7 @@ class Reloaded(Generic[Made]):
             self._made, self._refused, self._again_s = made, "", math.inf
 
     def _fingerprint(self) -> _Fingerprint:
-        """Changes with the content or the permissions of a file; empty while a file is missing."""
+        """Return (ctime, inode, size) of each watched file, to detect changes; empty if one is missing."""
         try:
             found = [path.stat() for path in self._files]
         except OSError:

@@ -102,7 +102,7 @@ def digits_of(
 ) -> Decimal:
     """The exact number in a cell, which may be an amount in the `notation` of its column.
 
-    Without a mark, it has JSON's point, and no points or commas between thousands.
+    If `decimal_mark` is None, the decimal separator is "." and neither "." nor "," may separate thousands.
     """
     text = cell.strip()
     if decimal_mark in (None, ".") and is_numeral(text) and not (notation and notation.has_credits):
@@ -149,7 +149,7 @@ def is_zoneless(cell: str) -> bool:
 
 
 def timestamp_of(cell: str, zone: tzinfo | None) -> str:
-    """The stored form of a time, also as databases write it. `zone` is that of a time without one."""
+    """Convert an ISO 8601 or SQL-style time to a stored TIMESTAMP. `zone` applies if it has no offset."""
     found = is_iso_time(cell.strip())
     if found is None:
         raise Unfit("is not a time such as 2026-03-29T09:00:00Z")

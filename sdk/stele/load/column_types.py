@@ -85,8 +85,8 @@ class Chooser:
     ) -> None:
         """Collect the column types that the options and the target table already determine.
 
-        `fields` maps column names to field names, and `keys` are the fields in keys. `is_exact` is for
-        proposing a declaration, which can hold any number exactly.
+        `fields` maps column names to field names. `keys` are the fields from which document keys are built.
+        Set `is_exact` when proposing a table declaration: declared fields can hold any number unrounded.
         """
         self._table, self._options, self._keys, self._is_exact = table, options, keys, is_exact
         self._fields = fields
@@ -204,7 +204,7 @@ class Chooser:
         return Column(profile.name, kind, "held", mark)
 
     def _given(self, profile: Profile, kind: ColumnType) -> Column:
-        """Make a column of the type `kind` that the file gives it, or of text if its cells require that."""
+        """Make a Column of type `kind`, from the file's own schema. Use text if the cells require it."""
         name = profile.name
         if kind == "time" and profile.zoneless is not None and self._options.timezone is None:
             self._noticed["zoneless"].append(profile)

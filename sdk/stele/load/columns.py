@@ -90,7 +90,7 @@ class Column(NamedTuple):
             ) from None
 
     def _declared(self, field: Field, cell: str) -> Any:
-        """The stored form of a cell. Objects and arrays are JSON."""
+        """Convert a cell to the stored value of a declared field. OBJECT and ARRAY cells must hold JSON."""
         match field.type:
             case "DECIMAL" | "INT" | "FLOAT":
                 return stored_value(field, digits_of(cell, self.decimal_mark, self.notation))

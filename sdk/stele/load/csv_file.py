@@ -146,7 +146,10 @@ def _sampled_rows(sample: Sequence[str], delimiter: str, skipped: int, options: 
 
 
 def _begins_late(widths: Sequence[int]) -> bool:
-    """Whether a table begins below the first row: most rows are as wide as the first multi-cell row."""
+    """Whether a table seems to follow a one-cell first row, such as a title.
+
+    `widths` are the rows' cell counts. True if most later rows are as wide as the first multi-cell row.
+    """
     width = next((each for each in widths if each > 1), 0)
     return width > 0 and widths.count(width) * 2 > len(widths) - 1
 

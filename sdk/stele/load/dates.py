@@ -37,7 +37,7 @@ class DateFormat:
             raise UsageError(f"--date-format {form!r} needs %p for AM and PM, or %H for hours up to 23")
 
     def iso_text(self, cell: str) -> str:
-        """A cell in ISO 8601, which it may already be. Raises ValueError, which continues "the cell …"."""
+        """Convert a cell to ISO 8601, if needed. Raises ValueError, worded to follow "the cell "."""
         found = self._parsed(cell.strip())
         if found is not None:
             return found.isoformat() if self._has_time else found.date().isoformat()
@@ -76,7 +76,7 @@ class DateCells:
         self._form = form
         self.are_found = False
         self.misfit: str | None = None
-        """The first cell that has neither the format nor that of ISO 8601."""
+        """The first cell that matches neither --date-format nor ISO 8601."""
 
     def add(self, column: Sequence[str], cells: set[str]) -> None:
         """Check more cells against the date format. `cells` are the distinct non-empty ones in `column`."""

@@ -36,7 +36,7 @@ def field_names(
 
 
 def warn_of_unmatched(file: str, names: Collection[str], declaration: Declaration | None, warn: Warn) -> None:
-    """Warn if a declared field is absent while another is not declared: it may have another name."""
+    """Warn if a file both lacks declared fields and has undeclared ones, which suggests misnamed columns."""
     declared = [each.name for each in declaration.fields] if declaration else []
     absent = [name for name in declared if name not in names]
     others = [name for name in names if name not in declared]

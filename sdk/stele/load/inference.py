@@ -36,7 +36,7 @@ Verdict = Literal["integer", "number", "text", "doubtful", "long"]
 
 ROWS_AT_ONCE = 2_000
 _SHORT_LENGTH_MAX = 15
-"""A float holds every numeral of this length that has no exponent."""
+"""The longest number, in characters and without an exponent, that always survives conversion to float."""
 
 _resembles_number = re.compile(
     r"(?![0-9]+\.[0-9]{1,2}\.)"  # A date or a version.
@@ -66,7 +66,7 @@ def meaning_of(name: str) -> Literal["amount", "code"] | None:
 
 
 def may_get_zeros(name: str) -> bool:
-    """Whether a column is named like codes, of which later ones may begin with 0."""
+    """Whether a column's name, such as "zip" or "phone", suggests codes that may have leading zeros."""
     return not _PADDED_WORDS.isdisjoint(map(str.lower, _words(name)[-1:]))
 
 
@@ -81,9 +81,9 @@ class Profile:
         """Whether any cell is a number or an amount."""
         self.has_values = False
         self.odd: str | None = None
-        """A cell that keeps a column text, although most of its cells look like numbers."""
+        """An example of a cell that forces a mostly numeric column to be loaded as text."""
         self.long: str | None = None
-        """A number that a float cannot hold."""
+        """The first cell found in the column whose number a float cannot represent, if any."""
         self.zoneless: str | None = None
         """A time without a zone, from the column's first cells."""
         self._mark = mark
@@ -109,7 +109,10 @@ class Profile:
 
     @property
     def signs_of_thousands(self) -> int:
-        """Count the hints that points separate thousands: an amount's column name, and 3.000 beside 250."""
+        """Count the hints (0 to 2) that "." separates thousands in this column.
+
+        One is a column name that suggests an amount. The other is a mix of cells like 3.000 and like 250.
+        """
         if not self._has_grouped or self._has_ungrouped:
             return 0
         return (meaning_of(self.name) == "amount") + (self._has_grouped_zero and self._has_integers)
@@ -118,7 +121,8 @@ class Profile:
     def follows_mark(self) -> bool:
         """Whether the column should be read as numbers with the decimal mark of --decimal.
 
-        That takes a comma, a currency or an amount's column name, because cells like 10.200.100 may be codes.
+        Cells like 10.200.100 may be codes. So the cells must contain a comma or a currency, or the column's
+        name must suggest an amount.
         """
         if self._mark is None or meaning_of(self.name) == "code" or self.verdict == "integer":
             return False
@@ -239,7 +243,7 @@ def profiles_of(
     dates: DateFormat | None = None,
     marks: Mapping[str, DecimalMark | None] | None = None,
 ) -> list[Profile]:
-    """The profile of each column over all `rows`. `marks` has the mark of --decimal to try in a column."""
+    """Profile each column's cells for type inference. `marks` maps columns to a decimal separator to try."""
     profiles = [Profile(name, dates, (marks or {}).get(name)) for name in names]
     reader, empty = iter(rows), Nulls(nulls)
     while portion := list(islice(reader, ROWS_AT_ONCE)):

@@ -28,7 +28,7 @@ class KeyRule:
 
     parts: tuple[str, ...]
     declaration: Declaration | None = None
-    """If given, its primary key makes the keys."""
+    """If given, document keys are built from the primary key fields of this table declaration."""
 
     @property
     def fields(self) -> tuple[str, ...]:

@@ -39,7 +39,7 @@ _LABEL_LENGTH_MAX = 80
 
 
 class Label(IntEnum):
-    """How much a cell suggests a total."""
+    """How likely a cell's text is the label of a report's total row."""
 
     NONE = 0
     NAME = 1
@@ -59,7 +59,7 @@ def label_of(cell: str, above: Collection[str] = ()) -> Label:
 
 @lru_cache(maxsize=4_096)
 def _parsed(cell: str) -> tuple[Label, list[str]]:
-    """Rate a cell without context. Also return the group that it may total: ["rent"] for "Rent Total"."""
+    """Return (how likely the cell labels a total row, the group totalled: ["rent"] for "Rent Total")."""
     parts = _split(cell.lower())
     if len(parts) == 1:
         return Label.NONE, []
@@ -71,7 +71,7 @@ def _parsed(cell: str) -> tuple[Label, list[str]]:
 
 
 def names_total(cell: str, above: Collection[str], least: Label) -> bool:
-    """Whether a cell rates `least` or higher as a total's label. "Payment of balance" never does."""
+    """Whether a cell labels a total row, with confidence `least` or more. "Payment of balance" does not."""
     label, group = _parsed(cell)
     is_text = label < Label.PLAIN and not group and cell.lower().strip(":") not in _BALANCES.split("|")
     return label_of(cell, above) >= least and not is_text
@@ -87,9 +87,10 @@ def maybe_labelled(rows: Sequence[Sequence[str]]) -> set[int]:
 def remarks_among(
     rows: Sequence[Sequence[str]], width: int, totals: Collection[int], summed: Collection[int]
 ) -> list[int]:
-    """The indexes of a report's footer rows.
+    """Return the indexes of a report's footer rows, last row first.
 
-    These are the final rows that are not records, and notes below such rows or below `totals`.
+    The footer begins at a trailing row that is clearly not data, or at a total row (whose indexes are in
+    `totals`). It includes the notes below that row.
     """
     notes: list[int] = []
     count, has_record = 0, False
@@ -123,7 +124,7 @@ def remarks_among(
 
 
 def is_like_records(row: Sequence[str], records: Sequence[Sequence[str]]) -> bool:
-    """Whether a supposed remark's first cell resembles the names in the records' first column."""
+    """Whether a suspected footer row may be data: its first cell resembles the first cells of `records`."""
     names = [each[0] for each in records if each and " " in each[0] and not is_value(each[0])]
     text = row[0].strip()
     return 0 < len(text) <= 2 * max(map(len, names), default=0) and not (_marks_note(text) or label_of(text))

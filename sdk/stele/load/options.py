@@ -133,7 +133,7 @@ class LoadOptions:
             ) from None
 
     def inferred_types(self) -> dict[str, ColumnType]:
-        """The types of --inferred by column. Raises UsageError."""
+        """Parse the options `--inferred COLUMN=TYPE` into a map from column to type. Raises UsageError."""
         types: dict[str, ColumnType] = {}
         for each in self.inferred:
             name, _, kind = each.rpartition("=")
@@ -145,7 +145,7 @@ class LoadOptions:
         return types
 
     def column_types(self) -> dict[str, ColumnType]:
-        """The types given by column, and those inferred. Raises UsageError for a column with two."""
+        """Map columns to the types set by --text, --inferred and the like. Raises UsageError on conflict."""
         types = self.inferred_types()
         given: tuple[tuple[ColumnType, tuple[str, ...]], ...] = (
             ("text", self.text),

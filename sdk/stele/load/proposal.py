@@ -30,7 +30,7 @@ from stele.rules.declaration import (
 from stele.rules.values import is_stored
 
 _AMOUNT_SCALE_MAX = 12
-"""Numbers with more decimals are measurements, and FLOAT if a float holds them."""
+"""The most decimal places in an amount. A field with more is proposed as FLOAT, if floats lose no digits."""
 
 _SHAPES_MAX = 20 * FIELDS_MAX
 _decimal_matches = re.compile(r"-?(?:0|[1-9][0-9]{0,37})(?:\.[0-9]{1,38})?").fullmatch
@@ -143,7 +143,7 @@ class _Shape:
 
 
 class Proposal:
-    """Collects the fields of documents whose numbers are int or Decimal."""
+    """Infers a table declaration from documents. Their numbers must be given as int or Decimal."""
 
     def __init__(self, zone: tzinfo | None) -> None:
         self.zone = zone

@@ -67,11 +67,11 @@ class Journal:
         return await self._session.get("/acts", ActPage, wanted.acts_query())
 
     async def check_withheld(self, places: WithheldPlaces, size: int) -> list[LateErasure]:
-        """Check that readable contents missing from the first `size` blocks were really erased.
+        """Check that contents that the server omitted from the first `size` blocks were really erased.
 
-        Returns those that later blocks are proved to have erased. They count as missing until these blocks
-        are checked against holds and retention: see `ExportVerifier.check_late`. Of the others, the server
-        says that they may not be read, or that the ledger's import is unfinished. Raises VerificationFailed.
+        Returns the proved erasures, which are in later blocks. The contents count as missing until those
+        blocks are checked against holds and retention: see `ExportVerifier.check_late`. Skips tables that
+        the server says the caller may not read, and unfinished imports. Raises VerificationFailed.
         """
         if not places.tables or (await self._session.info()).importing:
             return []
@@ -130,10 +130,10 @@ class Journal:
     async def blocks(
         self, from_seq: int = 0, *, limit: int | None = None, verify: bool | None = None
     ) -> AsyncGenerator[dict[str, Any], None]:
-        """Blocks in order from `from_seq`, at most `limit`.
+        """Yield at most `limit` blocks in order, starting at `from_seq`.
 
-        `verify` as for `block`. Erasures by blocks that are not in the list are proved after the last one: if
-        you stop earlier, a server may have hidden contents as erased.
+        `verify` as for `block`. Erasures made by blocks outside this range are verified only when the
+        iteration ends: if you stop earlier, a server may have hidden contents by calling them erased.
         """
         chain: Chain | None = None
         if self._session.should_verify(verify):
@@ -294,13 +294,14 @@ class Journal:
     async def import_blocks(
         self, blocks: bytes, *, finish: bool = False, index: bool = False, moved: bool = False
     ) -> int:
-        """Append blocks of an export, one per line.
+        """Append blocks of an export, one per line. Return the ledger's new number of blocks.
 
-        Returns the new number of blocks in the ledger. The first block creates the ledger. It takes other
-        writes only after `finish`. Blocks that it already has are skipped. Raises Conflict for blocks that
-        are invalid or do not continue the ledger. `index`: build the indexes from now on, not at the end.
+        The first block creates the ledger, which accepts other writes only after `finish`. Blocks that the
+        ledger already has are skipped. Raises Conflict for blocks that are invalid or do not continue the
+        ledger. `index`: build the indexes from now on, not at the end.
 
-        The finished ledger's expiry waits for `Client.resume_expiry`, unless it has `moved` with all holds.
+        After `finish`, automatic erasure is paused until `Client.resume_expiry`. `moved` avoids the pause:
+        it states that the ledger has moved here from another cluster with all its legal holds.
         """
         headers = {"Content-Type": "application/x-ndjson"} | ({"Stele-Move": "true"} if moved else {})
         query = {"finish": str(finish).lower()} | ({"index": "true"} if index else {})
@@ -315,13 +316,12 @@ class Journal:
         return await self._session.fetch(Request("PUT", self._session.path + "/move", body=body), LedgerInfo)
 
     async def import_qldb(self, lines: bytes, *, strand: str, first: int) -> QldbImported:
-        """Append transactions of a QLDB journal strand, one per line.
+        """Append transactions of a QLDB journal strand, one per line, starting at QLDB's block `first`.
 
-        The first one is block `first`. stele.qldb.export makes the lines. Transactions that the ledger
-        already has are skipped; without any lines, the answer has the number of the next one. At the end,
-        call `import_blocks(b"", finish=True)`. Until then, only this object can create and drop tables, and
-        create indexes. Raises Conflict for a ledger that was not imported from this strand, or was deleted
-        since the first call.
+        stele.qldb.export makes the lines. Transactions that the ledger already has are skipped; send no
+        lines to learn which block comes next. At the end, call `import_blocks(b"", finish=True)`. Until
+        then, only this Ledger instance can create and drop tables, and create indexes. Raises Conflict for a
+        ledger that was not imported from this strand, or was deleted since the first call.
         """
         headers = {"Content-Type": "application/x-ndjson"}
         query = {"strand": strand, "first": str(first)}
@@ -401,7 +401,7 @@ def may_read(who: Whoami, ledger: str, table: str) -> bool:
 
 
 def has_role(who: Whoami, roles: Sequence[str], ledger: str, table: str | None = None) -> bool:
-    """Whether one of the roles covers the table, or without it the whole ledger."""
+    """Whether `who` has one of `roles` on the table, or on the whole ledger if `table` is None."""
     return not who.access_control or any(
         each.role in roles and each.ledger in (None, ledger) and each.table in (None, table)
         for each in who.grants

@@ -30,7 +30,7 @@ _is_position = re.compile("[0-9]{1,16}(-[0-9a-f]+)?").fullmatch
 """A position: the number of a block, and the beginning of its hash."""
 
 _BEGINNING = "retry"
-"""A field of the first event of a connection, which carries the position where the stream begins."""
+"""The field that marks a connection's first server-sent event. That event's id is the start position."""
 
 
 class Changes:

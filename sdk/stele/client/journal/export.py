@@ -55,7 +55,7 @@ async def export_lines(
     wait: Mapping[str, str] | None = None,
     headers: Mapping[str, str] | None = None,
 ) -> AsyncGenerator[bytes, None]:
-    """The head once, then the blocks from `from_seq` to `to_seq`.
+    """Yield the lines of an export: one head line, then the blocks from `from_seq` to `to_seq`.
 
     Resumes after disconnects. `own`: read the answering node's own disk, without forwarding to the leader.
     `wait`: query parameters that name the cosignatures the head's checkpoint must have.

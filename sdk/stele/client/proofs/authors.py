@@ -1,4 +1,4 @@
-"""The context that a client sends, and the proved authors of the revisions that it reads."""
+"""Encode a transaction's context (the application's JSON metadata), and verify the authors of revisions."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ class _Page(msgspec.Struct):
 
 
 def context_header(context: Members) -> str:
-    """A context as ASCII. Raises Invalid."""
+    """Encode a transaction's metadata as ASCII JSON for an HTTP header. Raises Invalid."""
     return json.dumps(checked_context(context), separators=(",", ":"))
 
 
 def checked_context(context: Members) -> dict[str, Any]:
-    """A context as JSON values. Raises Invalid."""
+    """Validate a transaction's metadata, and return it as a dict of JSON values. Raises Invalid."""
     members = dumped(context, "context") if is_model(context) else context
     if not isinstance(members, Mapping):
         raise Invalid(f"a context is a dict, such as {{'reason': 'why'}}, not {type(context).__name__}")
@@ -53,9 +53,9 @@ def checked_context(context: Members) -> dict[str, Any]:
 def with_proved_authors(
     revisions: Sequence[Revision], answer: Answer, proof: dict[str, Any]
 ) -> list[Revision]:
-    """The revisions, without principals whose proofs are withheld. Raises VerificationError.
+    """Verify each revision's author and context. Set `principal` to None where the server gave no proof.
 
-    `proof` is the verified proof of exactly these revisions.
+    `proof` is the verified proof of exactly these revisions. Raises VerificationError.
     """
     document = proof["document"]
     shown = [*filter(None, [document.get("revision")]), *document.get("older", [])]

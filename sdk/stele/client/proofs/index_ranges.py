@@ -74,7 +74,7 @@ class ProvedRanges:
 
     @property
     def groups(self) -> list[Groups]:
-        """The groups of each range, if the request asks for them. Read `totals` first."""
+        """For each range, the requested count and sum per group. Complete only after awaiting `totals`."""
         return self._verifier.groups
 
     async def next_rows(self) -> list[Row] | None:
@@ -120,9 +120,10 @@ class IndexProofs:
         *,
         fresh: bool = False,
     ) -> TableEntry | None:
-        """The table's entry as last proved, to choose an index. Raises NotFound and VerificationFailed.
+        """Return the table's definition, cached if possible, so that the caller can choose an index.
 
-        It may be outdated: compare it with the one in the proof.
+        It may be outdated: compare it with the definition in the range proof that you then fetch.
+        Raises NotFound and VerificationFailed.
         """
         if not fresh and table in self._session.table_entries:
             return self._session.table_entries[table]

@@ -59,19 +59,19 @@ class Question:
 
 @dataclass(frozen=True)
 class Floor:
-    """The oldest state that an answer may show.
+    """The oldest ledger state that a response may show, recorded before the request is sent.
 
-    It covers the checkpoint remembered, and this object's own writes. Taken before the request is sent. Both
-    are None for a read that may be stale (consistency "snapshot"). The answer's checkpoint must cover block
-    `seq`. It is sent as `min_seq`, because the newest seal may not yet cover a write that was just
-    acknowledged.
+    `remembered` is the newest checkpoint that the client has verified. `seq` is a block that the response's
+    checkpoint must cover, such as the client's last write. It is sent as `min_seq`, because the newest seal
+    may not yet cover a write that was just acknowledged. A read that may be stale (consistency "snapshot")
+    is bounded only by the caller's own `min_seq`.
     """
 
     remembered: Remembered | None = None
     seq: int | None = None
 
     def query(self) -> dict[str, str]:
-        """Query parameters that request a proof covering the floor."""
+        """Query parameters that request a proof that covers at least block `seq`."""
         return {} if self.seq is None else {"min_seq": str(self.seq)}
 
 
@@ -105,9 +105,9 @@ class ProvedReads:
         return Floor((await self._session.guard()).newest(), max(seqs, default=None))
 
     async def get_proved(self, path: str, query: dict[str, str], asked: Question, floor: Floor) -> Document:
-        """A verified document.
+        """Fetch a document, and verify its proof.
 
-        Raises NotFound and Gone if proved, otherwise VerificationFailed.
+        Raises NotFound or Gone for a proved absence or erasure, and VerificationFailed for a bad proof.
         """
         document, table = await self._get_with_table(path, query, asked, floor)
         if isinstance(document, NotFound):
@@ -122,7 +122,7 @@ class ProvedReads:
         )
 
     async def _table_at(self, seq: int, later: _Table, asked: Question) -> _Table:
-        """The table at the block of a proved revision, given its state at or after that block."""
+        """Return the table's definition as of block `seq`. `later` is its definition then or afterwards."""
         if later.since_seq <= seq:
             return later
         path, moment = self._session.document_path(asked.table, asked.key), Moment(seq=seq)
@@ -204,8 +204,8 @@ class ProvedReads:
     async def check_unproved(self, slug: str | None, moment: Moment | None, floor: Floor) -> None:
         """Check an unproved "no such ledger" or "no such block" error against what the client has seen.
 
-        `slug` is in `UNPROVED`. The request must have named the block, and the client must not know of it.
-        Raises VerificationFailed.
+        `slug` is in `UNPROVED`. Raises VerificationFailed if the client knows that the ledger or block
+        exists, or if the server denies a block although the request named none.
         """
         if slug == "ledger-unknown":
             guard = await self._session.guard()
@@ -367,7 +367,7 @@ class ProvedReads:
     async def proved_entry(self, table: str, key: str = "-") -> Proven:
         """Prove a table's catalogue entry, even if dropped, and a document's newest revision.
 
-        Concealed holds appear as placeholders without their terms.
+        A concealed legal hold, which the entry stores as a hash, appears without its reason and scope.
         """
         return await self._session.with_quorum(lambda: self.prove_entry(table, key))
 
@@ -397,10 +397,9 @@ class ProvedReads:
 
 
 def _proved_seq(proven: Proven, asked: Question) -> int:
-    """The newest block as of which the answer is proved.
+    """Return the newest block as of which the answer is proved, whatever the server states.
 
-    Independent of what the server states. For one version, and for a time, that is the block of the revision
-    itself.
+    If the read asked for a specific version or a point in time, this is the block of the revision found.
     """
     moment = asked.moment
     if asked.version is None and moment is None:

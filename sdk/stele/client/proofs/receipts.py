@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 
 
 class Receipts:
-    """Requesting receipts."""
+    """The methods of Ledger that fetch receipts: proofs that can be verified offline."""
 
     def __init__(self, session: LedgerSession, reads: ProvedReads) -> None:
         self._session, self._reads = session, reads
@@ -66,7 +66,8 @@ class Receipts:
         erased it.
 
         Without `data`, the receipt of the current document withholds the content. The role auditor can only
-        get such receipts. `warn` reports if an absent `key`, taken as primary key values, gives another key.
+        get such receipts. `warn` is called if no document has `key`, and `key` looks like primary key values
+        that would be stored under a different document key.
 
         The receipt holds for everyone with the same trust policy. If that names no cosigners, the call waits
         a few seconds for a majority of the replicas, and logs a warning if they do not cosign.
@@ -131,8 +132,8 @@ class Receipts:
     ) -> bytes:
         """Add the first timestamp (RFC 3161) that covers the receipt and the policy's signatures.
 
-        With `accept_text`, or if the cluster has only timestamps of earlier versions, it is the first one
-        that covers the receipt. That may prove only when the checkpoint's text existed.
+        With `accept_text`, or if older Stele releases made all the timestamps, the timestamp need not cover
+        the signatures. It may then prove only when the checkpoint's unsigned text existed.
 
         A receipt that has a timestamp is returned as it is: a server could offer a later or forged one.
         With `authorities`, the timestamp must be signed by one of them.
@@ -171,7 +172,10 @@ class Receipts:
         return text + b"\n"
 
     async def _first_timestamp(self, size: int, policy: TrustPolicy | None, origin: str) -> Timestamp:
-        """The timestamp for a receipt of `size` blocks, as in `timestamped`. Raises NotFound."""
+        """Return the first timestamp that covers `size` blocks and the signatures that `policy` requires.
+
+        Signatures are ignored if `policy` is None, or if no timestamp covers any. Raises NotFound.
+        """
         first, has_notes = None, False
         async with aclosing(self.timestamps(size)) as stamps:
             async for stamp in stamps:
@@ -245,7 +249,7 @@ class Receipts:
     async def _proof(
         self, path: str, query: dict[str, str], asked: Question, floor: Floor
     ) -> tuple[bool, dict[str, Any]]:
-        """Whether there is a revision to show, and the proof including its content."""
+        """Return (whether a revision exists, even an erased one; the proof with the document's data)."""
         guard = await self._session.guard()
         try:
             answer = await self._session.call(Request("GET", path, query | guard.query() | floor.query()))

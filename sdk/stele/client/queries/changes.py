@@ -71,7 +71,7 @@ class ChangeFilter:
         return range(first, last + 1)[:: -1 if self.newest else 1]
 
     def within(self, part: range) -> ChangeFilter:
-        """The same search in a slice of `blocks`."""
+        """Return this filter limited to the block numbers in `part`; unchanged if `part` is empty."""
         if not part:
             return self
         return replace(self, first_block=min(part[0], part[-1]), last_block=max(part[0], part[-1]))
@@ -107,9 +107,10 @@ def quoted(name: str) -> str:
 
 
 def bound_of(text: str | None, *, is_end: bool = False) -> int | str | None:
-    """A block or a time, from a block's number, a date, a time, or a duration before now such as 7d.
+    """Parse a block number, a date, a time, or an age such as 7d. Return a block number or a time.
 
-    A date is a day in UTC, which an end includes. An end in the future is None. Raises Invalid.
+    A date means the start of that day in UTC, or its last microsecond with `is_end`. An end in the future
+    gives None. Raises Invalid.
     """
     if text is None:
         return None

@@ -107,7 +107,7 @@ class CosignedQuery:
             raise
 
     def _names_block(self, min_seq: int | None) -> bool:
-        """Whether an unknown-block error must concern the request's block, not one in the statement."""
+        """Whether the request's options name a block, and the SQL text cannot name another (as by AS OF)."""
         named = min_seq if self.moment is None or self.moment.seq is None else self.moment.seq
         return named is not None and not may_read_past(self.statement)
 

@@ -34,7 +34,7 @@ def parameter_values(parameters: Sequence[object]) -> list[Value]:
 
 
 def exact_parameters(parameters: Sequence[object]) -> dict[str, Any]:
-    """The members `parameters` and `types`, as JSON that no float rounds. Raises Invalid."""
+    """Return a query request's fields `parameters` and `types`, with no number rounded. Raises Invalid."""
     text = encode_json(parameter_members(parameters))
     try:
         body: dict[str, Any] = msgspec.json.decode(exact_request(text))
@@ -64,6 +64,6 @@ def document_value(data: dict[str, Any], declaration: Declaration | None) -> Val
 
 
 def result_row(value: Value, *, typed: bool) -> Any:
-    """A row of the evaluator for the caller."""
+    """Convert a query engine's value to plain Python data; if `typed`, with Decimal, date and datetime."""
     row = decode_exactly(json_of(value), object)
     return with_types(row, types_of(value)) if typed else row

@@ -1,4 +1,4 @@
-"""Warn of log records that the query of a receipt may overlook. The warnings are not proved."""
+"""Warn if a receipt's query may miss stored log records, such as unparsed lines. Warnings are unproved."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _SAMPLED_KEYS = 100
 async def missed_warnings(statement: str, ask: Callable[[str], Awaitable[QueryRows]]) -> list[str]:
     """Warn of log records that a query misses: unparsed ones, or those that spell a field differently.
 
-    Only tables that hold logs are scanned. Other receipts must not cost a scan of a large table.
+    The check needs a table scan, so it skips tables whose keys do not look like those of log records.
     """
     try:
         tree, _, past = parse(statement)

@@ -75,8 +75,9 @@ class Statement(NamedTuple):
 
 
 class Part(NamedTuple):
-    """Some rows of a result. Only the last part has a `tag`, and the members after it.
+    """A batch of rows of a result.
 
+    Only the last batch sets `tag` (PostgreSQL's command tag, such as "SELECT 3") and the fields below it.
     `cosigned_by` names the replicas that have signed a cosigned result.
     """
 
@@ -206,9 +207,9 @@ class PostgresStatements:
         as_of_seq: int | None = None,
         large: bool = False,
     ) -> Part:
-        """Run a query on the policy's replicas, and verify their signatures.
+        """Run a query on the replicas that the trust policy names, and verify that they signed the result.
 
-        It has at most 10,000 rows, or with `large` 500,000.
+        The result has at most 10,000 rows, or 500,000 with `large`.
         """
         moment = None if as_of_seq is None else Moment(seq=as_of_seq)
         query = CosignedQuery(

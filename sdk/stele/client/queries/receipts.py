@@ -23,9 +23,9 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class QueryReceiptReport:
-    """The complete answer to a statement as of the seal at `sealed_at`.
+    """The verified, complete result of a statement on the ledger's state at the time `sealed_at`.
 
-    `proofs` has the ledger, the checkpoint and the timestamp; for a cosigned answer, its block and signers.
+    `proofs` is a ReceiptReport (ledger, checkpoint, timestamp), or a CosignedAnswer (block, signers).
     """
 
     statement: str

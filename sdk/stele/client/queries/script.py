@@ -1,6 +1,6 @@
-"""Split lines into steps.
+"""Split a SQL script into steps: statements and commands.
 
-Statements end with a semicolon, commands begin with a backslash. Three commands also work without one.
+A statement ends with a semicolon. A command begins with a backslash, which help, quit and exit may omit.
 """
 
 from __future__ import annotations

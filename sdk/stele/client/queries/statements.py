@@ -437,8 +437,8 @@ class Queries:
     ) -> AsyncGenerator[Rows, None]:
         """Run a PartiQL statement, and yield lists of rows as they arrive. See `rows`.
 
-        The last list has `erased`. A verified answer has at least one list. Each says whether the answer is
-        `complete`, unless it breaks off with an error.
+        The attribute `erased` is set on the last list. A verified query yields at least one list. Each list's
+        `complete` says whether the result is proved to miss no row, provided that no error ends the stream.
         """
         if verify or complete:
             query = statement, parameters, moment_of(as_of_seq, as_of), consistency, min_seq

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from stele.rules.declaration import FIELD_DEPTH_MAX, FIELDS_MAX, PRECISION_MAX, Field, Type
 
 ANY = Field("OBJECT")
-"""The type of a column whose values have no other in common."""
+"""The fallback type of a column whose values fit no single, more specific type."""
 
 WIDE_PRECISION_MAX = 76
 """The digits of Arrow's decimal256."""
@@ -32,7 +32,7 @@ _TYPES: dict[type, Type] = {
 
 
 def holds_anything(field: Field) -> bool:
-    """Whether it is an object or array without a type for its parts."""
+    """Whether `field` is an OBJECT with no declared fields, or an ARRAY with no item type."""
     return field.type in ("OBJECT", "ARRAY") and not field.fields and field.items is None
 
 
@@ -42,7 +42,7 @@ def as_decimal(number: int | float | Decimal) -> Decimal:
 
 
 def of_one_class(values: list[Any], column: Field) -> list[Any]:
-    """Give all numbers of a column the class of its type. JSON writes 2.0 as 2."""
+    """Convert a FLOAT or DECIMAL column's values to float or Decimal, because JSON delivers 2.0 as an int."""
     if column.type not in ("FLOAT", "DECIMAL"):
         return values
     convert = float if column.type == "FLOAT" else as_decimal

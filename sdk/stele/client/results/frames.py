@@ -81,7 +81,7 @@ def _polars_type(polars: Any, field: Field) -> Any:
 
 
 def _have_one_type(values: Sequence[Any]) -> bool:
-    """Whether all known values have the same JSON type, and so have those in them."""
+    """Whether all non-null values have the same JSON type, recursively for array items and object fields."""
     known = [each for each in values if each is not None]
     types = {float if type(each) is int else type(each) for each in known}
     if types == {Decimal}:  # A column has one scale, and 38 digits.

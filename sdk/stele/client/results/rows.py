@@ -26,7 +26,7 @@ class QueryWarning(UserWarning):
 
 
 class QueryNotice(UserWarning):
-    """A remark on a call that may well be correct, such as IF NOT EXISTS for a table that differs."""
+    """A warning about a call that may be correct, as when IF NOT EXISTS finds a table with other fields."""
 
 
 class Rows(list[Any]):
@@ -74,7 +74,7 @@ def revision_types_in(answer: Answer) -> list[Types]:
 
 
 def types_in(answer: Answer) -> Types:
-    """The types of the document in a response."""
+    """Return a response's `types`, which mark the document's decimals, dates and times; None if absent."""
     return answer.decode(_Typed).types if b'"types"' in answer.body else None
 
 
@@ -101,7 +101,7 @@ def notify(text: str) -> None:
 
 
 def warn_of_wrapped_parameter(statement: str, parameters: Sequence[object]) -> None:
-    """Warn of `query(statement, (value,))`, a habit from DB-API. More values would fail by their number."""
+    """Warn of `query(statement, (value,))`, a habit from DB-API. Longer tuples fail the parameter count."""
     if len(parameters) == 1 and isinstance(only := parameters[0], tuple | list) and len(only) == 1:
         condition = statement.upper().partition("WHERE")[2]
         if re.search(r"(?:[=<>]|\bLIKE)\s*\?(?!\[)|\?\s*[=<>!]", condition):
@@ -109,7 +109,7 @@ def warn_of_wrapped_parameter(statement: str, parameters: Sequence[object]) -> N
 
 
 def rows_of(answer: QueryRows, *, typed: bool) -> Rows:
-    """The rows of a response. `typed`: with Decimal, date and datetime where it names these types."""
+    """Return a response's rows. `typed`: convert values to Decimal, date and datetime by `answer.types`."""
     rows = answer.rows
     if typed and answer.types:
         types: Types = None

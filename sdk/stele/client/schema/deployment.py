@@ -122,9 +122,9 @@ class Deployment:
         return table is not None
 
     async def _resolve_doubts(self, scripts: Sequence[Script]) -> None:
-        """Withdraw the failed first definition of a file before another file runs.
+        """Before another file runs, cancel a file's first DDL statement if it was started but had no effect.
 
-        Otherwise the definition could still arrive, or be credited with the other file's changes.
+        Otherwise the statement could still arrive, or the other file's changes be mistaken for its effect.
         """
         records = await _records(self.ledger)
         pending, _ = compare(scripts, {key: each for key, each in records.items() if each.has_progress})
@@ -159,7 +159,7 @@ async def _tables(ledger: Target) -> tuple[Tables, int]:
 
 
 class _FileRun:
-    """Applies one file. VersionMismatch means that another run has changed its record."""
+    """Applies one SQL file. Raises VersionMismatch if a concurrent run changes its stored progress."""
 
     def __init__(self, deployment: Deployment, script: Script, earlier_keys: Sequence[str] = ()) -> None:
         self._deployment, self._ledger, self._script = deployment, deployment.ledger, script
@@ -182,7 +182,7 @@ class _FileRun:
             self._warn("the statement is partly applied: its earlier batches are committed")
 
     async def resolve_doubt(self) -> None:
-        """Make the record blank if the file's first definition has had no effect."""
+        """Reset the file's stored progress if its first DDL statement was started but had no effect."""
         self._record = await self._read(self._ledger)
         while self._record.is_in_doubt and (begun := self._record.begun):
             try:
@@ -209,7 +209,7 @@ class _FileRun:
                 await self._follow()
 
     async def _follow(self) -> None:
-        """Wait while another run makes progress."""
+        """Wait until a concurrent deployment finishes this file or stops making progress."""
         before = None
         while before != self._record and not self._record.sha256:
             await asyncio.sleep(QUIET_S)
@@ -253,7 +253,7 @@ class _FileRun:
             self._version = committed.revisions[0].version
 
     async def _check_is_next(self, transaction: Transaction) -> None:
-        """Raise Conflict if a run has begun other files, which may include this one under another number."""
+        """Raise Conflict if another deployment began unexpected files: one may be this file renumbered."""
         records = await _records(transaction)
         if others := [
             each.file for key, each in records.items() if not each.is_blank and key not in self._earlier_keys
@@ -392,7 +392,7 @@ class _FileRun:
                 raise
 
     async def _take_over(self, begun: Begun) -> bool:
-        """Whether another run's DDL statement has had an effect. If not, withdraw it from the record."""
+        """Return whether another deployment's DDL statement took effect. If not, record it as not started."""
         await self._commit(self._record)  # This ends the other run's claim.
         await self._send(_CREATE_RECORDS)  # The leader answers after any claimed definition in progress.
         if begun.is_shown_by((await _tables(self._ledger))[0]):

@@ -111,7 +111,8 @@ def _is_like(table: TableInfo, declaration: Declaration | None, write_once: bool
     def comparable(given: Declaration) -> object:
         """Normalize a declaration, so that a planned one can be compared with the stored one.
 
-        The node resolves references, removes unfit defaults, and notes unique constraints later.
+        Ignores what the server changes: it resolves foreign keys, drops defaults of the wrong type, and marks
+        fields as unique in a later step.
         """
         fields = tuple([without_unfit_default(each).with_note("unique") for each in given.fields])
         references = [(each.name, each.fields, each.table.lower()) for each in given.references]

@@ -35,7 +35,7 @@ _find_undo = re.compile(
 
 
 class _StepInFile(Step):
-    """A step whose text stands unchanged in a file, from `column` of its first line on."""
+    """A statement taken verbatim from a file. `column` is where it starts in its first line."""
 
     column = 1
 
@@ -48,10 +48,10 @@ class Script(NamedTuple):
     sha256: str
     units: list[list[Step]]
     hashes: list[str]
-    """Item n is the hash of the first n units."""
+    """Item n is the hash of the file's first n statements. A BEGIN ... COMMIT block counts as one."""
 
     def hash_after(self, count: int) -> str:
-        """The hash of all units but the first `count`."""
+        """The hash of the statements after the first `count`. A BEGIN ... COMMIT block counts as one."""
         return _sha256(json.dumps([_texts(unit) for unit in self.units[count:]]))
 
 
@@ -118,7 +118,7 @@ def _script(number: int, path: Path) -> Script:
 
 
 def hash_with(earlier_hash: str, unit: list[Step]) -> str:
-    """Extend the hash of a file's first units by the next unit."""
+    """Extend a file's running hash by `unit`, its next statement or BEGIN ... COMMIT block."""
     return _sha256(json.dumps([earlier_hash, _texts(unit)]))
 
 

@@ -38,7 +38,7 @@ class Begun(msgspec.Struct, frozen=True):
         return msgspec.json.decode(self.effects, type=list[Effect])
 
     def is_shown_by(self, tables: Tables) -> bool:
-        """Whether the tables show that the definition has had an effect."""
+        """Whether `tables` show the first schema change expected from this DDL statement."""
         return any(has_happened(each, tables, self.seq) for each in self.expected()[:1])
 
 
@@ -57,7 +57,7 @@ class Record(msgspec.Struct, frozen=True):
 
     @property
     def has_progress(self) -> bool:
-        """Whether the record alone proves that a part of the file has run."""
+        """Whether some of the SQL file is known to have run, without inspecting the tables."""
         return bool(self.sha256 or self.done or self.is_filling)
 
     @property
@@ -67,12 +67,12 @@ class Record(msgspec.Struct, frozen=True):
 
     @property
     def is_blank(self) -> bool:
-        """Whether nothing has run, and no definition is announced."""
+        """Whether no statement of the SQL file has run or is recorded as started."""
         return not self.has_progress and self.begun is None
 
     @property
     def is_in_doubt(self) -> bool:
-        """Whether only the tables can tell if the file has run."""
+        """Whether the SQL file's first statement is recorded as started, but its outcome is not recorded."""
         return not self.has_progress and self.begun is not None
 
 
@@ -94,7 +94,7 @@ def check_unchanged(script: Script, record: Record) -> None:
 
 
 def _check_fill_stays(script: Script, record: Record, pending: Sequence[Script]) -> None:
-    """Raise Conflict if a half-done statement has moved to another file, which would change rows twice."""
+    """Raise Conflict if a partly applied UPDATE or DELETE is now in another file: rows would change twice."""
     if record.begun is None or not record.is_filling or record.begun.hash in script.hashes:
         return
     for other in pending:
@@ -108,9 +108,10 @@ def _check_fill_stays(script: Script, record: Record, pending: Sequence[Script])
 
 
 def compare(scripts: Sequence[Script], ran: Mapping[str, Record]) -> tuple[list[Script], list[Record]]:
-    """The folder's pending files, and the ledger's later files. Raises Conflict if the two disagree.
+    """Return (scripts still to apply, records of files that ran and are numbered after all `scripts`).
 
-    If there are later files, every file of the folder has run with the same text.
+    If the second list is not empty, every script has run with the same text. Raises Conflict if the scripts
+    contradict the ledger's records.
     """
     missing = sorted(ran.keys() - {each.key for each in scripts}, key=int)
     pending = [each for each in scripts if each.key not in ran or not ran[each.key].sha256]

@@ -57,7 +57,7 @@ class Tables:
         """Change the declaration of a table, after all its documents are checked. Idempotent.
 
         The arguments are those of `create_table`; None changes nothing. `fields` must include the present
-        fields and checks: ALTER TABLE removes them. Fields keep their PostgreSQL types and defaults. A
+        fields and checks; to remove any, use ALTER TABLE. Fields keep their PostgreSQL types and defaults. A
         QueryNotice names the rules that are removed, such as NOT NULL. Raises ConstraintViolation, which
         names a document that does not fit, Invalid and NotFound.
         """

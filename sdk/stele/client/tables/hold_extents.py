@@ -20,16 +20,16 @@ _NOUNS: dict[Kind, str] = {"key": "the key", "prefix": "the key prefix"}
 
 
 class Extent(NamedTuple):
-    """The key or prefix of a hold, and what to tell its author once it is placed."""
+    """The document key or key prefix that a legal hold covers, and warnings to show once it is placed."""
 
     text: str
     warnings: list[str]
 
 
 async def extent_of(session: LedgerSession, table: str, kind: Kind, given: object) -> Extent:
-    """Resolve a key, a prefix, or values of the primary key. It reads only what the sender may read.
+    """Convert a given key, prefix or primary key value to the document key or prefix for a legal hold.
 
-    Raises Invalid, and Unavailable.
+    Reads only what the caller may read. Raises Invalid and Unavailable.
     """
     given = key_text(given)
     if not isinstance(given, str):
@@ -104,6 +104,6 @@ def _fault(kind: Kind, text: str) -> InvalidName | None:
 async def _stored(
     session: LedgerSession, table: str, kind: Kind, text: str, **cursor: str
 ) -> StoredRevisions:
-    """A page of the revisions, also those of deleted documents and dropped tables."""
+    """Fetch a page of the revisions under the key or prefix `text`, even if deleted or in a dropped table."""
     name, query = name_and_id(table)
     return await session.get(f"/inventory/{name}", StoredRevisions, query | {kind: text} | cursor)

@@ -1,6 +1,6 @@
-"""Name a document's key when a caller has given the values of its primary key.
+"""Hints for errors that suggest the document key when a caller has passed primary key values instead.
 
-No hint sends a request, so a miss stays cheap, and discloses nothing that the client has not been shown.
+Hints are computed locally, so a failed lookup stays cheap and discloses nothing new to the client.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from stele.rules.keys import derived_key, key_fields
 
 
 def declared_hint(declaration: Declaration | None, text: str, *, is_prefix: bool = False) -> str:
-    """A hint with the keys that `text` gives as primary key values, such as "1,2"; empty if none differs."""
+    """Suggest the document keys for primary key values such as "1,2". Empty if no key differs from `text`."""
     keys = meant_keys(key_fields(declaration), text, is_prefix=is_prefix)
     others = [repr(each) for each in keys if each != text]
     noun = "prefix" if is_prefix else "key"
@@ -25,12 +25,15 @@ def declared_hint(declaration: Declaration | None, text: str, *, is_prefix: bool
 
 
 def impossible_key_hint(declaration: Declaration | None, key: str) -> str:
-    """The `declared_hint`, unless the primary key can give `key`, which is then an ordinary miss."""
+    """Suggest other document keys if no value of the table's primary key is encoded as `key`; else empty."""
     return "" if key in meant_keys(key_fields(declaration), key) else declared_hint(declaration, key)
 
 
 def general_hint(key: object) -> str:
-    """A hint for a table whose declaration is unknown; empty if a primary key can give `key`."""
+    """Suggest the document key for `key` read as a primary key value; empty if `key` is already encoded.
+
+    For tables whose declaration is unknown.
+    """
     if not isinstance(key, str) or len(key) > DOCUMENT_KEY_SIZE_BYTES_MAX:
         return ""
     derived = derived_key([key])
@@ -40,13 +43,13 @@ def general_hint(key: object) -> str:
 
 
 def hint_at_key(error: BaseException, key: object) -> None:
-    """Add the `general_hint` to an error about an invalid or unknown key."""
+    """If `error` is about an invalid or unknown key, add the document key that the caller may have meant."""
     if is_invalid_name(error) or (isinstance(error, NotFound) and error.slug == "not-found"):
         add_hint(error, general_hint(key))
 
 
 def checked_path(session: LedgerSession, table: str, key: str) -> str:
-    """The URL path of a document. Raises Invalid, with a hint."""
+    """Return a document's URL path. Raises Invalid for a bad name or key, and may suggest the right key."""
     try:
         return session.document_path(table, key)
     except Invalid as error:

@@ -46,8 +46,8 @@ def key_of_values(fields: Sequence[Field], values: Sequence[object]) -> str:
 def meant_keys(fields: Sequence[Field], text: str, *, is_prefix: bool = False) -> list[str]:
     """The keys or key prefixes that `text` may mean, the likeliest first.
 
-    `text` is a key, or the values of the fields with commas between them. It is left out if the primary key
-    cannot give such a key, and there is another reading.
+    `text` is a key, or comma-separated values of the primary key's `fields`. The result includes `text`
+    itself only if it is a possible key for these fields, or if there is no other candidate.
     """
     if not fields:
         return [text]

@@ -35,11 +35,11 @@ class Retentions:
         self._session, self._reads = session, reads
 
     async def retention(self, table: str, *, verify: bool | None = None) -> TableRules:
-        """The retention and the holds of a table. Raises NotFound, VerificationFailed.
+        """Return a table's retention periods and legal holds. Raises NotFound, VerificationFailed.
 
         `table` is its name or id. The id also reaches a dropped table whose name another one has taken.
-        Except for such a table, the days come from a proof if the client has a trust policy; `hold` proves a
-        hold. If the server refuses the proof, the default is to log a warning, and `verify=True` raises.
+        Except for such a table, the periods are proved if the client has a trust policy. To prove a hold,
+        call `hold()`. If the server refuses the proof, a warning is logged; `verify=True` raises instead.
         """
         name, query = name_and_id(table)
         answer = await self._session.call(
@@ -62,7 +62,7 @@ class Retentions:
     async def proved_table(self, table: str, key: Key = "-") -> Proven:
         """Prove a table's rules and a document's newest revision, even if the table was dropped.
 
-        The result's `holds` have their terms, even if concealed.
+        The result's `holds` include their reason and scope, even where the ledger stores only a hash.
         """
         key = key_text(key)
         for _ in range(_OPEN_ATTEMPTS):
@@ -83,9 +83,9 @@ class Retentions:
     ) -> TableRules:
         """Set how many days the content of each revision is kept.
 
-        The number can only be increased. Documents without a change for `erase_after_days` lose their
-        contents; by default this number stays, and None removes it. With a policy, the result is proved.
-        Raises VerificationFailed, Conflict, NotFound.
+        `keep_days` can only be increased. Documents without a change for `erase_after_days` lose their
+        contents. Omit that argument to keep the current setting, or pass None to turn it off. With a trust
+        policy, the result is proved. Raises VerificationFailed, Conflict, NotFound.
         """
         wanted: dict[str, int | None] = {"keep_days": keep_days}
         if not isinstance(erase_after_days, UnsetType):
@@ -120,15 +120,15 @@ class Retentions:
         release_quorum: int = 0,
         warn: Warn = log_warning,
     ) -> Hold:
-        """Place a hold on a document, a key prefix, or a whole table.
+        """Place a hold, which prevents erasure, on a document, a key prefix, or a whole table.
 
         `table` is its name or id. The id also reaches a dropped table whose name another one has taken.
-        Contents are kept until its release. With `release_keys` (verifier keys), `release_quorum` of them
-        must sign the release.
+        Contents are kept until the hold is released. With `release_keys` (verifier keys), `release_quorum` of
+        them must sign the release.
 
         In a table with a primary key, `key` may be its value, or a tuple of its values, and `prefix` their
-        beginning. A text that names existing documents as it is always means those. `warn` is told if the
-        hold gets another key, or covers no document.
+        beginning. A string that already matches stored document keys is used unchanged. `warn` is called if
+        the string is converted to a different key, or if the hold covers no document.
 
         With a policy, the hold is proved, because a compromised leader could name other keys. Raises
         VerificationFailed, Conflict, Invalid, NotFound.
@@ -188,11 +188,11 @@ class Retentions:
         return found
 
     async def conceal_holds(self, table: str) -> list[Hold]:
-        """Conceal the plain holds of all tables that have had this name, and return all their holds.
+        """Hide the details of legal holds from receipts, in all tables that have had this name.
 
-        Receipts show a hold that version 0.2.0 or an earlier one has placed. A concealed hold with the same
-        terms and a new id replaces each. With a policy, this is proved. Repeat it after an interruption.
-        Raises Conflict, NotFound, VerificationFailed.
+        Holds placed by version 0.2.0 or earlier are readable in receipts. Each is replaced by an equal hold
+        that has a new id and appears only as a hash. With a policy, this is proved. Repeat the call after an
+        interruption. Returns all holds of these tables. Raises Conflict, NotFound, VerificationFailed.
         """
         name = table_name(table)
         rules = await self.retention(name, verify=False)
@@ -206,9 +206,9 @@ class Retentions:
         return rules.holds
 
     async def sign_release(self, table: str, hold: int | Hold, key: SigningKey) -> str:
-        """A note for `release_hold`, in which `key` agrees to the release of a hold.
+        """Sign the release of a legal hold with `key`. Return the signed text to pass to `release_hold`.
 
-        Give the hold as `hold` has returned it to the person who signs. Without a policy, a compromised node
+        Pass the result of `hold()` that the signer has reviewed. Without a policy, a compromised node
         can name another ledger, and so get a signature that releases a hold there. Raises NotFound,
         Conflict during an import, and VerificationFailed when the server wants something else signed.
         """
@@ -244,7 +244,7 @@ class Retentions:
 
 
 def _recorded(hold: Hold, proven: Proven) -> RecordedHold:
-    """Convert a hold from a response to its unconcealed form in the table's catalogue entry."""
+    """Convert a legal hold from a response to the catalogue's format, with its details in clear text."""
     former = None if hold.table_id == proven.table else hold.table_id
     release = tuple(hold.release_keys), hold.release_quorum
     return RecordedHold(hold.id, hold.by, hold.reason, hold.key, hold.prefix, *release, former)

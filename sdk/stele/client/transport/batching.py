@@ -180,7 +180,7 @@ class Queue:
         return held
 
     def withdraw(self, turn: Turn) -> None:
-        """Dequeue a write that waited for earlier writes, so that its caller sends it. No effect if sent."""
+        """Dequeue a write that waits for earlier writes. Its caller must then send it. No-op if sent."""
         held = self._following.pop(turn, None)
         if held is not None and not held.reply.done():
             held.reply.set_result(None)
@@ -199,7 +199,7 @@ class Queue:
                 self.flush_soon()
 
     def flush_soon(self) -> None:
-        """Send the held writes after the tasks that are ready now, whose next writes then join them."""
+        """Send the queued writes in the event loop's next iteration, so that ready tasks can add theirs."""
         if self._is_flushing_soon:
             return
         if self._flushing is not None:
@@ -349,7 +349,7 @@ def _is_commit(method: str, path: str) -> bool:
 
 
 def _is_refused_whole(error: Exception) -> bool:
-    """Whether a node or proxy has refused a batch, but may accept its writes alone."""
+    """Whether a node or proxy has refused a batch, but may accept its writes as separate requests."""
     cause = error.error if isinstance(error, retry.RetryLater) else error
     problem = cause.problem if isinstance(cause, SteleError) else None
     if problem is None:

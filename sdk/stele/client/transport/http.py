@@ -72,7 +72,7 @@ _ELSEWHERE = (
 """Problems of one node that another node may not have."""
 
 _PASSES_SOON = (*_ELSEWHERE, "leader-not-ready", "outcome-unknown")
-"""Problems that end with an election. It takes tenths of a second, but Retry-After is at least 1 s."""
+"""Errors that clear once a leader is elected: in tenths of a second, though Retry-After is at least 1 s."""
 
 _CHECK_INCOMPLETE = "check-incomplete"
 _CHECK_PARTS_MAX = 1_000
@@ -113,8 +113,10 @@ class Request:
     idempotency_key: str | None = None
     repeat: bool = True
     once: bool = False
-    """Repeat it only while no attempt may have been carried out: a second execution could undo what others
-    have changed since the first."""
+    """If true, retry only when all earlier attempts certainly had no effect.
+
+    A second execution could undo what other clients have changed since the first.
+    """
     attempt_timeout_s: float = ATTEMPT_TIMEOUT_S
     leader_last: bool = False
     only_reads: bool = False
@@ -122,13 +124,13 @@ class Request:
     unrepeated: tuple[str, ...] = ()
     """Problems that are raised at once although they are temporary, because the caller handles them."""
     instead_of_cosigners: Callable[[], Mapping[str, str]] = dict
-    """Returns query parameters that replace `cosigners`, which nodes of the first release do not know."""
+    """Returns fallback query parameters for nodes of the first release, which reject `cosigners`."""
     documents: Collection[DocumentName] = ()
-    """The documents that it writes. It commits after this client's earlier writes of them."""
+    """The documents that this request writes. It commits after this client's earlier writes to them."""
     extra_wait_s: float = 0.0
     """How long an attempt may outlast the call's deadline. No attempt begins after the deadline."""
     checks_table: bool = False
-    """Whether the node may check a table's documents, in parts. Each finished part restarts the deadline."""
+    """Whether the node may validate a whole table, batch by batch. Each batch restarts the deadline."""
     answer_size_bytes_max: int | None = None
     """The largest response body accepted; None for ANSWER_SIZE_BYTES_MAX."""
     step: Callable[[], int] | None = None
@@ -159,7 +161,7 @@ class Request:
         return other
 
     def with_timeout(self, timeout_s: float | None) -> Request:
-        """The request of a statement that asks the node for this time. Raises Invalid."""
+        """Return this request with a server-side statement timeout of `timeout_s`. Raises Invalid."""
         if timeout_s is None:
             return self
         if (
@@ -177,7 +179,10 @@ class Request:
         )
 
     def for_older_node(self, error: SteleError) -> Request | None:
-        """The request without a refused parameter that only says how long the node waits."""
+        """Return this request without the timeout or `cosigners` parameter that an older node has rejected.
+
+        Both only control how long the node waits. Returns None if no such parameter can be dropped.
+        """
         query, problem = dict(self.query or {}), error.problem
         if problem is None or problem.slug != "unknown-parameter":
             return None
@@ -195,7 +200,10 @@ _members_of = attrgetter(*[each.name for each in fields(Request)])
 
 
 def _tries_next_endpoint(request: Request, error: Exception) -> bool:
-    """Whether to treat a starting node as down. It did nothing, and may need minutes for a snapshot."""
+    """Whether to send a non-repeatable write to the next endpoint because this node is still starting.
+
+    The node has not executed the write, and may need minutes to load a snapshot.
+    """
     # Other requests are retried anyway, or ask about that node.
     return not request.repeat and request.method != "GET" and retry.slug_of(error) == "starting"
 
@@ -210,7 +218,7 @@ class _Call:
         self.has_begun = False
         self.turn: Turn | None = None
         self.is_unsent = False
-        """Whether the present attempt has ended while it waited for a batch."""
+        """Whether the current attempt ended while its write was still queued for batching, and so unsent."""
 
     def __enter__(self) -> None:
         self.is_unsent = False
@@ -287,7 +295,7 @@ class Transport:
         """Set up the transport without connecting.
 
         `learns`: also use nodes that the cluster names, and prefer the leader. `token` is called before each
-        request. `folder`: the user of a local endpoint, if one exists.
+        request. `folder`: an existing handle on a local ledger's folder; by default, one is made if needed.
         """
         self._token = token
         self._batch_writes = batch_writes
@@ -305,10 +313,10 @@ class Transport:
         self._node_headers = NodeHeaders()
         self.copies = CopyWarnings()
         self.lazy_functions: weakref.WeakSet[object] = weakref.WeakSet()
-        """The functions of `transact` that have run without using `id` or `read_seq`."""
+        """Callbacks passed to `transact` that ran without reading their transaction's `id` or `read_seq`."""
         self._streams: dict[aiohttp.ClientResponse, asyncio.AbstractEventLoop] = {}
         self.closings = 0
-        """How often the client was closed. A later call opens new connections, but a stream ends."""
+        """The number of times the client was closed. Closing ends open streams; new requests reconnect."""
 
     async def close(self) -> None:
         self.closings += 1
@@ -343,9 +351,10 @@ class Transport:
 
     @asynccontextmanager
     async def transaction_turn(self) -> AsyncIterator[None]:
-        """Context manager: wait until another transaction may be open. Raises Unavailable at the timeout.
+        """Context manager: hold one of the client's slots for open transactions, waiting if none is free.
 
-        Otherwise, requests to begin thousands of them would delay the open ones until they expire.
+        Without this limit, requests to begin thousands of transactions would delay the open ones until they
+        expire. Raises Unavailable at the timeout.
         """
         self._watched()
         turns = self._transactions
@@ -538,7 +547,7 @@ class Transport:
                 response.close()
 
     async def _authorization(self) -> str | None:
-        """The header Authorization, if there is a token function. That runs in the caller's context."""
+        """The Authorization header from the `token` callback, if any, which runs in the caller's context."""
         return None if self._token is None else f"Bearer {await current_token(self._token)}"
 
     @asynccontextmanager

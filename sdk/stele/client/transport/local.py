@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 def endpoint_of(folder: str | os.PathLike[str]) -> str:
-    """The endpoint of a folder. Raises FolderUnusable."""
+    """Return the file: URL of a local ledger's folder. Raises FolderUnusable."""
     if not os.fspath(folder):
         raise FolderUnusable("the name of the ledger's folder is empty")
     return Path(os.path.realpath(os.path.expanduser(folder))).as_uri()
@@ -38,7 +38,7 @@ def user_of(endpoint: str) -> FolderUser:
 
 
 class FolderConnector(aiohttp.BaseConnector):
-    """Sends all requests to the folder's node. `on_socket` is called with each new socket."""
+    """Connects to a local ledger's server process by Unix socket. `on_socket` gets each new socket."""
 
     def __init__(self, user: FolderUser, on_socket: Callable[[socket.socket], None]) -> None:
         super().__init__(limit=CONNECTIONS_MAX)

@@ -73,10 +73,10 @@ def is_refusal(error: BaseException) -> bool:
 
 
 def in_doubt(last: SteleError) -> SteleError:
-    """The error of a write of which some attempt may have been carried out.
+    """Return the error to raise for a write of which some attempt may have been carried out.
 
-    `last` is the error of its last attempt. A verdict keeps its class, and gets `may_have_happened`, because
-    the earlier attempt can still be on its way.
+    `last` is the last attempt's error. A definite rejection (`_VERDICTS`) is returned with
+    `may_have_happened` set, as an earlier attempt can still arrive. Other errors become OutcomeUnknown.
     """
     if isinstance(last, (OutcomeUnknown, *_VERDICTS)):
         last.may_have_happened = True

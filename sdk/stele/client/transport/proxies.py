@@ -43,7 +43,7 @@ def proxy_to_service(url: str) -> URL | None:
 
 
 def reason_of(error: Exception) -> str:
-    """The text of a request's error. For a proxy's refusal, aiohttp's own has the proxy's password."""
+    """Return an error's message. A proxy's refusal is reworded, because aiohttp's text shows the password."""
     if isinstance(error, ClientHttpProxyError):
         return f"the proxy refuses the connection with status {error.status}"
     return str(error) or type(error).__name__

@@ -44,7 +44,10 @@ class Window:
         return self._halvings
 
     def leave(self, halvings: int, error: BaseException | None) -> None:
-        """End an attempt, which failed if there is an `error`."""
+        """Free a request's slot. Raise the concurrency limit on success, and halve it on overload.
+
+        `halvings` is how often the limit had been halved when the request began.
+        """
         if error is None:
             self._size = min(WINDOW_REQUESTS_MAX, self._size + 1 / self._size)
         else:

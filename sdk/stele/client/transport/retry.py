@@ -72,7 +72,7 @@ def _wait_s(state: RetryCallState) -> float:
 
 
 def attempts(timeout_s: float, unrepeated: tuple[str, ...] = ()) -> AsyncIterator[AttemptManager]:
-    """Attempts to open a stream until `timeout_s` has passed, or a problem is among `unrepeated`."""
+    """Iterate over retries of opening a stream for `timeout_s`. Errors named in `unrepeated` end them."""
     # Imported here, because only streams need it.
     from tenacity import AsyncRetrying, retry_if_exception, stop_after_delay
 
@@ -105,7 +105,7 @@ def retry_after_s(header: str | None) -> float | None:
 def final_error(error: Exception) -> SteleError:
     """The error that the caller sees after the last attempt.
 
-    A connection error whose cause is the TLS failure of another endpoint is reported with that one first: it
+    If another endpoint had a TLS failure, the message names that failure before the connection error: TLS
     needs a change of configuration, while a node that is down may come back.
     """
     if isinstance(error, RetryLater):

@@ -127,7 +127,7 @@ class Route:
         return self._refreshed_s is None or now_s - self._refreshed_s >= CLUSTER_REFRESH_S_MIN
 
     def refresh_failed(self, now_s: float) -> None:
-        """Record a failed fetch of the list; the next one waits for the usual interval."""
+        """Record a failed fetch of the cluster's node list. The next fetch waits the usual interval."""
         self._refreshed_s = now_s
 
     def learn(self, status: ClusterStatus, now_s: float) -> None:

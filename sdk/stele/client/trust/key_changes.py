@@ -35,17 +35,17 @@ def lacks_signatures(error: SteleError) -> bool:
 
 
 def names_unknown_cosigners(error: SteleError) -> bool:
-    """Whether the server refused the policy's quorum, because some of its keys do not sign there."""
+    """Whether the server refused a request because it does not know some of the required cosigners' keys."""
     return error.slug == COSIGNERS_UNKNOWN
 
 
 async def follow_keys(
     transport: Transport, policy: TrustPolicy, memory: CheckpointMemory, *, usable: bool = False
 ) -> TrustPolicy:
-    """Update a policy to the present keys, as far as its own quorum proves them.
+    """Apply to a trust policy those key changes of the cluster that the policy's own quorum has cosigned.
 
-    The result is remembered. Raises VerificationFailed when the quorum has signed a different history of keys
-    than the server shows, and with `usable` when the keys end at a recovery.
+    The result is saved in `memory`. Raises VerificationFailed if the quorum signed another key history than
+    the server shows, or if `usable` is set and a disaster recovery left too few of the policy's replicas.
     """
     policy = replace(policy, former=())
     text = str(policy)
@@ -72,9 +72,9 @@ async def follow_keys(
 
 
 async def proved_former_keys(transport: Transport, policy: TrustPolicy) -> tuple[FormerKeys, ...]:
-    """The former keys for a policy of present keys, from a history that its quorum has cosigned.
+    """Return the keys that the cluster used before those in `policy`, from its verified key history.
 
-    Raises Unavailable until it has cosigned the last change of keys, and VerificationFailed.
+    Raises Unavailable until the policy's quorum has cosigned the last key change, and VerificationFailed.
     """
     replay, notes = await _history(transport, policy, 0)
     former = former_keys(policy, replay)
@@ -96,9 +96,9 @@ async def proved_former_keys(transport: Transport, policy: TrustPolicy) -> tuple
 
 
 async def why_not_followed(transport: Transport, policy: TrustPolicy) -> str | None:
-    """Why an honest cluster may lack the policy's cosignatures; None if it looks like an impostor's.
+    """Return a harmless explanation of why the cluster lacks the cosignatures that `policy` requires.
 
-    Raises SteleError.
+    Returns None if there is none, so that the server may be an impostor. Raises SteleError.
     """
     replay, _ = await _history(transport, policy, 0)
     if replay.is_own_succession(policy):

@@ -1,7 +1,7 @@
-"""Find the former keys that a policy file keeps, in the verified history of a cluster's keys.
+"""Select the former keys that a policy file still trusts, from a cluster's verified key history.
 
-A key is kept only if the history shows that its end was routine. A replica's rotation always is. A change of
-the log's key and a retirement are routine if they have the mark ROUTINE, which releases up to 0.3.0 lack.
+A key qualifies only if it was replaced routinely, not because it may be stolen. A replica's key rotation is
+always routine. A log key change or a replica's retirement needs the mark ROUTINE, absent up to release 0.3.0.
 """
 
 from __future__ import annotations
@@ -36,9 +36,9 @@ def former_keys(policy: TrustPolicy, replay: KeyReplay) -> tuple[FormerKeys, ...
 
 
 def _is_covered(keys: FormerKeys, required: dict[FormerKeys, int]) -> bool:
-    """Whether `keys` is redundant: a set with more replicas in `required` accepts the same receipts.
+    """Whether `keys` is redundant: another key set adds replicas, and requires no more cosignatures.
 
-    This happens, for example, after the first replicas have joined.
+    `required` maps each key set to its quorum. Redundant sets arise as replicas join a new cluster.
     """
     return any(
         set(keys.replicas) < set(other.replicas)

@@ -1,4 +1,4 @@
-"""Remembers sizes in the state directory, to notice that a folder or a bucket has gone back in time."""
+"""Remembers ledgers' block counts on disk, to detect that a folder or bucket was reset to an older state."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _logger = logging.getLogger("stele.client")
 
 
 class SizeFile:
-    """A ledger's id and a size, in the state directory. An unusable file only turns the check off."""
+    """A file with a ledger's id and last seen block count, to detect rollbacks. File errors are ignored."""
 
     def __init__(self, kind: str, location: Path | str, name: str) -> None:
         self._name = name

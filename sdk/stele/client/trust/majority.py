@@ -17,18 +17,18 @@ from stele.verify.note import VerifierKey
 from stele.wire.cluster import ClusterKeys, ClusterStatus
 
 MAJORITY_TIMEOUT_S = 6.0
-"""The time to learn the voters' keys. It is also a little more than a node waits for cosignatures."""
+"""Timeout for fetching the voting nodes' keys. It slightly exceeds a node's own wait for cosignatures."""
 
 AWAITED_MAJORITY: ContextVar[Mapping[str, str] | None] = ContextVar("awaited majority", default=None)
-"""Query parameters for every proof of the receipt that the current task makes."""
+"""Query parameters that ask for a majority's cosignatures. Set while the current task builds a receipt."""
 
 
 class MajorityMissing(Exception):
-    """The awaited majority has not cosigned. It is not a SteleError, so that no read retries it."""
+    """No majority of voting nodes cosigned a receipt. Not a SteleError, so that no read retries it."""
 
 
 async def with_majority(transport: Transport, ledger: str, make: Callable[[], Awaitable[bytes]]) -> bytes:
-    """Make a receipt that a majority of the voters has cosigned; failing that, make it again, and warn."""
+    """Make a receipt cosigned by a majority of voting nodes. If that fails, drop the requirement and warn."""
     try:
         return await _cosigned(transport, ledger, make)
     except MajorityMissing as error:
@@ -58,7 +58,10 @@ async def _cosigned(transport: Transport, ledger: str, make: Callable[[], Awaita
 
 
 async def _majority_query(transport: Transport, ledger: str) -> dict[str, str]:
-    """Query parameters that make a node wait for a majority of the voters, each with all its keys."""
+    """Query parameters that make a node wait for cosignatures from a majority of the voting nodes.
+
+    A node that has several keys must sign with all of them.
+    """
     headers = routed_to(ledger)
     status = (await transport.call(Request("GET", "/v1/cluster", headers=headers))).decode(ClusterStatus)
     keys = (await transport.call(Request("GET", "/v1/cluster/keys", headers=headers))).decode(ClusterKeys)

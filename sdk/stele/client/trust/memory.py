@@ -38,8 +38,8 @@ _FILE = "checkpoints.json"
 class Remembered(msgspec.Struct, frozen=True, omit_defaults=True):
     """The newest checkpoint of one journal, as a signed note, and its ledger's id.
 
-    The id is empty until an answer has proved it. With a `departure`, the checkpoint is of the source of a
-    move, and other clusters share only that part of its journal.
+    The id is empty until an answer has proved it. If the ledger has since left this checkpoint's cluster,
+    `departure` has the journal's size and root at the move. Other clusters share the journal only that far.
     """
 
     note: str
@@ -50,8 +50,8 @@ class Remembered(msgspec.Struct, frozen=True, omit_defaults=True):
 class CarriedPolicy(msgspec.Struct, frozen=True):
     """A trust policy updated to the cluster's present keys.
 
-    `logs` are all verifier keys of the log since the original policy. The update is based on the ledger of
-    keys with this size and root (hex).
+    `logs` are all verifier keys of the log since the original policy. `size` and `root` (hex) identify the
+    checkpoint of the cluster's key history up to which key changes were applied.
     """
 
     policy: str
@@ -71,7 +71,7 @@ class CheckpointMemory(ABC):
     """Storage for checkpoints and pinned keys."""
 
     _reset_advice: str | None = None
-    """What errors advise if `stele checkpoint forget` does not reach this memory."""
+    """Advice for error messages on how to clear this store, if `stele checkpoint forget` cannot clear it."""
 
     @abstractmethod
     def _read(self) -> _Contents: ...
@@ -103,7 +103,7 @@ class CheckpointMemory(ABC):
         return self.newest(verifier_key) if self._change(change) else None
 
     def log_keys(self, verifier_key: str) -> list[str]:
-        """All keys that the log with this one is known to have had, from updated policies."""
+        """Return all known keys, across rotations, of the log that `verifier_key` belongs to."""
         return _log_keys(self._read(), verifier_key)
 
     def replace(self, verifier_key: str, expected: Remembered | None, new: Remembered) -> bool:
@@ -137,7 +137,7 @@ class CheckpointMemory(ABC):
         self._change(change)
 
     def carried(self, policy: str) -> CarriedPolicy | None:
-        """The updated form of a policy, given as the text of a policy file."""
+        """Given a policy file's text, return the saved version with later key changes applied, or None."""
         return self._read().policies.get(_digest(policy))
 
     def carry(self, policy: str, carried: CarriedPolicy) -> None:
@@ -153,10 +153,10 @@ class CheckpointMemory(ABC):
         self._change(change)
 
     def forget(self, endpoints: Sequence[str], ledger: str, verifier_key: str | None) -> bool:
-        """Remove the pins of a ledger, its checkpoints, and updated policies for its keys.
+        """Remove a ledger's pinned keys, checkpoints and updated policies. Return whether any existed.
 
-        These are under the pinned keys and `verifier_key`, which is also forgotten where other endpoints
-        have it. Returns whether there was anything to remove.
+        Entries are found by the keys pinned for `endpoints`, and by `verifier_key`. Pins of `verifier_key`
+        for other endpoints are removed too.
         """
 
         def change(contents: _Contents) -> bool:
@@ -287,7 +287,7 @@ def _log_keys(contents: _Contents, verifier_key: str) -> list[str]:
 
 
 def _of_same_log(contents: _Contents, verifier_key: str) -> list[str]:
-    """The keys with a checkpoint of the same ledger."""
+    """Return the keys of `contents.checkpoints` that equal `verifier_key` or are rotations of it."""
     name, publics = verifier_key.partition("+")[0], set(map(_public_of, _log_keys(contents, verifier_key)))
     return [
         key for key in contents.checkpoints if key.partition("+")[0] == name and _public_of(key) in publics

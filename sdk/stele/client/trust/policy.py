@@ -67,7 +67,7 @@ class TrustPolicy:
 
     @classmethod
     def of(cls, policy: TrustPolicy | Policy) -> TrustPolicy:
-        """A policy of this class or of stele.verify, as this class. Raises TypeError, NotTrusted."""
+        """Convert a `stele.verify` Policy to a TrustPolicy, if needed. Raises TypeError, NotTrusted."""
         if isinstance(policy, TrustPolicy):
             return policy
         if not isinstance(policy, Policy):
@@ -109,7 +109,7 @@ class TrustPolicy:
         return {cluster_of(key.name) for key in self._logs}
 
     def chosen(self, shown: str) -> TrustPolicy:
-        """The one of `choices` for the cluster that shows this verifier key. Raises NotTrusted."""
+        """Select the policy for the cluster that the verifier key `shown` names. Raises NotTrusted."""
         for each in self.choices:
             if cluster_of(shown) in each._clusters():
                 return each
@@ -130,9 +130,10 @@ class TrustPolicy:
     def key_of(self, ledger: str, shown: str | None = None) -> str | None:
         """The verifier key for a ledger; None to accept it on first use.
 
-        If no trusted key names the ledger, the key of another ledger of the cluster is used. `shown`, an
-        untrusted key for it, then only tells whether a deleted ledger had the name before (see Origin).
-        Raises NotTrusted when the policy's keys are of several clusters and none names the ledger.
+        If no trusted key names the ledger, the public key of another ledger of the cluster is used. Only the
+        key's name is then taken from `shown`, the server's untrusted key: that name differs if a deleted
+        ledger had the same name (see Origin). Raises NotTrusted when the policy's keys are of several
+        clusters and none names the ledger.
         """
         if self.first_use:
             return None
@@ -165,9 +166,9 @@ def parse_key(text: str) -> VerifierKey:
 
 
 def forget_hint(ledger: str, verifier_key: str | None, memory: CheckpointMemory | None = None) -> str:
-    """Advice for a ledger that was deleted on purpose, restored or recovered.
+    """Return advice on clearing the remembered checkpoint after an intended deletion, restore or recovery.
 
-    With the verifier key, under which checkpoints are remembered, the command needs no other option.
+    With `verifier_key`, the suggested `stele checkpoint forget` command needs no other option.
     """
     if advice := getattr(memory, "_reset_advice", None):
         return f"If that was meant, as after a restore or steled recover, {advice}"
@@ -209,9 +210,9 @@ class SignedCheckpoint:
 
 
 def open_checkpoint(note: str, policy: Policy, origin: str, known: Remembered | None = None) -> Checkpoint:
-    """The checkpoint in a note that fulfils the policy.
+    """Parse a signed checkpoint, and verify that its signatures satisfy `policy`.
 
-    Raises VerificationFailed, with `known` as the remembered one.
+    Raises VerificationFailed. `known`, the last verified checkpoint, is only attached to that error.
     """
     try:
         return parse_checkpoint(note, policy, origin)
@@ -248,7 +249,7 @@ class Guard:
         self.verifier_key = verifier_key
         self.ledger_id = ledger_id
         self.id_is_proved = False
-        """Whether a block of the journal is known to have this id. Until then, a server has stated it."""
+        """Whether a block of the journal has confirmed the ledger id that the server reported."""
         self.given = trust.policy_of(verifier_key)
         """The policy as given, before it was updated to the cluster's present keys."""
         carried = memory.carried(str(self.given))
@@ -274,12 +275,15 @@ class Guard:
         self._departure = departure
         """The journal's size and root when the ledger moved to another cluster, as last reported."""
         self.former: list[Guard] = []
-        """The Guards of clusters that had the ledger before a move, until a checkpoint extends theirs."""
+        """Checkpoint verifiers of the clusters that had the ledger before it moved here.
+
+        They are kept until a checkpoint of this cluster is proved to extend their last checkpoints.
+        """
 
     def newest(self) -> Remembered | None:
-        """The checkpoint remembered now.
+        """Return the ledger's newest verified checkpoint, if any.
 
-        Get it before a request, and pass it as `floor` with the answer.
+        Call this before a request. When verifying the response, pass the result as `floor`, the lower bound.
         """
         return self._memory.newest(self.verifier_key)
 
@@ -323,7 +327,10 @@ class Guard:
         return {"proof": "true"} | self.wait_query()
 
     def wait_query(self) -> dict[str, str]:
-        """Query parameters that make the server wait for the policy's cosignatures, or a receipt's."""
+        """Query parameters that make the server wait for the cosignatures that the trust policy requires.
+
+        If the policy requires none and a receipt is being built, they ask for a majority of the voters.
+        """
         return {"cosigners": self._cosigners} if self._cosigners else dict(AWAITED_MAJORITY.get() or {})
 
     def legacy_wait_query(self) -> dict[str, str]:
@@ -369,10 +376,10 @@ class Guard:
                 return
 
     async def _departure_of(self, note: str, seen: Checkpoint, known: Remembered | None) -> Departure | None:
-        """Return the size and root at which the ledger reportedly moved, after proving `seen` extends it.
+        """Return the journal's size and root when the ledger left this cluster, as the server reports them.
 
-        The report is unsigned, so it is ignored if it would shorten the part of the journal that another
-        cluster already had to continue.
+        Verifies that `seen` extends that root. The report is unsigned, so it is ignored (None) if it would
+        shorten the prefix of the journal that `known` obliges the new cluster to have.
         """
         stated = self._departure
         if stated is None or not 0 < stated.size < seen.size:
@@ -385,7 +392,7 @@ class Guard:
         return stated
 
     def _shared(self, remembered: Remembered) -> Checkpoint:
-        """The part of a remembered journal that the target of a move must continue."""
+        """Return the checkpoint that a ledger's new cluster must extend: `remembered`, up to the move."""
         whole, departure = self._open(remembered), remembered.departure
         if departure is None:
             return whole
@@ -395,7 +402,7 @@ class Guard:
             raise ServerFailed("the root with which the ledger has moved is not hex") from error
 
     async def _check_continued(self, known: Remembered, note: str, seen: Checkpoint) -> None:
-        """Check that `seen`, of another cluster, continues the journal. Raises Rollback and SplitView."""
+        """Check that another cluster's checkpoint, `seen`, extends `known`. Raises Rollback and SplitView."""
         shared = self._shared(known)
         if seen.size >= shared.size:
             try:
@@ -408,7 +415,7 @@ class Guard:
         raise Rollback(detail, remembered=known.note, seen=note)
 
     async def _has_left_before(self, size: int) -> bool:
-        """Whether the server states that the ledger has moved away with fewer blocks."""
+        """Whether the server says that the ledger moved to another cluster before it had `size` blocks."""
         try:
             departure = (await self._fetch(1, 1)).departure
         except NotFound:  # The caller of a read would take the document for absent.
@@ -439,7 +446,7 @@ class Guard:
         )
 
     async def _covered(self, remembered: Remembered, known: Checkpoint, note: str, seen: Checkpoint) -> bool:
-        """Whether the remembered tree `known` is at least as new. Raises SplitView for another journal."""
+        """Whether checkpoint `known` is at least as new as `seen`. Raises SplitView if they diverge."""
         if known.size == seen.size:
             if known.root != seen.root:
                 raise SplitView(

@@ -62,7 +62,7 @@ def parsed(statement: str) -> exp.Expr:
 
 
 def _is_keyword(token: Token) -> bool:
-    """Whether the token is a keyword other than NOT, which `AS NOT MATERIALIZED` needs unchanged."""
+    """Whether the token is a keyword. NOT is excluded, or `AS NOT MATERIALIZED` would parse as an alias."""
     return _Dialect.tokenizer_class.KEYWORDS.get(token.text.upper()) == token.token_type != TokenType.NOT
 
 

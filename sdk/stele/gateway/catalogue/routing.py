@@ -74,7 +74,7 @@ A longer statement goes to the ledger, so that scanning it does not block the ga
 """
 
 Token = tuple[str, str]
-"""The kind ("word", "quoted" or "sign") and the text. Constants and operators are signs without a text."""
+"""(kind, text), where kind is "word", "quoted" or "sign". Constants and operators are ("sign", "")."""
 _END: Token = ("sign", "")
 
 

@@ -73,7 +73,7 @@ def untyped(text: str | None) -> Value:
 
 
 def lookup(function: str, oid: str, number: str = "0") -> str:
-    """SQL that looks up an entry of `Rows.texts`, and gives null if there is none."""
+    """A SQL subquery for the precomputed result of a catalogue function on object `oid`; NULL if none."""
     return f"(SELECT text FROM texts WHERE function = '{function}' AND oid = {oid} AND number = {number})"
 
 

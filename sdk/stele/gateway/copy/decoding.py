@@ -18,7 +18,7 @@ _CONTROLS = {b"b": b"\b", b"f": b"\f", b"n": b"\n", b"r": b"\r", b"t": b"\t", b"
 
 
 class TextDecoder:
-    """Decodes text and CSV. After a Refusal, `values` are those that precede the fault in its row."""
+    """Decodes COPY's text and CSV formats. After a Refusal, `values` has the bad row's values so far."""
 
     column = ""
 

@@ -12,8 +12,8 @@ from stele.gateway.session import Session
 class NextPart:
     """Inserts one batch of a long COPY FROM in a background transaction.
 
-    The transaction does not see the previous batch, but conflicts with that batch if it matters. A failure is
-    not raised: the caller writes the rows again, and gets any error that remains.
+    The transaction does not see the previous batch, so it fails with a conflict if it read data that batch
+    changes. A failure is not raised: the caller writes the rows again, and gets any error that remains.
     """
 
     def __init__(self, session: Session, statement: Statement) -> None:

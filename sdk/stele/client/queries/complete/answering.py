@@ -1,7 +1,7 @@
 """Rerun a query, fetching proofs until all its reads are covered.
 
-Nodes have only the newest tree of an index. Each round therefore fetches all its ranges again, concurrently,
-and counts only if they are as of one checkpoint. A query of one range needs one round.
+Nodes have only the newest tree of an index, so every rerun fetches all its index ranges again, concurrently.
+The result is accepted only if all proofs have the same checkpoint. A query of one range needs one fetch.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ class Asked:
 
 
 class NodeReadsLess(Exception):
-    """A complete answer needs the whole table, where a node would use an ordinary index or the keys."""
+    """Proving that no row is missing needs a table scan, whereas the server could use an index or keys."""
 
 
 class Unsettled(Unavailable):
@@ -85,10 +85,11 @@ class _BrokenOff(Exception):
 
 
 class Answering:
-    """Evaluates one query on range proofs. `emit` gets the rows in parts, except for the last part.
+    """Evaluates one query in the client, on proved ranges of indexes.
 
-    For a receipt, `proofs` keep their nodes. `ask_node` runs an unproved query as of a block, for facts
-    about a table that is read only by key.
+    Batches of rows go to `emit`, except for the last batch, which `rows` returns. With `for_receipt`,
+    `proofs` keep their Merkle tree nodes. `ask_node` runs an unproved query as of a block, for facts about
+    a table that is read only by key.
     """
 
     def __init__(
@@ -117,7 +118,7 @@ class Answering:
         self._held_size_bytes: dict[Wanted, int] = {}
 
     async def rows(self, *, may_scan: bool = True) -> Rows:
-        """Plan and evaluate the query. Return the verified rows that were not emitted.
+        """Plan and evaluate the query. Return the verified rows not already passed to the `emit` callback.
 
         Raises QueryError, NotProvable, Unsettled, and unless it `may_scan`, NodeReadsLess.
         """
@@ -338,7 +339,7 @@ class Answering:
 
 
 def _seeks_keys(trial: Trial) -> bool:
-    """Whether the query scanned a table where a node would read only a range or a page of keys."""
+    """Whether the client scanned a whole table of which the server would read only a key range or page."""
     statement = trial.statement
     return any(
         each.access.fields or (each.access.order and statement.is_page)

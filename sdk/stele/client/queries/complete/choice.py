@@ -12,7 +12,10 @@ from stele.complete.statement import outline_of
 from stele.query.errors import QueryError
 
 ByDocuments = Callable[[], Awaitable[Rows]]
-"""Proves each document. If the answer must be complete, it raises NotProvable instead of scanning."""
+"""Runs a query with a separate proof for each document that it reads, and returns the rows.
+
+If the answer must be proved complete, it raises NotProvable instead of scanning.
+"""
 
 
 async def past_rows(by_documents: ByDocuments, *, complete: bool) -> Rows:
@@ -30,7 +33,7 @@ async def past_rows(by_documents: ByDocuments, *, complete: bool) -> Rows:
 
 
 async def current_rows(text: str, answering: Answering, by_documents: ByDocuments, *, complete: bool) -> Rows:
-    """The verified rows as of now."""
+    """Run a query on the current state. Verify its rows by index proofs, or else document by document."""
     refusal: Exception | None = None
     try:
         if not outline_of(text).is_by_keys:

@@ -15,10 +15,16 @@ from stele.verify.limits import RANGES_MAX
 from stele.verify.range_shape import KeyRange, RangeRequest
 
 FIRST_ROWS = 100
-"""Rows requested first without a LIMIT. MIN and EXISTS stop earlier, and a short answer needs no stream."""
+"""The row limit of the first proof request for a query without LIMIT.
+
+It is small because MIN and EXISTS need few rows, and a short answer needs no stream.
+"""
 
 FIRST_SCANNED_ROWS = 1_001
-"""Rows requested first for a table scan. A smaller table is scanned in key order, as without an index."""
+"""The row limit of a table scan's first proof request.
+
+A smaller table arrives whole, so its rows can be sorted by key, as in a scan on the server.
+"""
 
 LIMITED_ROWS_MAX = 10_000
 """The largest row limit in a proof request. A query that needs more rows requests its ranges whole."""
@@ -33,7 +39,7 @@ class Wanted(NamedTuple):
 
 
 class Requests:
-    """The requests of one query: for each index, at most one for rows, for totals and for each grouping."""
+    """Builds a query's proof requests. Per index, at most: one for rows, one for totals, one per GROUP BY."""
 
     def __init__(self) -> None:
         self._limits: dict[IndexName, int] = {}
