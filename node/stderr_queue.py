@@ -18,14 +18,14 @@ STDERR_QUEUE_SIZE_BYTES_MAX = 1 << 20
 """Log lines that wait for the reader of stderr. Beyond this, the oldest are dropped."""
 
 _BATCH_SIZE_BYTES = 32 << 10
-"""Half of a pipe's buffer. Writing line by line would wait for the GIL after each line."""
+"""The batch size for writes to stderr: half a pipe's buffer. Each write has to wait for the GIL."""
 
 
 class StderrQueue(io.TextIOBase):
     """A text stream whose writes never block. A thread writes to the descriptor.
 
-    A full queue drops its oldest lines, because the newest ones say why a node stopped. The line that
-    `report` makes of their number takes their place.
+    A full queue drops its oldest lines, because the newest ones say why a node stopped. The line
+    `report(number of dropped lines)` is written in their place.
     """
 
     def __init__(self, descriptor: int, report: Callable[[int], str]) -> None:

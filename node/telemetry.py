@@ -76,7 +76,7 @@ def configure_logging(level: str, node_id: str) -> None:
 
 
 def _log_line(event: object, **options: Any) -> str:
-    """An event as JSON. A client may send a token where it does not belong, as in a path."""
+    """Encode a log event as JSON, with secrets redacted: a client may put a token in a path by mistake."""
     return without_secrets(json.dumps(event, **options))
 
 
@@ -101,7 +101,7 @@ class Latencies(Collector):
         self._by_label: dict[tuple[str, str, int], tuple[list[int], list[float]]] = {}
 
     def observe(self, method: str, route: str, status: int, seconds: float) -> None:
-        """Count one request. Only on the event loop, as `collect`."""
+        """Record one request's latency. Like `collect`, this must run on the event loop's thread."""
         label = (method, route, status)
         known = self._by_label.get(label)
         if known is None:
@@ -362,7 +362,10 @@ def store_readings(store: Store, cosigning: Cosigning) -> list[Measurement]:
 
 
 def series_reading(store: Store, now_us: int) -> Measurement:
-    """The gauge of late rotations. It needs only names and quotas, so it works with any scheduler."""
+    """The gauge of how overdue each series of daily, monthly or yearly ledgers is for rotation.
+
+    It is computed from ledger names and quotas alone, so it works whichever tool runs the rotations.
+    """
     overdue_s: dict[str, float] = {}
     for ledger in store.ledgers():
         is_open = ledger.quota_size_bytes != CLOSED_QUOTA_SIZE_BYTES and ledger.move is None
@@ -398,7 +401,7 @@ def overdue_reading(overdue_s: dict[str, float]) -> Measurement:
 
 
 def attesters_reading(witnesses: int, *, has_timestamps: bool) -> Measurement:
-    """The gauge of the outside parties in this node's settings."""
+    """The gauge of how many witnesses and timestamp authorities this node is configured to use."""
     return Measurement(
         "stele_checkpoint_attesters",
         "Witnesses and timestamp authorities that this node is configured to ask.",
@@ -492,7 +495,7 @@ def membership_readings(status: ReplicaStatus) -> list[Measurement]:
 
 
 def standby_reading(lags_s: dict[str, float]) -> Measurement:
-    """The gauge of the standbys' lags."""
+    """The gauge of the seconds since each standby node was last known to have every committed write."""
     return Measurement(
         "stele_standby_lag_seconds",
         "Time since the standby was last known to hold every committed write.",

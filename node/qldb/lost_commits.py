@@ -20,7 +20,7 @@ REMEMBERED_S = 30.0
 REMEMBERED_MAX = 3_000
 
 _POOLS_WITH_ABORTS = re.compile(r"Driver for (Python v[0-2]|(Java|Node\.js) v[01]|\.NET v0)\.")
-"""These drivers also abort whenever they take a session from their pool, to test the session."""
+"""Matches user agents of drivers that send an abort to test each session taken from their pool."""
 
 _log = structlog.get_logger("node.qldb")
 
@@ -46,9 +46,9 @@ class LostCommits:
             session.last_write = None
 
     def check(self, session: Session, write: Fingerprint) -> None:
-        """Raise QldbError if `write` repeats a lost commit, unless it is idempotent.
+        """Raise QldbError if `write` repeats a commit whose response probably never reached the driver.
 
-        The lost commit stays remembered, because the refusal can get lost too.
+        An idempotent repetition is allowed. The commit stays remembered, as the refusal can get lost too.
         """
         for lost in self._of_sender(session):
             if lost.commit.statements == write.statements and lost.commit.contents != write.contents:
@@ -61,7 +61,10 @@ class LostCommits:
                 )
 
     def note_commit(self, session: Session, write: Fingerprint | None) -> None:
-        """Report a commit that looks like a rerun. `write` is None if it has only read."""
+        """Record a commit, and log a warning if it seems to repeat a commit whose response was lost.
+
+        `write` is None for a read-only transaction.
+        """
         session.last_write = write
         for lost in self._of_sender(session):
             is_alike = write is not None and write.texts == lost.commit.texts

@@ -71,9 +71,10 @@ async def send_command(call: Call, session_commands: SessionCommands) -> Respons
 
 
 def _leader_wait_s(body: bytes) -> float:
-    """How long a request waits for a leader.
+    """How long a request waits for the cluster to have a leader.
 
-    Drivers give up too soon on a new session, and rerun a transaction if its commit has no answer.
+    Only StartSession and CommitTransaction wait: drivers give up too soon on a new session, and rerun a
+    transaction if its commit gets no response.
     """
     if b'"CommitTransaction"' in body:
         return QLDB_COMMIT_WAIT_S

@@ -27,10 +27,13 @@ QLDB_SESSIONS_MAX = 3_000
 
 QLDB_SESSION_LIFETIME_S = 900.0
 QLDB_TRANSACTION_LIFETIME_S = 30.0
-"""As in QLDB. Drivers then open another session, and report that a transaction took too long."""
+"""How long a transaction may stay open, as in QLDB.
+
+After an expiry, drivers open another session, and report that the transaction took too long.
+"""
 
 QLDB_UNREAD_TOTAL_BYTES_MAX = 256 << 20
-"""Unfetched rows of all transactions."""
+"""The memory limit for result rows that drivers have not fetched yet, across all transactions."""
 
 _SECRET_SIZE_BYTES = 24
 
@@ -57,7 +60,7 @@ class Fingerprint(NamedTuple):
 
 @dataclass(eq=False)
 class Open:
-    """An open transaction. It keeps its `id` in the journal."""
+    """A QLDB driver's open transaction. The journal records its commit under the same `id`."""
 
     id: bytes
     expires_s: float = field(init=False)
@@ -70,7 +73,7 @@ class Open:
     """By table and key: the Ion hash of the document's content, empty if it is deleted."""
 
     definitions: list[tuple[bytes, Definition]] = field(default_factory=list)
-    """Schema changes and erasures at its commit, each with its own transaction id."""
+    """The schema changes and erasures to execute at commit, as (own transaction id, change)."""
 
     unread: dict[str, list[bytes]] = field(default_factory=dict)
     """Unfetched rows, by the token of the next page."""
@@ -87,14 +90,14 @@ class Open:
         return asyncio.get_running_loop().time() >= self.expires_s
 
     def clear(self) -> None:
-        """Free its memory, once it has ended or expired."""
+        """Free the buffers of a transaction that has ended or expired."""
         for kept in (self.statements, self.writers, self.hashes, self.definitions, self.unread):
             kept.clear()
         self.tables_shown.clear()
         self.unread_size_bytes = 0
 
     def add(self, statement: Statement) -> None:
-        """Add a statement to the digest, even if it fails later."""
+        """Record a statement and add it to QLDB's commit digest, even if the statement fails later."""
         self.statements.append(statement)
         self.digest = dot(self.digest, statement.digest)
 
@@ -113,7 +116,7 @@ class Open:
 
     @property
     def created(self) -> dict[str, str]:
-        """The tables that it creates, with their QLDB ids."""
+        """The QLDB ids of the tables that this transaction creates, by table name."""
         return {each.table: id_text(tx) for tx, each in self.definitions if isinstance(each, CreateTable)}
 
     def keep(self, rows: list[bytes]) -> str:
@@ -134,7 +137,7 @@ class Open:
         return token
 
     def take(self, token: str) -> list[bytes]:
-        """Return the rows of a token, which can be used once. Raises QldbError."""
+        """Remove and return the rows buffered under a page token. Raises QldbError if it is unknown."""
         rows = self.unread.pop(token, None)
         if rows is None:
             raise QldbError("BadRequestException", "NextPageToken: there is no such page, or it was fetched")
@@ -171,7 +174,7 @@ class DriverSessions:
 
     def __init__(self, replica: Replica) -> None:
         self._open: dict[str, Session] = {}
-        """By token, the oldest first."""
+        """The open sessions by session token, oldest first."""
         self._begun: deque[tuple[Session, Open]] = deque()
         """Unexpired transactions with their sessions, oldest first, including finished ones."""
         self._counts: Counter[str] = Counter()
@@ -202,7 +205,7 @@ class DriverSessions:
         return session
 
     def begin(self, session: Session, tx: bytes) -> Open:
-        """Open a transaction in a session, with its id in the journal."""
+        """Open a transaction in a session. `tx` is the transaction id that the journal will record."""
         session.open = Open(tx)
         self._begun.append((session, session.open))
         return session.open
@@ -214,7 +217,10 @@ class DriverSessions:
         return session if session is not None and session.principal == principal else None
 
     def check_room(self, rows: list[bytes], principal: str) -> None:
-        """Raise QldbError if buffering `rows` would give the principal more memory than stays free."""
+        """Raise QldbError if buffering `rows` would exceed the principal's share of the row buffer.
+
+        A principal may hold at most as many bytes as would then remain free for everyone else.
+        """
         own_bytes = all_bytes = sum(map(len, rows))
         for session, begun in self._begun:
             all_bytes += begun.unread_size_bytes

@@ -62,7 +62,7 @@ def _created(open_: Open) -> list[Table]:
 
 
 def _newest_table(view: View, open_: Open, name: str) -> tuple[str | None, bool]:
-    """The id of the table with a name after the transaction's definitions, and whether it is active.
+    """Return (id, is active) for table `name`, as if the pending schema changes were applied.
 
     A table that the transaction creates has no id yet.
     """
@@ -154,7 +154,7 @@ class DriverStatements:
     async def information(
         self, sender: Sender, transaction: Transaction, open_: Open, command: commands.Transact
     ) -> bytes:
-        """Build the information of the transaction's block, with QLDB's hashes."""
+        """Build the metadata stored with the transaction's block: its statements and QLDB's hashes."""
         view, created = transaction.view, open_.created
         table_ids = {
             table: created.get(table) or self.strands.table_id(view, table)
@@ -282,9 +282,9 @@ class DriverStatements:
         return row_of({"tableId": table_id})
 
     def command(self, view: View, by: str, tx: bytes, change: Definition) -> SchemaCommand | commands.Erase:
-        """The command that executes a schema change or erasure at the commit.
+        """Build the command that executes a schema change or erasure when the transaction commits.
 
-        It has the id of the ledger in `view`, because another one may have its name by then.
+        The command carries the ledger's id, because another ledger may have the same name by then.
         """
         made = self.writer.origin(tx, self.writer.stamps.now_us(), by, view.ledger_id)
         if not isinstance(change, Redaction):

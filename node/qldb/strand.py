@@ -1,10 +1,11 @@
-"""QLDB's view of a journal: block numbers, hashes and digest.
+"""Presents a journal as a QLDB strand (block chain): block numbers, hashes and digest.
 
-Each block of a ledger corresponds to one of QLDB's with the same number. Blocks committed by a QLDB client,
-or imported, have QLDB's hashes in their information. Any other block uses its leaf hash in our own tree. In
-an imported ledger, the blocks that create tables between the imported ones are skipped, so that QLDB's
-numbers and digests stay valid. After an export of Stele, so are the blocks and seals that end the import:
-the ledger has the digest of the export until it is changed.
+Normally, each block of a ledger is the QLDB block with the same number. Blocks committed by a QLDB client,
+or imported, store QLDB's hashes in their metadata. Any other block uses its leaf hash in Stele's Merkle tree.
+
+In an imported ledger, the numbering skips the blocks that create tables between imported blocks, so that
+QLDB's numbers and digests stay valid. If Stele wrote the export, the numbering also skips the blocks that
+finish the import, so the ledger keeps the export's digest until it is changed.
 
 A node computes a journal's tree on first use, and caches it: 72 bytes for each block.
 """
@@ -65,7 +66,7 @@ _information = msgspec.json.Decoder(_Information).decode
 
 
 class Strand:
-    """A ledger's journal as QLDB would have it.
+    """A ledger's journal with QLDB's block numbers, block hashes and Merkle tree.
 
     `first` is the number of its first block.
     """
@@ -83,7 +84,7 @@ class Strand:
         """By level, the hashes of complete subtrees of 1, 2, 4, … blocks."""
 
         self._between: list[int] = []
-        """Blocks since the last imported one. They are skipped if another imported one follows."""
+        """Blocks since the last imported block. They get no QLDB number if an imported block follows."""
 
         self._is_as_exported = False
         """Whether the ledger was imported from a Stele export, and has had no writes of its own so far."""
@@ -130,9 +131,10 @@ class Strand:
             self._append(seq, self._own_entries(seq))
 
     def _is_of_import(self, seq: int) -> bool:
-        """Whether the import itself may have added this block.
+        """Whether the import process, rather than a client, may have added this block.
 
-        That holds for a seal, a repeat of an erasure at the origin, and a table change with an import's time.
+        An import adds seals (blocks that record the state's root hash), repeats the erasures of the exported
+        ledger, and writes table changes whose times continue those of the imported blocks.
         """
         block = self._journal.block(seq)
         header = parse_header(block.header)
@@ -229,11 +231,11 @@ class Strand:
         return microseconds(read_text(found[1]), "blockTimestamp")
 
     def seq(self, number: int) -> int:
-        """The ledger's block (`seq`) with this number."""
+        """Convert a block's position in the QLDB strand to its number in the ledger's journal."""
         return self._seqs[number]
 
     def block(self, number: int) -> Block:
-        """The block, to be converted to the format of GetBlock."""
+        """Read the block at position `number` of the strand, with the data that GetBlock needs."""
         seq = self._seqs[number]
         stored = self._journal.block(seq)
         header = parse_header(stored.header)
@@ -300,7 +302,7 @@ class Strands:
         return id_text(bytes.fromhex(parse_header(self.store.journal(view.ledger).header(created_seq)).tx))
 
     def index_of(self, view: View, table: str, given: str) -> str | None:
-        """Find the name of an index by its name or by QLDB's id."""
+        """Resolve `given`, an index name or a QLDB index id, to the index name; None if unknown."""
         indexes = view.indexes(table)
         if any(each.name == given for each in indexes):
             return given

@@ -106,7 +106,10 @@ def _element(value: Any) -> bytes:
 
 
 def _plain(value: Value) -> tuple[Any, _Shape]:
-    """A value's JSON form and its shape. Numbers other than safe integers become strings."""
+    """Return a value's JSON form, and a matching tree of type tags for the strings in that form.
+
+    Numbers other than safe integers become strings.
+    """
     kind = type(value)
     if kind is str:
         return value, _TEXT

@@ -34,7 +34,10 @@ class Codec(Protocol):
     def revision(
         self, payload: bytes, outlines: Mapping[int, str], declaration: Declaration | None = None
     ) -> Value:
-        """Decode a revision with its metadata. `outlines` is `Page.outlines`."""
+        """Decode a revision with its metadata.
+
+        `outlines` maps block numbers to QLDB blocks without their documents, as Ion text.
+        """
         ...
 
     def parameters(self, given: list[Any], types: Types = None) -> list[Value]:
@@ -50,7 +53,7 @@ class Codec(Protocol):
         ...
 
     def hash(self, value: dict[str, Value], converted: bytes | None = None) -> bytes:
-        """Additional data about a new document for the node: the Ion hash, or nothing.
+        """The Ion hash of a document to be written; empty if the codec is not for Ion.
 
         `converted` is what a declared table stores for `value`.
         """

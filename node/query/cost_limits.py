@@ -18,17 +18,20 @@ from stele.query.values.names import fold, words
 STATEMENT_LENGTH_MAX = 512
 TREE_NODES_MAX = 64
 LOWERED_NODES_MAX = 192
-"""Replaces TREE_NODES_MAX in PostgreSQL's dialect, which expands `*` and makes each column a named path."""
+"""The most syntax tree nodes of a cheap statement in PostgreSQL's dialect.
+
+It exceeds TREE_NODES_MAX because that dialect expands `*` and makes each column a named path.
+"""
 
 DOCUMENTS_MAX = 8
 DOCUMENT_PARTS_MAX: Mapping[CodecName, int] = {"json": 128, "ion": 64}
-"""The most commas and opening brackets in the documents read. They bound the values before decoding."""
+"""The most commas and opening brackets in the documents read: a count of values without decoding."""
 
 READ_SIZE_BYTES_MAX: Mapping[CodecName, int] = {"json": 8 << 10, "ion": 2 << 10}
 
 VALUES_MAX = 256
 TEXT_LENGTH_MAX = 32 << 10
-"""The limits of values and characters. They apply to the parameters, and again to documents and rows."""
+"""The most characters in the parameters, and again in documents and rows. VALUES_MAX applies likewise."""
 
 NUMBER_DIGITS_MAX = 40
 """The most digits on each side of the decimal point."""

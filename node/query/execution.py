@@ -51,8 +51,9 @@ _LESS = "select less, page it with ORDER BY, LIMIT and OFFSET"
 
 ROWS_AT_ONCE_SIZE_BYTES = 64 << 10
 ROWS_AT_ONCE_S = 0.05
-"""Rows are sent in batches of up to this size, after this time at most, or when the query needs more
-documents."""
+"""How long result rows may wait in a batch. The batch is sent earlier when it reaches
+ROWS_AT_ONCE_SIZE_BYTES, or when the query needs more documents.
+"""
 
 
 CONDITIONS_LENGTH_MAX = 200
@@ -60,7 +61,7 @@ CONDITIONS_LENGTH_MAX = 200
 
 Sources = Mapping[str, Callable[[Row], Past]]
 Former = tuple[tuple[str, Declaration | None], ...]
-"""Pairs of a past source's name in the plan and its declaration. See `former_declarations`."""
+"""(name in the plan, table declaration) for each AS OF or `history()` source of a statement."""
 
 Send = Callable[[Lacks | Rows | Read], None]
 
@@ -195,7 +196,7 @@ def execute(
     send: Send,
     read_ahead: ReadAhead = lambda wanted: None,
 ) -> Answer | Refusal:
-    """Run a plan. `tables` are those of `ask`, or at least those that the statement names.
+    """Run a planned statement. `tables` must include the request's tables that the statement names.
 
     Raises REFUSED, and what `values`, `read_pages` and `send` raise.
     """
@@ -305,7 +306,10 @@ def execute(
 def _with_coverage(
     warnings: Iterable[str], sources: Iterable[Past], read_pages: ReadPages
 ) -> tuple[str, ...]:
-    """Add warnings about rows that `changes()` omitted. A warning with a count replaces LEFT_OUT."""
+    """Add warnings about rows that `changes()` omitted.
+
+    The general warning LEFT_OUT is dropped if another warning gives the number of omitted changes.
+    """
     found = [*warnings]
     for past in sources:
         if isinstance(past, JournalRange):
@@ -315,7 +319,7 @@ def _with_coverage(
 
 
 def _lag_warnings(ask: StatementRequest, sources: Iterable[Past], read_pages: ReadPages) -> list[str]:
-    """The warnings for times at which mirrored tables may lack commits of their source."""
+    """Return warnings if tables mirrored from PostgreSQL may lack commits as of the queried times."""
     is_mirrored = any(each.is_beside_source for each in ask.tables)
     found: set[str] = set()
     for source in sources:
@@ -378,7 +382,7 @@ class _RowBatcher:
     """Buffers result rows, enforces the result's limits, and sends the rows to the node in batches."""
 
     def __init__(self, ask: StatementRequest, values: Codec, send: Send, head: bytes) -> None:
-        """`head` precedes the first rows."""
+        """Start batching result rows for `send`. `head` is a header to send before the first row."""
         self._head = head
         self._rows_max = inf if ask.rows_max is None else ask.rows_max
         self._size_bytes_max = inf if ask.size_bytes_max is None else ask.size_bytes_max
@@ -391,7 +395,7 @@ class _RowBatcher:
         self.rows = self._size_bytes = 0
 
     def counted(self, values: Iterable[Value]) -> Iterator[Value]:
-        """Pass on rows within the limits, without sending them. Raises _TooLarge."""
+        """Yield each row, counting it against the result limits. Sends nothing. Raises _TooLarge."""
         for value in values:
             self._line(value)
             yield value

@@ -33,7 +33,7 @@ PLANS_KEPT = 256
 
 PLANNING_SHARE = 0.02
 PLANNING_BURST_S = 0.01
-"""The share of its time that the node may spend on planning, and how much of it can be saved up."""
+"""The planning time that the node may spend in a burst, beyond its steady rate of PLANNING_SHARE."""
 
 SCHEMAS_SIZE_BYTES_MAX = 4 << 10
 """The size limit for the declarations and indexes of the tables that a statement names."""
@@ -56,13 +56,19 @@ class InNode:
     def __init__(self) -> None:
         self._names: OrderedDict[_Text, frozenset[str]] = OrderedDict()
         self._lookups: OrderedDict[_Text, frozenset[str]] = OrderedDict()
-        """The statements that have read by key. This is only a hint: each run finds its plan again."""
+        """Maps statements last planned as key lookups to their possible table names.
+
+        This is only a hint: each run finds its plan again.
+        """
         self._plans: OrderedDict[_PlanKey, Prepared | None] = OrderedDict()
         self._planning_paid_s = 0.0
-        """The monotonic time at which the planning done so far falls back within PLANNING_SHARE."""
+        """The monotonic time at which the budget for planning (PLANNING_SHARE) is full again."""
 
     def admit(self, ask: StatementRequest, names: frozenset[str]) -> None:
-        """Note a worker's `cheap_names`. The node plans the statement only if it comes again."""
+        """Remember a statement that a worker found cheap, so that the node plans its next run.
+
+        `names` are the statement's identifiers that may be table names.
+        """
         _keep(self._names, (ask.statement, ask.codec, ask.postgres), names, STATEMENTS_KEPT)
 
     def attempt(self, ask: StatementRequest, read_page: _ReadPage) -> Attempt | None:
@@ -87,7 +93,7 @@ class InNode:
     ) -> LookupResult | None:
         """Run a SELECT by key at once; None if it needs the general path. Raises what `read` raises.
 
-        `named` gives the sender's tables that have these folded names, as `schemas_of` would.
+        `named` maps case-folded table names to the schemas that the client may access, without statistics.
         """
         text = ask.statement, ask.codec, ask.postgres
         names = self._lookups.get(text)
@@ -149,7 +155,7 @@ def _keep(cache: OrderedDict[_Key, _Kept], key: _Key, value: _Kept, count_max: i
 
 
 class _Interrupted(Exception):
-    """A read has to wait, or has failed. `rest` gives its page or raises its error."""
+    """A page read has to wait, or has failed. Awaiting `rest` returns the page or raises the error."""
 
     def __init__(self, wanted: Wanted, rest: Awaitable[Page]) -> None:
         self.wanted = wanted
@@ -205,7 +211,7 @@ class Attempt:
             self._read.append((wanted, await rest))
 
     async def page(self, wanted: Wanted) -> Page:
-        """Read a page for the worker that takes over, so that none is read twice."""
+        """Read a page after the statement has moved to a worker, reusing the pages already read."""
         if self._read and self._read[0][0] == wanted:
             return self._read.pop(0)[1]
         return await self._read_page(wanted)

@@ -89,7 +89,10 @@ def _literal(text: str) -> Value:
 
 
 def _edited(whole: IonValue, before: Value, after: Value) -> Value:
-    """Change the members of a collection that has annotations, is an S-expression or repeats names."""
+    """Copy the Ion collection `whole`, with its members changed from `before` to `after`.
+
+    The copy keeps what plain values lose: annotations, the S-expression type and repeated field names.
+    """
     if not isinstance(whole, IonPyDict):
         made: Any = [to_ion(each) for each in after]
         return from_ion(IonPyList.from_value(whole.ion_type, made, whole.ion_annotations))

@@ -69,14 +69,15 @@ class StatementRequest(msgspec.Struct, frozen=True, tag=True):
     """The types of the parameters (stele.rules.value_types)."""
 
     conversion: bytes = b""
-    """An encoded conversion (qldb_blocks.py) to execute in place of a statement. Its result takes the place
-    of rows."""
+    """An encoded task, such as converting a block to QLDB's format (qldb_blocks.py), to run instead of a
+    statement. The task's result is returned instead of rows.
+    """
 
     is_cosigned: bool = False
-    """Whether the answer has the result of canonical_rows.py in place of rows."""
+    """Whether to return the result in the canonical form that replicas sign, instead of as rows."""
 
     scans: bool = False
-    """Whether the tables lack their indexes on purpose, so that a scan is not limited."""
+    """Whether indexes were left out of `tables` to force full scans. The scan limit does not apply."""
 
     postgres: Postgres | None = None
     """If set, the first line of the answer has the columns, and rows are arrays of texts."""
@@ -85,7 +86,7 @@ class StatementRequest(msgspec.Struct, frozen=True, tag=True):
     """Whether to run nothing, and to answer with a stele.wire.postgres.Description in place of rows."""
 
     refuses_scans: bool = False
-    """Whether a query is refused beyond `scanned_max`, as a statement that writes always is."""
+    """Whether a query fails after scanning more than `scanned_max` documents, as writes always do."""
 
     prefers_speed: bool = False
     """Whether the statement may read extra documents to save time: they enter no read set or proof."""
@@ -95,7 +96,7 @@ class StatementRequest(msgspec.Struct, frozen=True, tag=True):
 
     user: str = ""
     ledger: str = ""
-    """The authenticated principal and the ledger's name, for current_user and current_database()."""
+    """The ledger's name, for current_database(). `user` is the principal, for current_user."""
 
     as_of_us: int | None = None
     """The time as of which the request reads all tables, for warnings about mirrored ones."""
@@ -108,7 +109,7 @@ class Wants(msgspec.Struct, frozen=True, tag=True):
 
 
 class Given(msgspec.Struct, frozen=True, tag=True):
-    """Node to worker: the pages for the first one or more requests of a `Wants`."""
+    """Node to worker: the requested pages, in order. May cover only the first requests of a batch."""
 
     pages: list[Page]
 
@@ -168,7 +169,7 @@ class Answer(msgspec.Struct, frozen=True, tag=True):
 
     warnings: tuple[str, ...] = ()
     cheap_names: frozenset[str] | None = None
-    """If the plan is cheap (cost_limits.py): the names in the statement, which may be those of tables."""
+    """The statement's possible table names if it is cheap enough to run in the node; otherwise None."""
 
     sources: tuple[Past, ...] | None = None
     """The tables that the statement reads. For a write, this is set only in PostgreSQL's dialect."""

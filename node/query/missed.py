@@ -18,7 +18,10 @@ from stele.query.values.names import fold
 
 
 class MissedFieldCheck:
-    """Checks one statement's pages for data that its `paths` miss, and warns once per path."""
+    """Warns, once per path, when documents store a queried field under another spelling.
+
+    For example, the statement reads the nested field `a.b`, but a document has one field named "a.b".
+    """
 
     def __init__(self, paths: Iterable[Names], warn: Callable[[str], None]) -> None:
         self._paths, self._warn = sorted(paths), warn
@@ -47,7 +50,7 @@ class MissedFieldCheck:
 
 
 def _signs(path: Names) -> Iterator[bytes]:
-    """Byte patterns that suggest another nesting of `path` in JSON, such as `a.b` for ("a", "b")."""
+    """Byte patterns that suggest JSON has a dotted name where `path` nests objects, or the reverse."""
     joined = [f"{left}.{right.partition('.')[0]}" for left, right in pairwise(path)]
     split = [part + '":{' for name in path for part in name.split(".")[:-1]]
     return map(str.encode, sorted({*joined, *split, *map(fold, joined + split)}))

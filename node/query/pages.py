@@ -21,7 +21,7 @@ class _Request(msgspec.Struct, frozen=True, tag=True):
 
 
 class _Read(_Request, frozen=True, kw_only=True):
-    """A request for at most `rows` documents. `past` selects an earlier moment, or revisions."""
+    """A request for at most `rows` documents. `past` selects an AS OF snapshot or the history."""
 
     past: Snapshot | History | None = None
     rows: int = 1
@@ -64,7 +64,10 @@ class HasTarget(_Request, frozen=True):
 
 
 class SurveyIndex(_Request, frozen=True):
-    """Asks which special kinds of values an index has (`Contents`). The node may read `rows` documents."""
+    """Asks whether an index has values that compare unlike their keys, such as times in strings.
+
+    The node may read `rows` documents to find out.
+    """
 
     index: str
     rows: int
@@ -110,7 +113,7 @@ class GroupTotals(_Request, frozen=True):
 
 
 class PastDeclaration(_Request, frozen=True):
-    """Requests the table declaration that gives `past` its column types."""
+    """Requests the table declaration (column types) for a historical read, such as AS OF."""
 
     past: Past
 
@@ -132,15 +135,15 @@ class CoverageWarnings(_Request, frozen=True):
 
 
 class LagWarnings(_Request, frozen=True):
-    """Requests warnings that a mirrored table may lack commits of its source database at `past`."""
+    """Asks for warnings if a table mirrored from PostgreSQL may lack commits as of the queried time."""
 
     past: Snapshot | JournalRange
     is_cosigned: bool
-    """Asks only for the warnings that replicas of 0.4.0 sign, too."""
+    """Whether to omit warnings that version 0.4.0 lacks, so that all replicas sign the same result."""
 
 
 class TakeNumbers(_Request, frozen=True):
-    """Takes `count` numbers from the counter of a column. No other request writes."""
+    """Allocates `count` values of a serial or identity column. It is the only request that writes."""
 
     column: str
     count: int
@@ -163,7 +166,7 @@ Wanted = (
     | LagWarnings
     | TakeNumbers
 )
-"""Any request. `StatementReads.page` answers it. Requests pass only between a node and its workers."""
+"""Any request for data from a running statement to its own node. `StatementReads.page` answers it."""
 
 
 def history_after(key: str, seq: int = INTEGER_MAX, leaf_index: int = 0) -> str:
@@ -172,10 +175,11 @@ def history_after(key: str, seq: int = INTEGER_MAX, leaf_index: int = 0) -> str:
 
 
 class Page(msgspec.Struct, frozen=True):
-    """The node's response to one request: keys and documents, or the fields for that kind of request.
+    """The node's response to a statement's request. Each kind of request sets only some fields.
 
-    The next page begins after the key `after` or the index entry `place`. `outlines` are only for revisions
-    in QLDB's format (qldb_blocks.py). `SurveyIndex` gets `contents` if complete, or `after` if it can go on.
+    `documents` has (key, content) pairs. The next page begins after the key `after` or the index entry
+    `place`. `outlines` are only for revisions in QLDB's format (qldb_blocks.py). A check of an index's kinds
+    of values (`SurveyIndex`) sets `contents` when it is complete, or `after` if it can continue.
     """
 
     documents: list[tuple[str, bytes]]
@@ -184,18 +188,21 @@ class Page(msgspec.Struct, frozen=True):
     outlines: dict[int, str] = {}
     contents: tuple[Contents, ...] | None = None
     declarations: Sequence[Declaration | None] = ()
-    """For the past: the declarations that give the documents their types."""
+    """For historical reads: the table declarations that give the documents their types."""
     declared_by: Sequence[int] = ()
     """In a history: each revision's index into `declarations`."""
     is_held: bool = False
     """For `HoldIndex`: whether the index can be read at the requested moment."""
     total: tuple[int, str] | None = None
-    """The count and the sum in units, if the index has them. MessagePack has no integers beyond 64 bits."""
+    """(count, sum as a scaled integer) of the requested index ranges, if the index stores totals.
+
+    The sum is a string because MessagePack has no integers beyond 64 bits.
+    """
     subtotals: list[tuple[bytes, int, str]] | None = None
     """Partial totals: encoded group values, count and sum. None if the documents must be read instead."""
     has_key: bool = False
     is_key_taken: bool = False
-    """Whether an erased document keeps the wanted key."""
+    """Whether the requested key is not free for INSERT, because it belongs to an erased document."""
     prefers_scan: bool = False
     numbers: Sequence[int] = ()
     warnings: Sequence[str] = ()

@@ -62,7 +62,7 @@ def prepare_postgres(
 
 
 def _untyped_mirrors(declarations: Mapping[str, Declaration | None]) -> tuple[str, ...]:
-    """Warnings for tables that may be mirrored with type map 1, which lacks PostgreSQL's types."""
+    """Warnings for tables that may have been mirrored from PostgreSQL without their column types."""
     return tuple(
         f"{name} lacks PostgreSQL's types. If it is mirrored, the answer may be wrong: "
         "numeric, char(n) and jsonb may be texts, bigint is numeric, and NaN and infinity are null"

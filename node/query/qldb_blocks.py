@@ -1,11 +1,11 @@
-"""Conversions between this node's blocks and those of Amazon QLDB, and QLDB's hashes.
+"""Converts Stele's blocks to and from Amazon QLDB's format, and computes QLDB's hashes.
 
-They take a second for each megabyte. So the node has a worker process execute the large ones
+A conversion takes a second for each megabyte, so large conversions run in a worker process
 (node/qldb/conversions.py).
 
-Our blocks keep QLDB's block as Ion text in their information, as for imported blocks (stele.qldb.original).
-This outline omits the documents, which are revisions of our block, so that they can be erased. It also omits
-what depends on the block's position in the journal.
+An *outline* is a QLDB block as Ion text, without its documents and without the fields that depend on its
+position in the journal. A Stele block stores the outline in its metadata (`information`), as imported blocks
+do (stele.qldb.original). The documents are stored as ordinary revisions, so that they can be erased.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from stele.rules.declaration import Declaration
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _OUTLINES_KEPT = 16
-"""Parsed outlines that are cached, because a history has many revisions of a block one after another."""
+"""How many parsed QLDB blocks are cached. A history often has many revisions from one block in a row."""
 
 
 def moment(at_us: int) -> IonValue:
@@ -53,9 +53,9 @@ class Address(NamedTuple):
 
 
 class Revision(msgspec.Struct, frozen=True):
-    """A revision of this node.
+    """A stored document revision, with the data needed to convert it to QLDB's format.
 
-    `tx` is the transaction's id in QLDB's format, `block` the number of our block. `address` is None for a
+    `tx` is the transaction's id in QLDB's format, `block` Stele's block number. `address` is None for a
     block that QLDB's journal skips. `content` is canonical JSON, empty for deletions and erased contents.
     """
 
@@ -69,10 +69,10 @@ class Revision(msgspec.Struct, frozen=True):
     content: bytes
 
     def ion(self, outlines: Mapping[int, str], declaration: Declaration | None = None) -> IonPyDict:
-        """The revision in QLDB's format.
+        """Convert the revision to QLDB's format.
 
-        `outlines` are those of the blocks that QLDB's clients have written, by the block's number. Their
-        data stays as it was hashed; that of other clients gets the declared types.
+        `outlines` has the QLDB metadata of blocks that QLDB clients wrote, by block number. Data in those
+        blocks stays as it was hashed. Data in other blocks gets the types in `declaration`.
         """
         has_content = self.content not in (b"", REDACTED)
         data = from_json(self.content) if has_content else None
@@ -111,7 +111,7 @@ def _struct(members: Mapping[str, IonValue]) -> IonPyDict:
 
 
 class Block(msgspec.Struct, frozen=True):
-    """A block of this node. `contents` are those of its revisions, as in `Revision`."""
+    """A stored block to convert to QLDB's format. `contents` has each revision's JSON, if any."""
 
     address: Address
     tx: str
@@ -148,7 +148,7 @@ class Block(msgspec.Struct, frozen=True):
 
 
 class ShowBlock(msgspec.Struct, frozen=True, tag=True):
-    """The block as Ion text."""
+    """A task that renders a block as Ion text, in the format of QLDB's GetBlock."""
 
     block: Block
 
@@ -168,7 +168,10 @@ class ProvedRevision(msgspec.Struct, frozen=True):
 
 
 class ShowRevision(msgspec.Struct, frozen=True, tag=True):
-    """The ProvedRevision of a document in the block, as MessagePack; empty if there is none."""
+    """A task that finds the revision of `document` in `block`, with its inclusion proof.
+
+    The result is a ProvedRevision as MessagePack, or empty if the block has no such revision.
+    """
 
     block: Block
     document: str
@@ -231,11 +234,11 @@ class Written(NamedTuple):
 
 
 _WRITTEN_SIZE_BYTES = 400
-"""The size of a revision in an outline."""
+"""The estimated size of one revision's hash and metadata in a stored QLDB block."""
 
 
 class MakeInformation(msgspec.Struct, frozen=True, tag=True):
-    """Builds a transaction's block information, which holds the QLDB block without its documents."""
+    """A task that builds the metadata of a transaction's block: the QLDB block without documents."""
 
     transaction_id: str
     at_us: int

@@ -23,7 +23,7 @@ from stele.rules.declaration import Declaration
 OutputFormat = Literal["ION_TEXT", "ION_BINARY", "JSON"]
 
 SEPARATORS: dict[OutputFormat, bytes] = {"ION_TEXT": b" ", "ION_BINARY": b"", "JSON": b"\n"}
-"""Between blocks. AWS's sample splits Ion text at `} {`."""
+"""The separator between exported blocks, by format. AWS's sample needs the space: it splits at `} {`."""
 
 _HASHES_SIZE_BYTES = 400
 """The estimated size of the hashes that every block has."""
@@ -35,8 +35,8 @@ _AGGREGATED_MAGIC = b"\xf3\x89\x9a\xc2"
 class WholeBlock(msgspec.Struct, frozen=True):
     """A block with the extra data that an export or a stream needs.
 
-    A block without a QLDB outline has `native` and `declarations`. A block with an outline has `tables`, the
-    name and id of each revision's table, and `erased`, the indexes of erased revisions.
+    A block without stored QLDB metadata has `native`, its form in Stele, and `declarations`. Other blocks
+    have `tables`, the name and id of each revision's table, and `erased`, the indexes of erased revisions.
     """
 
     block: Block
@@ -56,7 +56,7 @@ class WholeBlock(msgspec.Struct, frozen=True):
         )
 
     def ion(self) -> dict[str, Any]:
-        """The block of GetBlock, and the members that an import needs besides."""
+        """The block in the format of QLDB's GetBlock, plus the fields needed to import it into Stele."""
         block = self.block.ion()
         if self.native is not None:
             block[NATIVE] = self.native.ion()
@@ -85,7 +85,7 @@ class WholeBlock(msgspec.Struct, frozen=True):
             )
 
     def _native_details(self, block: dict[str, Any]) -> Iterator[tuple[str, str, IonValue]]:
-        """Revisions as `history()` shows them."""
+        """Yield (table name, table id, revision in QLDB's format) for a block without QLDB metadata."""
         native = NativeBlock.of(block[NATIVE])
         header = parse_header(native.header.encode())
         origin = header.at_us, block["transactionId"], header.seq
@@ -137,7 +137,10 @@ def encoded(value: IonValue, output_format: OutputFormat) -> bytes:
 
 
 def _json(value: IonValue) -> Any:
-    """Convert as Ion's libraries do. Numbers keep all digits; only floats have both point and exponent."""
+    """Convert an Ion value to JSON, as Ion's libraries do.
+
+    Numbers keep all digits. Floats look like `1.5e0`, and decimals like `1.5` or `15e3`.
+    """
     if value is None or isinstance(value, IonPyNull):
         return None
     match IonType.STRUCT if type(value) is dict else type_of(value):

@@ -50,18 +50,18 @@ REQUEST_DOCUMENTS = 64
 """One request to the node takes about as long as scanning this many documents."""
 
 QUICK_REQUESTS = 100
-"""Up to this many lookups are never replaced by a scan, which the read log would record without keys."""
+"""The fewest lookups after which a join may switch to a scan. The read log records no keys for a scan."""
 
 KEPT_DOCUMENTS_MAX = 100_000
-"""A larger table is read again for each of a few uses in a statement, instead of being kept in memory."""
+"""A table with more documents is cached in memory only after a statement has scanned it a few times."""
 
 
 def declaration_of(past: Past, read_pages: ReadPages) -> Declaration | None:
-    """Fetch the declaration that gives a past source its column types. Reads no documents.
+    """Fetch the table declaration (column types) for a historical read. Reads no documents.
 
-    A snapshot has the declaration in force at its moment. A history has an open one, with today's fields that
-    never had another type; a revision from before a field was declared may hold any value in it. None also if
-    the table or the moment does not exist, which reading the source reports.
+    AS OF gets the declaration in force at that moment. A history gets a declaration that allows extra fields,
+    and lists today's fields that never had another type; a revision from before a field was declared may hold
+    any value in it. None also if the table or the moment does not exist; the read itself reports that error.
     """
     (page,) = read_pages([PastDeclaration(past.table, past)])
     return page.declarations[0] if page.declarations else None
@@ -87,10 +87,11 @@ class Tables(dict[str | Past, Documents]):
         prefers_speed: bool = False,
         warn_of_erasure: Callable[[str], None] = lambda warning: None,
     ) -> None:
-        """`missing_indexes` maps a table to the statement that creates its missing index.
+        """Make the tables in `found` readable for one statement.
 
-        Scanning more than `scanned_max` documents of such a table calls `warn`, or else raises IndexMissing.
-        `prefers_speed` as in StatementRequest.
+        `missing_indexes` maps a table to the statement that creates its missing index. Scanning more than
+        `scanned_max` documents of such a table calls `warn`, or raises IndexMissing if `warn` is None.
+        `prefers_speed` allows reading extra documents to save time.
         """
         super().__init__()
         self._ask = read_pages
@@ -211,7 +212,7 @@ class _Indexes:
         self._indexes = {each.name: each for each in table.indexes}
         self._contents = {each.name: each.contents for each in table.indexes}
         self._can_survey: dict[str, bool] = {}
-        """For each surveyed index: whether another `SurveyIndex` request can make progress."""
+        """By index: whether the scan that finds the index's kinds of values can continue."""
         self._declared: dict[str, list[Declared]] = {}
 
     def declared(self, index: str) -> list[Declared]:
@@ -231,7 +232,7 @@ class _Indexes:
     def _contents_of(self, index: str, place: int, is_needed: bool) -> Contents:
         """The kinds of values in field `place` of an index; ANYTHING if they are not yet known.
 
-        Each statement advances an incomplete survey by one page, or to its end if `is_needed`.
+        The node finds them with a scan. Each statement advances it by one page, or to its end if `is_needed`.
         """
         while (found := self._contents[index]) is None:
             if index in self._can_survey and not (is_needed and self._can_survey[index]):

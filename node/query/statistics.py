@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from stele.query.plan.observed import Observed
 
 QUERY_WAY_SIZE_BYTES_MAX = 512
-"""Longer conditions are not kept in the statistics: names in statements can have any length."""
+"""The size limit of a statement's conditions in the statistics, since names can have any length."""
 
 QUERY_WAYS_KEPT = 1_000
 """Access patterns that a node remembers for advice on indexes."""

@@ -45,7 +45,7 @@ QUERY_FIRST_PAGE_ROWS = 16
 """Rows of the first page that a query reads; often enough for a LIMIT. Each further page is larger."""
 
 QUERY_PAGES_AT_ONCE = 64
-"""First pages that a query requests together, for the values of `x IN (…)`."""
+"""How many values of `x IN (…)` have their first page of documents requested in one batch."""
 
 LONG_READ_DOCUMENTS = 2_000
 """After so many documents, a read takes larger pages, reads ahead, and may leave its index for a scan."""
@@ -53,7 +53,10 @@ LONG_READ_DOCUMENTS = 2_000
 LONG_READ_PAGE_ROWS = 1_000
 
 COMPLETION_REVISIONS = 16
-"""Fetching one revision's optional members costs about as much as including them for this many."""
+"""History pages include all fields that a query uses once over 1 in this many revisions needs them.
+
+Fetching one revision's optional fields later costs about as much as including them for this many.
+"""
 
 _Pair = tuple[str, Value]
 _Paged = TypeVar("_Paged", bound=DocumentRead | WalkChanges)
@@ -119,7 +122,7 @@ class Pager:
 
 
 class TableReader(Pager):
-    """Reads the table that `wanted` names. A `projection` is only for documents as JSON."""
+    """Fetches and decodes one table's documents. A `projection` works only with the JSON codec."""
 
     def __init__(
         self,
@@ -143,7 +146,7 @@ class TableReader(Pager):
         if projection is not None and isinstance(past, History):
             self._first_members = members_in(projection.first)
         self._revisions = self._completed = 0
-        """The number of revisions in the latest history page, and how many needed their remaining members."""
+        """How many revisions the last history page had, and how many needed their optional fields."""
 
     def all(self) -> Iterator[_Pair]:
         return self._documents([self._wanted])
@@ -189,7 +192,10 @@ class TableReader(Pager):
             return
 
     def _prefers_scan(self, parts: Sequence[ByIndex], last: ByIndex, page: Page) -> bool:
-        """Whether a scan costs less than the rest of `parts`, after the page of `last`."""
+        """Whether a table scan costs less than reading the remaining index ranges of `parts`.
+
+        `last` is the latest request, and `page` its response.
+        """
         spans = [(each.low, each.high) for each in parts]
         rest = spans[spans.index((last.low, last.high)) + (page.place is None) :]
         past = last.past if isinstance(last.past, Snapshot) else None
@@ -267,7 +273,7 @@ class TableReader(Pager):
         self._completed += 1
 
     def _request(self, revision: Value) -> None:
-        """Complete a revision whose page lacked some of its members."""
+        """Fetch a revision again to fill in, in place, the fields that the first read omitted."""
         self._count(revision)
         metadata = revision["metadata"]
         (page,) = self._read_pages([self._by_key(metadata["id"], metadata["version"])])

@@ -48,7 +48,7 @@ NICENESS = 5
 
 STATEMENTS_KEPT = 512
 STATEMENT_KEPT_LENGTH_MAX = 4_096
-"""Cached plans, and the longest statement whose plan is cached."""
+"""The length of the longest statement whose plan is cached."""
 
 TABLES_KEPT = 10_000
 """The limit of tables across all cached schemas. Exceeding it clears the plan cache."""
@@ -77,7 +77,7 @@ class _Node:
         self._requests = requests
         self._answers = answers
         self._awaited: Wanted | None = None
-        """The request that was sent ahead, until its page is received."""
+        """The prefetch request whose response has not been received yet, if any."""
         self._received: dict[Wanted, Sequence[Page]] = {}
         """Read-ahead pages that were received but not yet used, by request."""
 

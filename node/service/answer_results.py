@@ -53,7 +53,7 @@ class HeldResult:
 
 
 class ResultDigest:
-    """Hashes a result, and keeps it in `held` if there is one."""
+    """Hashes a query result piece by piece, and optionally buffers the pieces."""
 
     def __init__(self, held: HeldResult | None, *, has_columns_line: bool) -> None:
         """Start hashing a query's result, and buffer the result in `held` if that is given.

@@ -28,7 +28,7 @@ class _Superseding:
     """Finds the superseded files of a document, given all that were committed, erased ones too."""
 
     before_seq: int = 0
-    """Any file before this block may be superseded."""
+    """Files committed before this block may have been replaced by an erased file of unknown name."""
     ids: set[str] = field(default_factory=set)
     newest_seqs: dict[str, int] = field(default_factory=dict)
     """By file name: the newest block that committed a file of that name."""
@@ -45,7 +45,10 @@ class _Superseding:
         return file.id in self.ids or file.seq < self.newest_seqs[file.name]
 
     def marked(self, file: Attachment, created_version: int) -> Attachment:
-        """Set `superseded` and `uncertain`. The document was last created with `created_version`."""
+        """Return `file`, flagged if a later file has replaced it, or may have (`uncertain`).
+
+        A file from before the document was last created, at `created_version`, also counts as superseded.
+        """
         if file.version < created_version or self.covers(file):
             return replace(file, superseded=True)
         return replace(file, superseded=True, uncertain=True) if file.seq < self.before_seq else file
@@ -135,7 +138,7 @@ class Owner:
         return live_part(files, keys.manifest)
 
     def chunk(self, file_id: str, number: int) -> bytes:
-        """The content of a chunk. Raises as `attachment`, also if the file was erased since the last one."""
+        """Read one chunk of a file. Raises as `attachment` does, also after an erasure mid-download."""
         files, keys, _, _ = self._committed(file_id)
         return chunk_content(live_part(files, keys.chunk(number)).payload)
 

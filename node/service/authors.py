@@ -16,7 +16,7 @@ from storage.journal.blocks import Journal
 from storage.view import Revision, View
 
 PRINCIPALS_CACHED = 16_384
-"""Blocks whose principals one reader keeps. The revisions of a bulk load share few, large blocks."""
+"""How many blocks' authors one reader caches. The revisions of a bulk load share few, large blocks."""
 
 REVISIONS_AT_ONCE = 100
 INFORMATION_SIZE_BYTES_MAX = 8 << 20
@@ -24,7 +24,7 @@ INFORMATION_SIZE_BYTES_MAX = 8 << 20
 
 
 class Proved(NamedTuple):
-    """Requests proofs of authors. `may_audit`: the reader may see the blocks of the whole ledger."""
+    """Options for reading authors with proofs. `may_audit`: the reader may see every block."""
 
     may_audit: bool
 

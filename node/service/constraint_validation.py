@@ -27,10 +27,10 @@ from storage.ledger_state import CATALOGUE_TABLE
 from storage.view import View
 
 UNIQUE_VALUES_MAX = 2_000_000
-"""Values of unique indexes that a check keeps in memory, to find those that become equal: about 130 MB."""
+"""The most unique-index values kept in memory to find duplicates under a new declaration: about 130 MB."""
 
 _KEY_UNIT_SIZE_BYTES = 48
-"""A value counts once more towards UNIQUE_VALUES_MAX for each so many bytes of its document's key."""
+"""This many bytes of a document's key count as one extra value towards UNIQUE_VALUES_MAX."""
 _HOLDER_BUCKETS = 1 << 15
 _TARGETS_KEPT_MAX = 50_000
 _PAGE_DOCUMENTS = 500
@@ -59,7 +59,7 @@ class TooManyValues(Exception):
 
 
 class _Holders:
-    """Keys of documents by hashes of their values, in a third of the memory of a dictionary."""
+    """Maps hashes of indexed values to document keys, in a third of the memory of a dict."""
 
     def __init__(self) -> None:
         self._buckets: defaultdict[int, bytearray] = defaultdict(bytearray)
@@ -114,7 +114,7 @@ class Validation:
         self._found_targets: set[tuple[str, str]] = set()
         self._after: str | None = ""
         self.seq = view.seq
-        """Once the table is read, all documents as of this block are valid."""
+        """The block as of which all documents obey the new declaration, once the table scan is done."""
 
     def is_done(self, view: View) -> bool:
         return self._after is None and self.seq >= view.seq

@@ -52,16 +52,22 @@ from storage.errors import BlockUnknown, LedgerImporting, TableUnknown
 from storage.rows import Sealed
 
 ROUNDS_MAX = 5
-"""How often the replicas run a query while erasures or later blocks interfere."""
+"""The most attempts at a cosigned query. A concurrent erasure or newer block can force another attempt."""
 
 LATE_REPLICA_S = 0.25
-"""How long, besides the query's own time, a replica may take after another one has disagreed."""
+"""How long to wait for more signatures once a replica has disagreed or the quorum is met.
+
+The query's own running time is added.
+"""
 
 UNNEEDED_REPLICA_S = 2.0
 """How long a replica may go on when its answer is no longer needed. A cancellation ends its worker."""
 
 TABLES_SIZE_BYTES_MAX = 512 << 10
-"""A longer list of tables is left out, because signature lines have the size limit of a note."""
+"""The size limit of the list of tables in a cosigned answer. A longer list is omitted.
+
+The list is sent among the signature lines, which must fit the size limit of a signed note.
+"""
 
 
 class Question(NamedTuple):
@@ -266,9 +272,10 @@ class CosignedAnswers:
         send: Callable[[str, Question], Awaitable[AnswerSignatures | _Refusal]],
         held: HeldResult,
     ) -> tuple[Signed, _Votes, _Votes]:
-        """Run a query here and on the others, until the quorum is met or no more signatures are expected.
+        """Run a query on all replicas, until the quorum is met or no more signatures are expected.
 
-        Returns the votes for the answer, and those for its list of tables, which older replicas do not sign.
+        Returns (this node's signed result, votes for the result, votes for the list of queried tables).
+        Older replicas do not sign that list.
         """
         loop = asyncio.get_running_loop()
         votes, table_votes = _Votes(self.signing, quorum), _Votes(self.signing, quorum)

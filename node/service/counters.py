@@ -123,7 +123,10 @@ class Counters:
     async def _read(
         self, view: View, key: str, held: _Range, identity: Identity
     ) -> tuple[Revision | None, int]:
-        """The newest revision of a counter, and its first free number. Forgets a range that has ended."""
+        """Return a counter's newest revision and its first free number.
+
+        Invalidates the reserved numbers in `held` if another transaction has written the counter since.
+        """
         name, store = await self.prepare(view), self._writer.store
         stored = store.view(view.ledger).get(name, key)
         if stored is not None and stored.tx == held.tx:
@@ -154,7 +157,10 @@ class Counters:
         held.tx, held.end = tx, end
 
     def _repeated(self, transaction: Transaction, table: str, column: str) -> list[int]:
-        """The column's values from the replayed block that are not reused yet, largest first."""
+        """The serial values that a replayed transaction has yet to take over from its original commit.
+
+        The largest value is first. Empty if the transaction is not a replay.
+        """
         if (seq := transaction.replayed_seq) is None:
             return []
         if (table, column) not in transaction.replayed_numbers:

@@ -133,7 +133,7 @@ class Declaring:
         return outcome
 
     async def _validate(self, validation: Validation, command: DeclareTable, deadline_s: float) -> View:
-        """Check documents up to the newest block, and return its view."""
+        """Check all documents against the new declaration; return the view as of which they are valid."""
         while True:
             async with self.writer.reads.turn():
                 view, info = self._table(command.ledger, command.ledger_id, command.table)

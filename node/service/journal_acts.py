@@ -57,8 +57,8 @@ class JournalActs:
 
     `table`, `key` and the author `by` filter the events.
 
-    With `audit` on the ledger, a principal sees what its blocks show. A reader of single tables sees their
-    files and erasures, as in their lists of files and histories.
+    A principal with the `audit` permission on the ledger sees every event that the blocks show. A reader of
+    single tables sees only those tables' attachments and erasures, as file listings and histories show them.
     """
 
     journal: Journal
@@ -80,7 +80,8 @@ class JournalActs:
     def omissions(self, has_source: bool) -> list[str]:
         """Warnings about what the results leave out for this principal.
 
-        Without `audit`, the warnings depend only on the grants, and so disclose nothing about the ledger.
+        `has_source` says whether the ledger mirrors PostgreSQL tables. Without the `audit` permission, the
+        warnings depend only on the principal's grants, and so disclose nothing about the ledger.
         """
         if not self._may_audit:
             return [
@@ -203,7 +204,7 @@ class JournalActs:
     def _of_table(self, leaf: Leaf, seq: int, index: int) -> list[Change]:
         """Describe what a catalogue entry changed about its table.
 
-        Replays only the previous entry, and those with the terms of the holds that this entry releases.
+        Reads only the previous entry, and the entries that placed any legal holds that this entry releases.
         """
         own, previous = self.journal.with_previous(leaf, seq, index)
         entries = [(each.seq, each.prev_seq, each.payload) for each in (previous, own) if each is not None]

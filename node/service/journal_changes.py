@@ -44,10 +44,10 @@ The warning is about changes that were recorded in the queried period, but commi
 """
 
 PARTS_MAX = 1_024
-"""How many later blocks of a split PostgreSQL transaction are searched for its claimed user."""
+"""How many later blocks of a multi-block PostgreSQL transaction are searched for the end user's name."""
 
 LEFT_OUT_BLOCKS_MAX = 10_000
-"""The most blocks that the warning about left-out changes counts."""
+"""The most blocks tracked to warn of changes recorded within a queried period but committed outside it."""
 
 SKIPPED_BYTES_PER_COST = 1_024
 """Searching so many bytes of leaves takes about as long as decoding one leaf."""
@@ -90,7 +90,7 @@ class _Block(NamedTuple):
 
 
 def is_listed(name: str) -> bool:
-    """Whether `changes()` lists a table that is not a system table."""
+    """Whether `changes()` reports changes of this table. The caller must exclude system tables."""
     return name not in (CATALOGUE_TABLE, SOURCE_TABLE)
 
 
@@ -108,7 +108,7 @@ class JournalChanges:
         """Prepare to list changes. `tables` has every user table that has existed up to `view`."""
         self.view, self.extent = view, extent
         self.tables = {each.id: each.name for each in tables if is_listed(each.name) and may_read(each.name)}
-        """The names of the listed tables, by their ids."""
+        """The names of the tables whose changes are reported to this reader, by table id."""
         self._journal, self._may_read = journal, may_read
         self._authors = Authors(journal, view)
         self._declarations: dict[str, Declarations] = {}
@@ -116,7 +116,7 @@ class JournalChanges:
         """The last block read, cached because a large block spans many pages."""
         self._cost = 0
         self._claims: dict[object, str | None] = {}
-        """Caches the claimed user of the last PostgreSQL transaction that spans blocks, by its xid."""
+        """Caches the end user that the last multi-block PostgreSQL transaction named, by its xid."""
         self.asked_tables: set[str] | None = set()
         """The tables whose changes the statement has requested; None means all."""
         self._left_out: dict[int, int] = {}
@@ -246,7 +246,7 @@ class JournalChanges:
         return any(self._may_matter(row, walk) for row in found)
 
     def _may_matter(self, row: RevisionRow, walk: Walk) -> bool:
-        """Whether a context may name a wanted user, or cause a warning."""
+        """Whether a transaction's context (metadata) may match the author filter, or cause a warning."""
         context, authors = members_of(row.payload), walk.authors or ()
         if row.erased_by is not None or not context or ION in context or context.get("last") is False:
             return True
@@ -289,7 +289,7 @@ class JournalChanges:
         return replace(found, context=msgspec.json.encode(context))
 
     def _later_claim(self, seq: int, xid: object) -> str | None:
-        """Search the later blocks of PostgreSQL's transaction `xid` for the user named in their context."""
+        """Find the end user of a multi-block PostgreSQL transaction in the blocks after `seq`."""
         if not isinstance(xid, int):
             return None
         if xid not in self._claims:
@@ -309,7 +309,7 @@ class JournalChanges:
     ) -> Side | None:
         """The before or after image of a change; None if the document does not exist.
 
-        Adds the revision's declaration to `declarations`. If that is None, the contents are left out.
+        Adds the revision's declaration to `declarations`. With `declarations=None`, the content is omitted.
         """
         if revision is None or revision.op == "delete":
             return None

@@ -1,4 +1,4 @@
-"""Turns a source's commit times into blocks for a statement, and warns of commits that it may lack."""
+"""Maps PostgreSQL commit times to block numbers, and warns if a mirrored table may lack commits."""
 
 from __future__ import annotations
 
@@ -46,7 +46,10 @@ class MirrorReads:
         return [f"changes() may lack changes of mirrored tables: {reason}"]
 
     async def gap_warnings(self, past: JournalRange, recorded: range, tables: set[str] | None) -> list[str]:
-        """The warning if the source did not follow some of `tables` throughout a period. None means all."""
+        """Return a warning if some tables were not mirrored throughout a period.
+
+        With `tables=None`, all mirrored tables are checked.
+        """
         if not self._source_times.tables:
             return []
         start_us, end_us = ((each or Moment()).time_us for each in (past.start, past.end))
@@ -61,14 +64,14 @@ class MirrorReads:
         return [f"changes() may lack changes of {', '.join(map(repr, names))}: {reason}"] if names else []
 
     async def _is_interrupted(self, table: str, reach: Reach) -> bool:
-        """Whether mirroring of a table was interrupted between `reach.seq` and `reach.beyond_seq`.
+        """Whether mirroring of a table was interrupted in the blocks around a PostgreSQL commit time.
 
-        A source notices a migration only later, so it may have happened before the time of `reach`.
+        Blocks after that time count, up to `reach.beyond_seq`, because mirroring notices a migration late.
         """
         return table in await self._source_times.unfollowed(reach.seq, reach.beyond_seq)
 
     async def table_warnings(self, past: Snapshot, *, is_cosigned: bool) -> list[str]:
-        """The warnings if a mirrored table lacks commits that its source had made by a time."""
+        """Return warnings if a mirrored table may lack PostgreSQL commits made by the AS OF time."""
         table, moment = table_name(past.table), past.moment or Moment()
         if moment.source_time_us is not None:
             await self.in_ledger(past)
@@ -105,7 +108,7 @@ class MirrorReads:
         return [f"table {table!r} is mirrored, and may lack commits before that time: {reason}"]
 
     async def in_ledger(self, past: Snapshot) -> Snapshot:
-        """Replace the time of a source with its block. Raises Problem."""
+        """Resolve AS OF SOURCE TIME, a PostgreSQL commit time, to a block number. Raises Problem."""
         if past.moment is None or past.moment.source_time_us is None:
             return past
         if not self._is_mirrored(table_name(past.table)):

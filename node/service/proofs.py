@@ -1,7 +1,7 @@
 """Creates proofs. Verifiers share no code with this module.
 
-All parts of a proof are as of one seal. The state map exists only for the newest seal, so a proof is
-collected without an `await` in between.
+All parts of a proof are as of one seal: a block that records the root of the Merkle tree of each key's newest
+revision. That tree exists only for the newest seal, so a proof is collected without an `await` in between.
 """
 
 from __future__ import annotations
@@ -51,10 +51,10 @@ The proof needs all leaves of each block that has a revision of the document.
 
 PROVED_TABLES_MAX = 64
 PROVED_LEDGERS_MAX = 64
-"""Tables and ledgers whose shared parts of proofs are cached."""
+"""How many ledgers have a cache of the parts that their proofs have in common, such as table entries."""
 
 PROOF_COSIGNATURES_TIMEOUT_S = 1.0
-"""How long a proof waits for the cosignatures of its seal before it is created again for a newer one."""
+"""How long a proof waits for cosignatures before the proof is rebuilt for a newer checkpoint."""
 
 CATALOGUE_TABLE = "$tables"
 CATALOGUE_ID = "$tables@0"
@@ -96,9 +96,9 @@ class Shared:
         return self._tables.get(name)
 
     def keep_table(self, name: str, entry: Entry) -> Entry:
-        """Cache the entry of a table, or of an index's root.
+        """Cache and return the proof entry of a table, or of an index's root.
 
-        The cache is cleared when it is full, so requests for many names only cost lookups.
+        A full cache is cleared, so requests for many different names cause cache misses but no memory growth.
         """
         if len(self._tables) >= PROVED_TABLES_MAX:
             self._tables.clear()
@@ -116,7 +116,7 @@ class PlacedLeaves:
         self._placed: dict[tuple[bytes, int, int], PlacedLeaf] = {}
 
     def get(self, journal: Journal, revision: Revision) -> PlacedLeaf:
-        """The leaf of a revision, without the path from the block to the checkpoint."""
+        """Return a revision's Merkle leaf and its inclusion path, only as far as its block's header."""
         self.place(journal, [revision])
         return self._placed[journal.ledger_id, revision.seq, revision.leaf_index]
 
@@ -167,7 +167,7 @@ class Proofs:
     signing: Signing
     witnessing: Witnessing
     _shared: dict[bytes, Shared] = field(default_factory=dict, init=False)
-    """By ledger id, for the newest seal used."""
+    """By ledger id: the cached parts common to all proofs under the newest checkpoint used."""
 
     def prover(self, ledger: str, sealed: Sealed, leaves: PlacedLeaves | None = None) -> Prover:
         ledger_id = self.store.id_of(ledger)
@@ -181,10 +181,10 @@ class Proofs:
     async def document(
         self, reading: Reading, query: AsksCosignatures, prove: _Proves[Proved]
     ) -> tuple[Proved, bytes]:
-        """Call `prove` on a view, and encode its proof under a signed checkpoint.
+        """Call `prove` on the requested ledger state; return (its result, its proof as JSON).
 
-        The checkpoint covers the view and the erasures shown. If `prove` returns a Problem, it is raised with
-        the proof.
+        The proof's signed checkpoint covers that state and every erasure that the proof mentions. If `prove`
+        returns a Problem, the Problem is raised with the proof.
         """
         ledger, leaves = reading.ledger, PlacedLeaves()
 
@@ -264,20 +264,20 @@ class Proofs:
                 raise self._not_cosigned(ledger, demand, sealed)
 
     def _timeout_s(self, demand: Demand) -> float:
-        """How long to wait for cosignatures: 0 if the requested keys do not sign here."""
+        """How long to wait for cosignatures: 0 if the replicas and witnesses cannot meet the quorum."""
         known = self.signing.keys.cosigning_ids() | self.witnessing.key_ids
         possible = demand.quorum is None or demand.quorum.is_met_by(known)
         return limits.COSIGNATURES_TIMEOUT_S if possible else 0.0
 
     def _may_be_met(self, ledger: str, demand: Demand, sealed: Sealed) -> bool:
-        """Whether the keys that still sign can provide the requested cosignatures. Raises LedgerUnknown."""
+        """Whether the replica and witness keys still in use can meet the quorum. Raises LedgerUnknown."""
         return demand.quorum is None or demand.quorum.is_met_by(self._signing_ids(ledger, sealed))
 
     def _signing_ids(self, ledger: str, sealed: Sealed) -> frozenset[bytes]:
-        """Key ids of the replicas, and of the witnesses that this node asks.
+        """The ids of the replica and witness keys that may still cosign the checkpoint of `sealed`.
 
-        A replaced key no longer signs if its replica has cosigned this seal or a later one without it. Wait a
-        moment before asking, because a replica's cosignatures arrive one after the other.
+        A replaced key is excluded once its replica has cosigned this or a later checkpoint without that key.
+        Wait a moment before calling this method, because a replica's cosignatures arrive one by one.
         """
         found = self.signing.checkpoints.cosigner_ids(ledger, sealed.size)
         return self.signing.keys.cosigning_ids(found) | self.witnessing.key_ids
@@ -348,9 +348,9 @@ def without_salts(proof: DocumentProof) -> DocumentProof:
 
 
 class Prover:
-    """Proves the content of a ledger as of its newest seal.
+    """Builds proofs as of a ledger's newest seal, the block that records the state's root hash.
 
-    It is invalid after an `await`. Its proofs lack their checkpoint, which `Proofs.cosigned` adds.
+    Do not use a Prover after an `await`. Its proofs lack their checkpoint, which `Proofs.cosigned` adds.
     """
 
     def __init__(self, store: Store, shared: Shared, ledger: str, leaves: PlacedLeaves) -> None:
@@ -360,10 +360,11 @@ class Prover:
         self.size = shared.size
         self._leaves = leaves
         self.unhashed: Sequence[Revision] = ()
-        """Revisions whose blocks could not be hashed in one step. The history lacks them, and must be created
-        again after `PlacedLeaves.place_all`."""
+        """Revisions that `history` could not prove, because hashing their blocks would stall the event loop.
+        Pass them to `PlacedLeaves.place_all`, then build the proof again.
+        """
         self.uncovered_seq: int | None = None
-        """An erasure after the seal, which the proof therefore lacks."""
+        """The block number of an erasure too recent for this prover's checkpoint; the proof lacks it."""
         self.view = store.view(ledger, shared.size - 1)
         self._shared = shared
 
@@ -372,9 +373,9 @@ class Prover:
         return self._proof(self._readable(self.view, table, key, self._newest), self._table(table))
 
     def version(self, view: View, table: str, key: str, version: int, *, dated: bool) -> DocumentProof:
-        """Prove one version, or that it does not exist.
+        """Prove one version of a document, or that the version does not exist.
 
-        With `dated`, absence is proved as of the view, else as of the seal.
+        Absence is proved as of `view` if `dated` is true, and otherwise as of the proof's checkpoint.
         """
         table_id = self._table_id(view, table)
         found = None if table_id is None else view.version(table, key, version)
@@ -396,9 +397,9 @@ class Prover:
         return self._proof(self._readable(view, table, key, entry), self._table_as_of(view, table))
 
     def history(self, table: str, key: str, revisions: list[Revision]) -> DocumentProof:
-        """Prove these revisions, newest first.
+        """Prove a page of a document's history.
 
-        They begin with the newest revision, or are all older.
+        `revisions` are ordered newest first, and need not include the document's current revision.
         """
         table_id = self._table_id(self.view, table)
         if table_id is None:
@@ -425,7 +426,7 @@ class Prover:
         return self._proof(Entry(), self._table(table))
 
     def index_root(self, roots_id: str, key: str) -> DocumentProof:
-        """Prove the root of a provable index, with its content."""
+        """Prove the document that stores a provable index's root. The proof includes that document."""
         name, cached = table_name(roots_id), f"{roots_id}/{key}"
         entry = self._shared.table(cached) or self._shared.keep_table(cached, self._opened(roots_id, key))
         return self._proof(entry, self._table(name))
@@ -492,10 +493,10 @@ class Prover:
         with_data: bool = False,
         with_erasure: bool = True,
     ) -> ShownRevision:
-        """A revision with its place in the journal.
+        """Build a revision's part of a proof: its leaf, and its inclusion path if `placed`.
 
-        With `named`, a state proof names the leaf. The leaf's path within its block then adds nothing, and is
-        omitted, because it would require hashing the whole block.
+        `named` means that a proof of the key's newest revision already identifies the leaf. The path within
+        the block then adds nothing, and is omitted, because it would require hashing the whole block.
         """
         place: Place | msgspec.UnsetType = UNSET
         if placed and not named:

@@ -36,18 +36,23 @@ from stele.wire.postgres import PAGE_RULE, QUERY_CANCELED
 
 QUERIES_LONG_MAX = 2
 QUERY_LONG_S = 2.0
-"""After QUERY_LONG_S, up to QUERIES_LONG_MAX queries give their slots to waiting ones, and keep running."""
+"""The running time after which a query counts as long.
+
+When other queries wait, up to QUERIES_LONG_MAX long queries continue outside the concurrency limit.
+"""
 
 QUERY_READER_WAIT_S = 1.0
 """How long a query may wait for its client to read rows, in total. Beyond that, it is ended if others
 wait."""
 
 QUERY_STREAMED_S_MAX = 3_600.0
-"""Each part of a streamed result that the client accepts restarts the query's timeout, up to this time. This
-does not apply to a query that names its time."""
+"""The longest time to which streaming can extend a query's timeout.
+
+The timeout restarts whenever the client accepts rows, unless the query has set its own timeout.
+"""
 
 QUERY_SCANNED_MAX = 100_000
-"""Documents that a statement may scan where an index could find them: about a second."""
+"""The most documents that a statement may scan for lack of an index. Such a scan takes about a second."""
 
 ReadPage = Callable[[Wanted], Awaitable[Page]]
 TakeRows = Callable[[bytes], Awaitable[None]]
@@ -96,10 +101,10 @@ class _Running:
 class QueryWorkers:
     """Worker processes for queries, started on demand. `close` ends them.
 
-    The number of concurrent queries is limited. When another one waits, a query whose client reads its rows
-    slowly is ended. If there is none, the one that has run for long continues in addition, at a lower
-    priority; their number is limited, too. Queries that have asked for more time are ended last. Cheap
-    statements need neither a process nor a turn.
+    The number of concurrent queries is limited. To free a slot for a waiting query, a query whose client
+    reads slowly is cancelled. Failing that, a long-running query gives up its slot and continues at a lower
+    priority; the number of such queries is limited, too. Queries with a raised timeout are cancelled last.
+    Cheap statements need neither a process nor a slot.
     """
 
     allowed: QueryLimits = field(default_factory=QueryLimits)

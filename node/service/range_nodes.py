@@ -29,9 +29,10 @@ _decode_leaf = msgspec.json.Decoder(_Leaf).decode
 
 @dataclass
 class RangeNodes:
-    """Encodes the index tree's nodes for one range proof. `view` is as of the index's seal.
+    """Encodes the index tree's nodes for one range proof. `view` shows the same state as `index`.
 
-    Rows before block `signed_since_seq` come with their place in the journal, as they need no signatures.
+    The table requires signed writes from block `signed_since_seq` on. Older rows get a journal inclusion
+    path, which proves that they predate that rule.
     """
 
     index: SealedIndex
@@ -41,7 +42,7 @@ class RangeNodes:
     table: str
     signed_since_seq: int
     shown_keys: list[str] = field(default_factory=list)
-    """Receives the key of each document shown."""
+    """The keys of the documents written to the proof so far."""
 
     def fragments(self) -> Generator[bytes, None, None]:
         """Yield the proof's JSON lines in small parts, because a bucket may have 32 MiB of documents."""
@@ -87,9 +88,9 @@ class RangeNodes:
         yield b"]}\n"
 
     def _places(self, node: Bucket, documents: range) -> Generator[bytes, None, dict[int, bytes]]:
-        """Return inclusion paths (`,"place":…`) for the documents written before `signed_since_seq`.
+        """Return inclusion paths for the documents written before the table required signed writes.
 
-        Yields empty bytes wherever the caller may pause.
+        The result maps positions in `node` to JSON fragments. Yields b"" wherever the caller may pause.
         """
         if not self.signed_since_seq:
             return {}

@@ -1,7 +1,7 @@
-"""Creates range proofs of provable indexes, each from a snapshot of the newest seal.
+"""Creates range proofs of provable indexes, each from a RocksDB snapshot.
 
-A snapshot keeps RocksDB from deleting files with erased contents. So few proofs may wait for their readers,
-and a timer takes their snapshots away, however slowly they are read.
+A snapshot keeps RocksDB from deleting files with erased contents. The number of proofs being streamed is
+therefore limited, and a timer releases each snapshot even if the client has not finished reading.
 """
 
 from __future__ import annotations
@@ -148,7 +148,10 @@ class RangeProofs:
         return proof
 
     async def _sealed(self, reading: Reading, table: str, name: str) -> tuple[View, Sealed, SealedIndex]:
-        """The newest seal with the index. A build ends without a block, so its root may need another seal."""
+        """Return (view, seal, index) as of the newest seal, the block that records the state's root.
+
+        Finishing an index build writes no block, so a new index may have to wait for one more seal.
+        """
         ledger = reading.ledger
         for is_last in (False, True):
             view, sealed = await self._views.proved(reading)
@@ -161,9 +164,9 @@ class RangeProofs:
 
     @contextmanager
     def streaming(self, proof: RangeProof, principal: str | None) -> Iterator[None]:
-        """Count a proof that waits for its reader, and limit its time. Raises Problem (stream-limit).
+        """Hold a stream slot while a proof is sent, and limit its time. Raises Problem (stream-limit).
 
-        `principal` is None without access control, and otherwise gets only its share.
+        A principal may hold only a fair share of the slots. `principal` is None without access control.
         """
         if self._open.total >= PROOF_STREAMS_MAX or (
             principal is not None and self._open.has_its_share(principal, PROOF_STREAMS_MAX)
@@ -188,7 +191,7 @@ class RangeProofs:
 
 
 def _check_ready(view: View, table: str, name: str) -> None:
-    """Raise the reason why an index has no root, unless it only lacks a seal."""
+    """Raise an error if the index is unknown, is not provable, has failed, or is still being built."""
     info = next((each for each in view.indexes(table) if each.name == name), None)
     what = f"index {name!r} of table {table!r}"
     if info is None:

@@ -1,4 +1,4 @@
-"""What the leader checks before a table gets references: by its creation, a change, or its restoration."""
+"""Checks a table's foreign keys on the leader, before the table is created, altered or restored."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def concealed(problem: Problem) -> Problem:
 
 
 def revealed(problem: Problem, principal: Principal, ledger: str) -> Problem:
-    """Undo `concealed` for a principal that may read or write the referencing table."""
+    """Restore the referencing table's name in a foreign key error, if the principal may use the table."""
     if not isinstance(problem, _Concealed):
         return problem
     is_known = any(principal.may(each, ledger, problem.referrer) for each in _KNOWING)

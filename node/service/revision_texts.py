@@ -30,7 +30,7 @@ class RevisionTexts:
     def of(self, table_id: str, revisions: Sequence[Revision], members: Collection[str]) -> list[bytes]:
         """Encode each revision as JSON, with the optional fields in `members` (node.query.revisions).
 
-        A revision that deletes the document has neither `data` nor `erased`, the block that erased it.
+        The field `erased` names the block that erased the content. A deletion has no `data` or `erased`.
         """
         address = b'"blockAddress":{"strandId":"%b","sequenceNo":%%d},' % self._view.ledger_id.hex().encode()
         parts: list[tuple[str, bytes, Callable[[Revision], object]]] = [

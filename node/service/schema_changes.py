@@ -196,9 +196,9 @@ class SchemaChanges:
     async def _build(
         self, sender: Sender, command: commands.CreateIndex, created_seq: int, waits: bool
     ) -> None:
-        """Wait until an index is ready, if it is unique or provable, or if the statement `waits`.
+        """Wait until an index is built, if it is unique or provable, or if `waits` is true.
 
-        Raises Problem if documents do not fit, after it has dropped the index, and if building takes long.
+        If documents violate the index, drops the index and raises Problem. Also raises Problem on a timeout.
         """
         is_provable = isinstance(command, commands.CreateProvableIndex)
         if not (waits or command.unique or is_provable):
@@ -241,7 +241,7 @@ class SchemaChanges:
 
 
 def show_block(writer: Writer, sender: Sender, read: View, block: Committed) -> View | None:
-    """Return the view after `block`, and report its ledger id and `read.seq` to the sender."""
+    """Return the ledger's state after `block`, and note for the response which block was `read`."""
     view = writer.view_after(read.ledger, block)
     if view is not None:
         sender.shows(view.ledger_id, read.seq)

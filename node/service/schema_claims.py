@@ -1,4 +1,4 @@
-"""Keeps a paused or overtaken `stele schema apply` from repeating a definition."""
+"""Stops a run of `stele schema apply` from repeating statements after another run has taken over."""
 
 from __future__ import annotations
 

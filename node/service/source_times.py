@@ -20,7 +20,7 @@ from storage.store import Store
 from storage.view import Revision, View
 
 UNTIMED_BLOCKS_MAX = 256
-"""Successive blocks of a source without a commit time that one step of a search skips."""
+"""How many mirrored blocks in a row a search examines to find one with a PostgreSQL commit time."""
 
 
 class _Author(msgspec.Struct, frozen=True):
@@ -33,7 +33,10 @@ _decode_author = msgspec.json.Decoder(_Author).decode
 
 
 def commit_of(revision: Revision, authors: Authors, *, is_of_source: bool) -> Commit:
-    """The commit of a revision. Only in a block of the source does the context give a time and a user."""
+    """Describe the commit that wrote a revision: its block, time and author.
+
+    If the block is mirrored from PostgreSQL (`is_of_source`), its context may give the time and the end user.
+    """
     author = _decode_author(b"{%b}" % authors.members(revision).removeprefix(b","))
     found = Commit(
         revision.seq,
@@ -60,25 +63,25 @@ def members_of(payload: bytes) -> dict[str, Any]:
 
 
 class Reach(NamedTuple):
-    """The position of a PostgreSQL commit time in the journal.
+    """The position of a PostgreSQL commit time T in the journal.
 
-    Block `seq` ends the last transaction that is known to have committed by some time.
+    Block `seq` ends the last transaction that is known to have committed by T.
 
-    `is_reached`: a later block shows that the ledger has all commits up to that time. `is_exact`: no changes
-    without a reliable commit time lie between `seq` and that block.
+    `is_reached`: a later block, `beyond_seq`, shows that the ledger has all commits up to T. `is_exact`: no
+    changes without a reliable commit time lie between `seq` and `beyond_seq`.
     """
 
     seq: int
     next_seq: int
-    """The source's next block, or the end of the journal."""
+    """The first block mirrored from PostgreSQL after `seq`, or the journal's size if there is none."""
     is_reached: bool
     is_exact: bool
     beyond_seq: int
-    """The later block that establishes `is_reached`, or else the last block of the journal."""
+    """The block that shows all commits up to the requested time are mirrored, or else the last block."""
 
 
 class SourceTimes:
-    """Maps PostgreSQL's commit times to blocks, from the history of the source's position up to `view`."""
+    """Maps PostgreSQL commit times to blocks, using the history of the stored replication position."""
 
     def __init__(self, store: Store, reads: Reads, view: View) -> None:
         self._store, self._reads, self._view = store, reads, view
@@ -99,9 +102,9 @@ class SourceTimes:
         return bool(found) and _followed(found[0]).get(table, False)
 
     async def unfollowed(self, first_seq: int, last_seq: int, *, from_copy: bool = False) -> set[str]:
-        """The tables whose changes the source did not record as of some block of a range.
+        """The tables that were not being mirrored at some point from `first_seq` to `last_seq`.
 
-        `from_copy`: the tables with which the source began count only from their first copy on.
+        With `from_copy`, the time before the initial copy is ignored for tables mirrored from the start.
         """
         if self._table is None or last_seq < self._table.created_seq:
             return set() if from_copy else self.tables
@@ -122,7 +125,7 @@ class SourceTimes:
         return found | (copying - later if from_copy else copying | self.tables)
 
     def complete_us(self) -> int:
-        """The time up to which the ledger is known to have all commits."""
+        """The time up to which all PostgreSQL commits are known to be in the ledger; 0 if unknown."""
         times_us = [0]
         for position, commit in self._backwards(self._view.seq):
             times_us.append(_time_us(members_of(position.payload).get("complete_at")) or 0)
@@ -133,9 +136,9 @@ class SourceTimes:
         return max(times_us)
 
     async def reach(self, time_us: int) -> Reach:
-        """Find the block for a source's commit time.
+        """Find the position of a PostgreSQL commit time in the journal.
 
-        The binary search probes the same blocks while the ledger grows.
+        The binary search splits at powers of two, so appending blocks does not shift its probes.
         """
         found = None
         low = 0
@@ -159,9 +162,9 @@ class SourceTimes:
         return Reach(seq, next_seq, is_reached, is_exact, self._view.seq)
 
     def _probe(self, seq: int, time_us: int) -> tuple[bool, Revision | None]:
-        """Whether all source commits up to block `seq` were made by `time_us`.
+        """Return (whether all commits mirrored up to block `seq` were made by `time_us`, evidence).
 
-        Also returns the revision of the source's position that decides this, if there is one.
+        The evidence is the revision of the replication position whose time was compared, or None.
         """
         count = 0
         for position, commit in self._backwards(seq):
@@ -173,7 +176,7 @@ class SourceTimes:
         return count < UNTIMED_BLOCKS_MAX, None
 
     def _backwards(self, seq: int) -> Iterator[tuple[Revision, Commit]]:
-        """The last blocks of the source up to `seq`, newest first."""
+        """Yield (replication position, commit) of the last mirrored blocks up to `seq`, newest first."""
         for _ in range(UNTIMED_BLOCKS_MAX):
             if self._table is None or seq < self._table.created_seq:
                 return
@@ -184,7 +187,7 @@ class SourceTimes:
             seq = found[0].seq - 1
 
     def _forwards(self, seq: int) -> Iterator[tuple[Revision, Commit]]:
-        """The first blocks of the source from `seq` on."""
+        """Yield (replication position, commit) of the next mirrored blocks from `seq`, oldest first."""
         if self._table is not None:
             page = self._view.revisions(SOURCE_TABLE, seq, limit=UNTIMED_BLOCKS_MAX, key=SOURCE_POSITION)
             yield from ((each, commit_of(each, self._authors, is_of_source=True)) for each in page.revisions)
@@ -213,7 +216,7 @@ def commit_time_us(context: dict[str, Any]) -> int | None:
 
 
 def _is_beyond(position: Revision, commit: Commit, time_us: int) -> bool:
-    """Whether a block of the source shows that the ledger has all commits up to a time."""
+    """Whether a mirrored block shows that the ledger has all PostgreSQL commits up to `time_us`."""
     if commit.time_from == "source":
         return commit.time_us > time_us
     complete_us = _time_us(members_of(position.payload).get("complete_at"))

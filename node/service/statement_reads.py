@@ -1,4 +1,4 @@
-"""Reads for a statement's process: documents, revisions and tables."""
+"""Serves a running statement's requests for documents, revisions and table definitions."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ The unit is one scanned document. A step takes a few milliseconds.
 """
 
 TOTALS_AT_ONCE = 16
-"""Index ranges, or buffered writes, that are added to a count and sum in one event-loop step."""
+"""How many index ranges or uncommitted writes a COUNT or SUM processes in one event-loop step."""
 
 SUBTOTAL_STEPS_AT_ONCE = 64
 """Index tree nodes, or changed documents, that are added to subtotals in one event-loop step."""
@@ -91,16 +91,16 @@ PostgreSQL reads its clock before it writes a commit, so commit times ascend onl
 """
 
 _Unnamed = TakeNumbers | PastDeclaration | WalkChanges | CoverageWarnings | LagWarnings
-"""Requests whose `table` does not count as read."""
+"""Requests that do not add their table to the set of tables that the statement has read."""
 
 _decode_entry = msgspec.json.Decoder(CatalogueEntry).decode
 
 
 @dataclass
 class StatementReads:
-    """Reads for one statement, as of `view`.
+    """Serves one statement's read requests, as of `view`.
 
-    With a transaction, whose snapshot `view` is, they become part of its read set.
+    In a transaction, `view` is the transaction's snapshot, and the reads are added to its read set.
     """
 
     sender: Sender
@@ -116,7 +116,7 @@ class StatementReads:
     _texts: dict[int, RevisionTexts] = field(default_factory=dict, init=False)
     _subtotals: dict[tuple[str, str], Subtotals | None] = field(default_factory=dict, init=False)
     _addends: Iterator[list[Addend] | None] | None = field(default=None, init=False)
-    """The rest of the subtotals that are being read."""
+    """Yields the remaining batches of per-group counts and sums for the GROUP BY in progress."""
     _journals: dict[JournalRange, JournalChanges] = field(default_factory=dict, init=False)
 
     async def check(self) -> None:
@@ -127,7 +127,7 @@ class StatementReads:
 
     @contextmanager
     def tables(self) -> Iterator[list[Table]]:
-        """The tables that the sender may read or write, whose indexes stay readable within the context.
+        """Yield the tables that the client may read or write, and pin their indexes until exit.
 
         To the statement, other tables do not exist.
         """
@@ -329,7 +329,10 @@ class StatementReads:
         return Page([(each.key, each.payload) for each in page.documents], place=page.after)
 
     async def _total(self, table: str, index: str, ranges: Sequence[tuple[bytes, bytes]]) -> Page:
-        """The count and sum of disjoint ranges in ascending order, unless the documents must be read."""
+        """Read the row count and sum that an index stores for `ranges`, which are disjoint and sorted.
+
+        Returns a page without `total` if the documents must be read instead.
+        """
         if self.transaction is None:
             parts: Iterator[tuple[int, int] | None] = (
                 self.view.index_total(table, index, *each) for each in ranges
@@ -494,7 +497,10 @@ class StatementReads:
         return Extent(first_seq, last_seq, recorded, start.time_us, end.time_us)
 
     async def _erased_sides(self, past: JournalRange) -> int:
-        """Count the erased before and after images in a range, and erased contexts if they are readable."""
+        """Count the erased before and after images in a range of blocks.
+
+        Erased transaction contexts count too, if the client may read contexts.
+        """
         changes = await self._journal(past)
         view, extent = changes.view, changes.extent
         tables, contexts = [*changes.tables], view.table(CONTEXTS_TABLE)
@@ -531,7 +537,7 @@ class StatementReads:
         return None
 
     async def _hold(self, view: View, table: str, index: str) -> Page:
-        """Prepare an index for a view of the past, for about as long as a scan would take at most.
+        """Prepare an index for an AS OF read. Give up after about as much work as a table scan.
 
         The work is kept, so a later statement continues it.
         """
@@ -574,7 +580,7 @@ class StatementReads:
         return Page(documents, behind, declarations=declarations, declared_by=places)
 
     def _history_table(self, name: str) -> str:
-        """The table's id, because another table may have had the name at the end of a history."""
+        """Resolve a table name to its id: at the queried time, another table may have had the name."""
         named = self.view.table(name)
         return name if named is None else named.id
 
@@ -658,13 +664,13 @@ def _with_field(page: Page, name: str) -> Page:
 
 
 def _range(wanted: ByIndex) -> tuple[IndexRange, int, int]:
-    """The index range to read, and the limits of a page."""
+    """Return (index range to read, most rows in a page, most bytes in a page)."""
     span = IndexRange(wanted.low, wanted.high, wanted.place, wanted.descending)
     return span, wanted.rows, limits.QUERY_PAGE_SIZE_BYTES
 
 
 def _revisions_at_once(wanted: DocumentRead) -> int:
-    """The page size for revisions. It is capped with hashes or authors, which cost several reads each."""
+    """The revisions per page. Capped if hashes or authors are needed, which cost several reads each."""
     is_slow = wanted.members is None or not wanted.members.isdisjoint(("hash", "author"))
     return min(wanted.rows, limits.QUERY_PAGE_ROWS) if is_slow else wanted.rows
 

@@ -20,7 +20,7 @@ LEDGERS_CACHED = 64
 
 
 class _Forms(NamedTuple):
-    """Three schemas of a table: for plain reads, for reads in a transaction, and after its write."""
+    """A table's schema for reads outside a transaction, inside one, and after it wrote to the table."""
 
     created_seq: int
     plain: Table
@@ -33,11 +33,11 @@ class _Schema(NamedTuple):
     tables: list[_Forms]
     indexes: Mapping[tuple[str, str], HeldIndex]
     for_plans: list[tuple[str, Table]]
-    """The folded name of each table, and what plans depend on."""
+    """(case-folded name, schema without statistics) for each table, for use in plan cache keys."""
 
 
 _SCHEMAS: dict[int, _Schema] = {}
-"""Cached schemas by `id(stamp.catalogue)`. Each schema's stamp keeps that object alive."""
+"""Cached schemas by the `id()` of a ledger's catalogue object. Each entry keeps that object alive."""
 
 
 def hold_tables(view: View, principal: Principal, transaction: Transaction | None) -> list[Table]:
@@ -60,7 +60,7 @@ def hold_tables(view: View, principal: Principal, transaction: Transaction | Non
 
 
 def named_schemas(view: View, principal: Principal, names: frozenset[str]) -> tuple[Table, ...]:
-    """The schemas of the accessible tables with these case-folded names. No index stays held."""
+    """The schemas of the accessible tables with these case-folded names. Unpins the view's indexes."""
     try:
         tables = _held_schema(view).for_plans
     finally:

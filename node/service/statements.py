@@ -63,7 +63,7 @@ from storage.outcomes import Committed, Refused
 from storage.view import View
 
 STATEMENT_RUNS_UNLOCKED = 2
-"""Conflicting runs of a writing statement, after which it locks its tables."""
+"""How many attempts of a writing statement may conflict before the next attempt locks its tables."""
 
 _is_key_of_earlier_client = re.compile(
     r"expires-[0-9]{4}-[0-9]{2}-[0-9]{2}-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
@@ -76,10 +76,10 @@ statements, but never retry such statements.
 class Done(NamedTuple):
     """The result of a statement.
 
-    `lines` are the rows, as in `worker.Rows`. `seq` is the block that the statement created, or else read.
-    `repeated`: an earlier request with the same idempotency key has created it. `reads` has the keys of the
-    documents read, by table, if they were requested. `erased` counts those erased from a query's tables.
-    Only a statement in PostgreSQL's dialect has a `tag`.
+    `lines` are the encoded rows. `seq` is the block that the statement committed, or else the block it read.
+    `repeated`: an earlier request with the same idempotency key committed that block. `reads` has the keys of
+    the documents read, by table, if requested. `erased` counts the erased documents in a query's tables.
+    `tag` is PostgreSQL's command tag, such as "UPDATE 3", and is empty in other dialects.
     """
 
     lines: bytes
@@ -112,9 +112,10 @@ class Runs:
 
     @contextmanager
     def running(self, transaction: Transaction) -> Iterator[None]:
-        """Count one attempt of a statement, and decide whether the next attempt locks its tables.
+        """Count one attempt of a statement, and choose the tables that the next attempt locks.
 
-        No lock is taken if this attempt ran longer than a lock may last.
+        After STATEMENT_RUNS_UNLOCKED attempts, these are the tables that this attempt read, unless this
+        attempt ran longer than a lock may last.
         """
         clock = asyncio.get_running_loop().time
         began_s = clock()
@@ -131,7 +132,7 @@ class Runs:
 
 @dataclass
 class Statements:
-    """Runs statements. Adds the tables and limits to each `StatementRequest`."""
+    """Runs statements, supplying each with the tables that its client may access and with size limits."""
 
     views: Views
     writer: Writer
@@ -215,7 +216,7 @@ class Statements:
     ) -> Done:
         """Run a query, and stream any number of rows to `take` as they are found.
 
-        In PostgreSQL's dialect, the last rows are in the result, so that a short one needs no stream.
+        In PostgreSQL's dialect, the last batch is returned instead, so that a short result needs no stream.
         """
         if transaction is None and (done := await self._look_up(sender, view, ask)) is not None:
             if ask.postgres is not None:
@@ -292,7 +293,10 @@ class Statements:
         return found
 
     def _check_live(self, reads: StatementReads, ask: StatementRequest) -> None:
-        """Refuse a write in a moved or unfinished copy: `apply` never sees one that changes nothing."""
+        """Refuse a writing statement if the ledger has moved to another cluster or is being imported.
+
+        The state machine checks this too, but never sees a statement that changes nothing.
+        """
         state = self.views.store.machine.ledgers.get(reads.view.ledger)
         if state is None or copy_state(state.row.importing, state.row.move) is None:
             return
@@ -433,10 +437,11 @@ class Statements:
         return Done(b"".join(rows), first.seq, repeated=True)
 
     async def _replayed(self, sender: Sender, ledger: str, first: Committed, ask: StatementRequest) -> Done:
-        """The answer to a repeated request in PostgreSQL's dialect.
+        """Rebuild the response to a retried PostgreSQL statement that has already committed as `first`.
 
-        The block gives its tag. For the rows of RETURNING, it runs again on the state before that block, and
-        writes nothing. Raises Problem if it would then write something else, as with now().
+        The command tag is derived from the committed block. For the rows of RETURNING, the statement runs
+        again on the state before that block, without committing. Raises Problem if that run would write
+        something else, as with now().
         """
         store = self.views.store
         journal = store.journal(ledger)
@@ -464,7 +469,7 @@ _SIGNED_OTHERS = Refused(
     "the statement now changes other documents than were signed: evaluate and sign it again",
 )
 _SIGNED_OTHERWISE = ("version-mismatch", "signature-invalid")
-"""Refusals of signatures for another version or content."""
+"""Refusal reasons that mean the write differs from what was signed, in document version or content."""
 
 
 def _already_committed(first: Committed) -> Problem:

@@ -1,7 +1,7 @@
-"""Reads names and causes from the texts that released commands store.
+"""Parses names and causes out of the stored error messages of refused commands.
 
-Those commands store nothing else about a refusal, and replicas of all versions must store the same bytes. So
-these texts are a fixed format, and only this module reads them. A new refusal gets members instead.
+Commands from published versions store only a message, and replicas of all versions must store the same bytes.
+So the messages are a fixed format, which only this module parses. Give new refusals structured fields.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _NAMING_REFERRER = (
     ),
     re.compile(r"(table '[\w-]+' cannot [a-z ]+), because table '([\w-]+)' references it: .*", re.S),
 )
-"""The messages of `References.check_delete` and `References.check_entry`."""
+"""Match foreign key errors from `References`. Groups: what was refused, and the referencing table."""
 
 
 def without_referrer(message: str) -> tuple[str, str] | None:
@@ -41,7 +41,10 @@ def is_of_one_document(index_failure: str) -> bool:
 
 
 def with_names(problem: Problem, store: Store, ledger: str) -> Problem:
-    """Name the table and constraint of a refused commit, as PostgreSQL does. The sender wrote that table."""
+    """Add the table and constraint names to the error of a refused commit, as PostgreSQL does.
+
+    The client may see the names, because its own write was to that table.
+    """
     found = re.fullmatch(_TEXTS[problem.slug], problem.detail, re.S) if problem.slug in _TEXTS else None
     if found is None:
         return problem

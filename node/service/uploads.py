@@ -41,13 +41,13 @@ DIGESTS_KEPT_MAX = 1_024
 """Uploads whose partial digests are kept in memory. Evicted digests are computed again."""
 
 HASHED_PER_CHUNK_MAX = 4
-"""Stored chunks that are hashed after a new one, so that little is left for the commit."""
+"""The most stored chunks that are hashed each time a chunk arrives, to leave little for the commit."""
 
 HASHING_S_MAX = 5.0
 """How long one commit request hashes. A repeated request continues from there."""
 
 COMMIT_ATTEMPTS_MAX = 16
-"""Attempts of a commit without `data` while other clients write to the document."""
+"""The most attempts to attach files to a document's current content while other clients change it."""
 
 
 @dataclass
@@ -60,7 +60,7 @@ class _Digest:
 
 
 class Open(NamedTuple):
-    """An upload that the requesting principal has begun. It may be committed, but is not erased."""
+    """An upload that the requesting principal began: in progress or already committed, but not erased."""
 
     files: StoredFiles
     stored: StoredFile
@@ -201,7 +201,10 @@ class Uploads:
     async def commit(
         self, owner: Owner, uploads: Sequence[Open], wanted: Commit, stamp: Stamp
     ) -> tuple[Attached, bool]:
-        """Commit manifests with a revision of their owner. Also returns whether this was a repetition."""
+        """Commit uploaded files together with a new revision of the document that they are attached to.
+
+        Returns (the attached files, whether an earlier request had already made this commit).
+        """
         writer, ledger = self._writer, owner.view.ledger
         outcome = self._first_outcome(owner, wanted)
         if outcome is None:
@@ -289,7 +292,10 @@ class Uploads:
             raise Problem("upload-mismatch", detail, field="sha256")
 
     async def _hash(self, upload: Open, chunks_max: int, known: Mapping[int, bytes]) -> _Digest:
-        """Add the next stored chunks to an upload's digest. `known` has some by number; they never change."""
+        """Add up to `chunks_max` more stored chunks to an upload's running hash.
+
+        `known` maps chunk numbers to contents already in memory. Stored chunks never change.
+        """
         place = upload.files.ledger_id, upload.keys
         digest = self._digests[place] = self._digests.pop(place, _Digest())
         if len(self._digests) > DIGESTS_KEPT_MAX:
@@ -364,7 +370,7 @@ def _stored_chunk(upload: Open, number: int) -> bytes | None:
 
 
 def _current_content(owner: Owner) -> tuple[bytes, int]:
-    """The owner's newest content, and the block as of which it was read. Raises Problem."""
+    """Return (newest content, block read) of the document that gets the files. Raises Problem."""
     owner.store.check_identity(owner.view.ledger, owner.view.ledger_id)
     view = owner.store.view(owner.view.ledger)
     newest = view.history(owner.table_id, owner.key, None, 1)

@@ -24,8 +24,8 @@ from storage.view import View
 class Reading(msgspec.Struct):
     """The state of a ledger that a client wants to read.
 
-    `ledger_id` is empty for any ledger with this name, and `as_of` is an RFC 3339 time. `shows` receives the
-    ledger's id and the block that the result is about, even if it is an error.
+    `ledger_id` is empty for any ledger with this name, and `as_of` is an RFC 3339 time. The callback
+    `shows(ledger_id, seq)` records which block was read, so that even an error response can name the block.
     """
 
     ledger: str
@@ -49,9 +49,9 @@ class Views:
     async def fresh(self, reading: Reading) -> None:
         """Wait until the store is as fresh as the reader requires.
 
-        Raises NotLeader, ReadFailed, NotCaughtUp, LedgerUnknown, LedgerReplaced or BlockUnknown. After a
-        strong read, a missing block does not exist; only a snapshot read may wait for one. With `as_of`, the
-        state at that time is final afterwards, or `Past.reached` raises an error.
+        Only a snapshot read waits for a requested block: a strong read already sees all committed blocks.
+        With `as_of`, also wait until the state at that time can no longer change. Raises NotLeader,
+        ReadFailed, NotCaughtUp, LedgerUnknown, LedgerReplaced, BlockUnknown, and what `Past.reached` raises.
         """
         ledger, wanted = reading.ledger, reading.ledger_id
         here = None if reading.is_strong else self.store.ledger(ledger)
@@ -111,11 +111,10 @@ class Views:
         return seq if asked is None or seq is None else min(seq, asked)
 
     async def journal(self, reading: Reading, size: int | None = None, *, required: bool = True) -> Journal:
-        """The journal with at least `size` blocks.
+        """Return a ledger's journal, after a strong read unless this node already has `size` blocks.
 
-        Uses this node's journal if it is long enough, else the leader's, which may be shorter unless the
-        blocks are `required`. Raises NotLeader if the leader must answer, LedgerUnknown, LedgerReplaced and
-        BlockUnknown.
+        Raises BlockUnknown if the journal is still too short and `required` is true. Also raises NotLeader
+        if the leader must answer, LedgerUnknown and LedgerReplaced.
         """
         ledger, wanted = reading.ledger, reading.ledger_id
         info = self.store.ledger(ledger)
@@ -130,9 +129,9 @@ class Views:
         return journal
 
     async def published(self, ledger: str, level: int, place: TilePlace) -> Journal:
-        """The journal, if a checkpoint covers the whole tile.
+        """Return the journal from which to serve a tile, a fixed-size part of its Merkle tree.
 
-        Raises NotLeader if this node must ask the leader, and Problem.
+        Raises Problem unless a checkpoint covers the whole tile, and NotLeader if the leader must answer.
         """
         size = place.tree_size(level)
         if self.store.ledger(ledger) is None or not self._covers(ledger, size):

@@ -58,13 +58,13 @@ from storage.store import Store
 from storage.view import View
 
 FORWARDED_IDS_MAX = 65_536
-"""Transaction ids chosen by other nodes that a leader remembers: more than can wait for a commit."""
+"""How many forwarded transactions' ids a leader remembers. It exceeds the number of pending commits."""
 
 TURNS_PER_READ_MAX = 4
 """How often one read of a transaction may queue for a contended document and then be retried."""
 
 VALIDATION_RESTARTS_MAX = 3
-"""How often deletes in a referenced table make the restoration of a table check its documents again."""
+"""The most restarts of a restored table's validation. Deletes in a referenced table cause a restart."""
 
 T = TypeVar("T")
 Definition = CreateTable | DropTable | UndropTable | CreateIndex | DropIndex
@@ -72,8 +72,8 @@ Stamp = tuple[bytes, int]
 """The id and time of a transaction."""
 
 Turn = Literal["shared"] | Transaction | None
-"""How a write queues for contended keys: "shared" with other blind writes, as part of a Transaction that has
-read, or not at all (None).
+"""How a write queues for contended keys. "shared": together with other writes that have read nothing.
+A Transaction: on behalf of that transaction, which has read. None: the write does not queue.
 """
 
 Origin = tuple[bytes, int, str, bytes, bytes]
@@ -99,7 +99,7 @@ _REFUSALS = {
     "malformed": "invalid-field",
     "transaction-id-used": "invalid-header",
 }
-"""Refusals whose problem has a different name."""
+"""Maps the state machine's refusal reasons to the API's error names, where the two differ."""
 
 
 class IndexSettings(Protocol):
@@ -129,7 +129,10 @@ class Writer:
 
     def __post_init__(self) -> None:
         self._forwarded: dict[bytes, bool] = {}
-        """Recent ids chosen by other nodes, so that none is used twice. True: reported as never committed."""
+        """Recent transaction ids chosen by other nodes, so that none is used twice.
+
+        The value is True if `resolve_outcome` has answered that the transaction will never commit.
+        """
         self.acts = LedgerActs(self.store, self.committer, self.stamps, self.reads)
 
     def new_stamp(self) -> Stamp:
@@ -147,9 +150,9 @@ class Writer:
         return command, await self.submit_prepared(command, turn=turn, submit=submit)
 
     async def prepare(self, draft: Transact, stamp: Stamp, *, context: bytes) -> Transact:
-        """Add the id, the time and the context to a draft.
+        """Add the transaction id, the time and the application's context to a draft command.
 
-        Only a ledger's first context suspends the caller, and raises as `make_system_table` does.
+        Waits only if the ledger's contexts table must be created, and may then raise as `make_system_table`.
         """
         (tx, at_us), system = stamp, draft.system
         if context:
@@ -185,7 +188,7 @@ class Writer:
             return await self._unless_abandoned(submit, command)
 
     def _unless_abandoned(self, submit: Submit, command: Transact | Definition) -> asyncio.Future[Outcome]:
-        """Submit a command, unless `resolve_outcome` has reported while it waited that it never commits."""
+        """Submit a command. Raises Problem if `resolve_outcome` has promised that it never commits."""
         if self._forwarded.get(command.tx):
             detail = "the transaction was reported as not committed while it waited: send it again"
             raise Problem("condition-failed", detail)
@@ -194,7 +197,7 @@ class Writer:
     async def submit_batch(self, commands: Sequence[Transact]) -> list[Outcome | Exception]:
         """Commit prepared transactions in order; return each outcome or error.
 
-        They queue for contended documents together, as blind writes.
+        The whole batch waits once for contended documents, in the shared mode of writes that read nothing.
 
         Raises NotLeader if nothing was proposed, so that the request is forwarded.
         """
@@ -219,7 +222,7 @@ class Writer:
         return tx, at_us, by, self.stamps.salt(), ledger_id
 
     def reserve(self, ledger: str, tx: bytes) -> bool:
-        """Reserve an id that was not generated here; False if it names an earlier transaction."""
+        """Reserve a transaction id that this node did not generate; False if the id is already used."""
         return self._take(tx) and not self._is_recorded(ledger, tx)
 
     def next_attempt(self, ledger: str, refused_tx: bytes) -> bytes:
@@ -293,7 +296,10 @@ class Writer:
         return self.accepted(command, await self.committer.submit(command))
 
     async def act(self, command: LedgerAct, by: str) -> Outcome:
-        """Commit an act on a whole ledger, and record its author. Raises as `submit` does."""
+        """Commit a command that creates, imports, configures, moves or drops a ledger.
+
+        Records `by` as the author. Raises as `submit` does.
+        """
         return self.accepted(command, await self.acts.submit(command, by))
 
     async def submit_step(self, command: Command, check: Callable[[], None]) -> Outcome:
@@ -401,9 +407,9 @@ class Writer:
         return replace(UndropWithIndexes(*fields), indexes=tuple(indexes)) if indexes else command
 
     async def erase(self, command: Erase) -> Outcome:
-        """Commit an erasure that ignores deletions; return its outcome, also if it was refused.
+        """Commit an erasure; return its outcome, even a refusal. Raises what Committer.submit raises.
 
-        On older nodes, a retention also keeps deletions. Raises what Committer.submit raises.
+        `ignores_deletions` exempts tombstones from retention rules. It is turned off if some node is too old.
         """
         try:
             return await self.committer.submit(command)
@@ -468,8 +474,9 @@ class Writer:
         return refusal(refused, tx if known else None)
 
     def begin(self, tx: bytes, ledger: str, principal: str, key: Key | None, *, queues: bool) -> Transaction:
-        """Open a transaction on the newest state, or a replay if its key has committed a block.
+        """Open a transaction on the newest state.
 
+        If the idempotency key has already committed a block, open a replay on the state before that block.
         Raises Problem if another write has used the key or it has expired, and what Sessions.begin raises.
         """
         view = self.store.view(ledger)
@@ -483,7 +490,7 @@ class Writer:
         return self.sessions.begin(tx, principal, view, queues=queues, key=key)
 
     def _first_outcome(self, ledger: str, principal: str, key: Key) -> Committed | Refused | None:
-        """What the key has committed for this principal; None if it is unused."""
+        """The outcome of an earlier use of an idempotency key, for this principal; None if unused."""
         found = self.store.repeated(ledger, key.text, key.digest)
         if found != KEY_OF_UNKNOWN_REQUEST:
             return found
@@ -496,7 +503,7 @@ class Writer:
         return first if journal.own_leaves(block) and principal_in(block.information) == principal else found
 
     def _replayed(self, transaction: Transaction, seq: int) -> Committed:
-        """The commit of block `seq`. Raises Problem unless the replay has the same writes."""
+        """Return a retried transaction's original commit, `seq`. Raises Problem if their writes differ."""
         ledger = transaction.view.ledger
         journal = self.store.journal(ledger)
         block = journal.block(seq)
@@ -545,14 +552,14 @@ class Writer:
 def creation(
     ledger: str, table: str, origin: Origin, declaration: Declaration | None, *, write_once: bool
 ) -> CreateTable:
-    """The command that creates a table. Without a declaration, nodes of every version know it."""
+    """Build the command that creates a table. A plain table uses a command that old nodes support."""
     if declaration is None and not write_once:
         return CreateTable(ledger, table, *origin)
     return CreateDeclaredTable(ledger, table, *origin, declaration, write_once)
 
 
 def index_creation(ledger: str, table: str, index: IndexSettings, origin: Origin) -> CreateIndex:
-    """The command that creates an index. Unless it is provable, nodes of every version know it."""
+    """Build the command that creates an index. An ordinary index uses one that old nodes support."""
     common = ledger, table, index.name, tuple(index.fields), index.unique, *origin
     return CreateProvableIndex(*common, sum=index.sum) if index.provable else CreateIndex(*common)
 

@@ -29,7 +29,7 @@ class LogKeyMissing(Exception):
 
 
 class Demand(NamedTuple):
-    """The required cosignatures: of any `replicas` replicas, and of a quorum of keys."""
+    """The cosignatures that a checkpoint needs: a number of replicas, and optionally a quorum of keys."""
 
     replicas: int
     quorum: CosignerQuorum | None = None
@@ -71,7 +71,7 @@ class Checkpoints:
         self._log_keys = log_keys
         self._key_history = key_history
         self._origins: dict[tuple[str, bytes], str] = {}
-        """By name and id, so that no ledger can get the origin of another one."""
+        """Cached checkpoint origin lines, by ledger name and id so that no ledger gets another's."""
         # For each ledger, the newest checkpoint that all these keys have signed.
         self._signed: _Signed = {}
         # Ledger number and size of checkpoints that may not be on disk yet. They are not served.
@@ -128,9 +128,10 @@ class Checkpoints:
         self._signed.update(signed)
 
     async def _made(self, trees: Sequence[Tree]) -> tuple[list[tuple[int, int, str]], _Signed]:
-        """Sign trees. Return the notes to store, and the entries for `_signed` once they are stored.
+        """Sign checkpoints for `trees`, without storing them. Raises as `sign` does.
 
-        Raises as `sign`.
+        Returns a list of (ledger number, size, signed checkpoint) to store, and {ledger id: (size, key ids)}
+        to add to `_signed` afterwards.
         """
         made: list[tuple[int, int, str]] = []
         signed: _Signed = {}
@@ -162,7 +163,10 @@ class Checkpoints:
         return f"{tree.text}\n{''.join(missing)}{lines}"
 
     def _signatures(self, tree: Tree) -> str:
-        """The signature lines of the stored note. Raises InvariantBroken for another root."""
+        """The signature lines of the stored checkpoint of this tree's size; empty if there is none.
+
+        Raises InvariantBroken if that checkpoint's root hash differs from the tree's.
+        """
         note = self._store.checkpoints.note(tree.info.number, tree.size)
         if note is None:
             return ""

@@ -1,8 +1,8 @@
-"""Contradictions: cosignatures of replicas over another root than this node's.
+"""Tracks contradictions: replicas' signatures on a root hash that differs from this node's.
 
-The replica's key was stolen, or it shows another history to others, or the journal of one of the two was
-altered on its disk. The signature is proof, and is stored permanently. docs/internals/decisions.md
-describes how a node reacts, and why it neither stops nor ignores it.
+Either the replica's key was stolen, or the replica shows different histories to different parties, or its
+journal or this node's was altered on disk. The signature is proof, and is stored permanently.
+docs/internals/decisions.md explains why a node neither stops at a contradiction nor ignores it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _log = structlog.get_logger("node.cosigning")
 CONTRADICTIONS_PER_LEDGER_MAX = 64
 
 CHECKPOINTS_WEIGHED_MAX = 64
-"""Checkpoints that are checked for a majority's cosignatures."""
+"""How many successive checkpoints are examined to see whether a majority shares this node's journal."""
 
 
 class Contradictions:
@@ -37,7 +37,7 @@ class Contradictions:
         own_name: str,
         voters: Callable[[], Collection[str]],
     ) -> None:
-        """`voters` returns the ids of the voters."""
+        """Load the stored conflicting cosignatures. `voters` returns the current voting nodes' ids."""
         self._voters = voters
         self._store = store
         self._checkpoints = checkpoints
@@ -45,7 +45,7 @@ class Contradictions:
         self._own_name = own_name
         self._known: dict[bytes, list[Contradiction]] = {}
         self._doubted_sizes: dict[bytes, int] = {}
-        """By ledger: its size when the newest contradiction was found or loaded."""
+        """By ledger id: the block count when a conflicting cosignature was last found or loaded."""
         for info in store.ledgers():
             found = store.checkpoints.contradictions(info.number, CONTRADICTIONS_PER_LEDGER_MAX)
             if found:
@@ -53,7 +53,7 @@ class Contradictions:
                 self._doubted_sizes[info.id] = info.size
 
     def found(self, info: LedgerInfo, cosigned: Cosigned, key: VerifierKey) -> None:
-        """Record a verified cosignature over another root, and log it as critical."""
+        """Store a verified cosignature whose root hash differs from this node's; log it as critical."""
         known = self._known.setdefault(info.id, [])
         identity = cosigned.size, key.name, key.key_id
         if any((each.size, each.name, each.key_id) == identity for each in known):
@@ -80,7 +80,7 @@ class Contradictions:
         return len(self._known.get(ledger_id, ()))
 
     def has_by(self, info: LedgerInfo, name: str, key_id: bytes) -> bool:
-        """Whether this key has ever cosigned another root of the ledger, even if retired."""
+        """Whether a key, current or retired, ever cosigned a root hash that differs from this node's."""
         return any((each.name, each.key_id) == (name, key_id) for each in self._known.get(info.id, ()))
 
     def open_of(self, info: LedgerInfo) -> list[Contradiction]:
@@ -89,11 +89,11 @@ class Contradictions:
         return [each for each in self._known.get(info.id, ()) if (each.name, each.key_id) in named]
 
     def forbid_cosigning(self, info: LedgerInfo) -> bool:
-        """Whether this node's own key has signed another root, so that it must not cosign."""
+        """Whether this node must not cosign, as its key signed a root that conflicts with its journal."""
         return any(each.name == self._own_name for each in self.open_of(info))
 
     def alarms(self) -> list[str]:
-        """An alarm for each open contradiction."""
+        """An alarm for each cosignature by a current key whose root hash differs from this node's."""
         return [
             f"{each.name} has cosigned another root of ledger {info.name!r} at size {each.size}"
             for info in self._store.ledgers()
@@ -101,10 +101,10 @@ class Contradictions:
         ]
 
     def outvoted(self) -> str | None:
-        """Why this node is not ready: no majority is known to share its journal.
+        """Why a conflicting cosignature makes this node unready; None if none does.
 
-        Cosignatures over a later root resolve this, because a later tree commits to every earlier one. Those
-        of the contradicting replica do not count.
+        The node is unready until a majority, not counting the replica that disagreed, has cosigned this
+        node's root. A later root also counts, because a later tree commits to every earlier tree.
         """
         for info in self._store.ledgers():
             for each in self.open_of(info):
@@ -118,7 +118,7 @@ class Contradictions:
         return None
 
     def is_in_doubt(self) -> bool:
-        """Whether a contradiction is open, and no majority has cosigned a block written since.
+        """Whether a current key signed a conflicting root, and no majority has cosigned a newer block.
 
         Earlier cosignatures prove less: their replica's disk may have gone back in time afterwards.
         """
@@ -164,6 +164,6 @@ class Contradictions:
         return 2 * len(names & named) > len(voters)
 
     def _sizes_after(self, info: LedgerInfo, size: int) -> list[int]:
-        """Sizes of checkpoints from `size` on. The first few are enough."""
+        """The sizes of the first CHECKPOINTS_WEIGHED_MAX checkpoints with at least `size` blocks."""
         listed = self._store.checkpoints.listed(info.number, size, CHECKPOINTS_WEIGHED_MAX)
         return [each for each, _ in listed]

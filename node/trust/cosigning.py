@@ -44,7 +44,7 @@ from storage.rows import Sealed
 from storage.store import LedgerInfo, Store
 
 NOTICES_WAITING_MAX = 256
-"""Notices of one peer that wait for a round. Beyond this, the oldest is dropped."""
+"""The most unprocessed messages queued for each peer. Beyond this, the oldest is dropped."""
 
 COSIGNATURES_PER_ANSWER_MAX = 64
 
@@ -57,7 +57,7 @@ EARLY_COSIGNATURES_MAX = 256
 """Cosignatures of trees that this node has not applied yet."""
 
 INCOMPLETE_CHECKPOINTS_MAX = 2_048
-"""Checkpoints whose missing cosignatures are requested again."""
+"""The most checkpoints for which this node keeps requesting missing cosignatures."""
 
 
 @dataclass(slots=True)
@@ -73,10 +73,10 @@ class _Wait:
 
 
 class Cosigning:
-    """Cosigns this node's trees, and collects the cosignatures of others.
+    """Cosigns this node's checkpoints, and collects the cosignatures of other replicas.
 
-    `round` does the work; `take` may be called at any time. `notify(peer_id or None for all, body)` sends a
-    notice. `monotonic_s` and `time_s` are clocks.
+    `take` queues a peer's message at any time. Call `round` regularly to process the queue and to cosign.
+    `notify(peer_id or None for all, body)` sends a message. `monotonic_s` and `time_s` are clocks.
     """
 
     def __init__(
@@ -119,7 +119,7 @@ class Cosigning:
     # Input.
 
     def take(self, peer_id: str, body: bytes) -> None:
-        """Queue a notice for the next round; a full queue drops its oldest one.
+        """Queue a peer's message for the next call of `round`. A full queue drops its oldest message.
 
         Never raises.
         """
@@ -134,7 +134,10 @@ class Cosigning:
         inbox.append(notice)
 
     def applied(self) -> bool:
-        """Record the seals and disputes of an applied Raft entry; return whether they need a round."""
+        """Note the ledgers to cosign, and any mismatch with the leader, after a Raft entry is applied.
+
+        Returns whether `round` has work to do.
+        """
         machine = self._store.machine
         needs_round = bool(machine.disputes)
         for state in machine.changed:
@@ -154,12 +157,12 @@ class Cosigning:
 
     @property
     def idle(self) -> bool:
-        """Whether no notice waits for a round."""
+        """Whether all messages from peers have been processed."""
         return not any(self._inbox.values())
 
     @property
     def is_complete(self) -> bool:
-        """Whether no round has to retry, ask again, or time out a dispute."""
+        """Whether no signing, missing cosignature or mismatch with the leader's journal is pending."""
         return not (self._touched or self._waiting or self.disputes.alarms())
 
     def gathered(self, info: LedgerInfo) -> int:
@@ -178,10 +181,10 @@ class Cosigning:
     # Rounds.
 
     async def round(self) -> None:
-        """Handle queued notices, cosign new seals, and request missing cosignatures.
+        """Handle peers' queued messages, cosign new checkpoints, and request missing cosignatures.
 
-        Awaits nothing but keys in hardware. Raises JournalOutvoted when a majority has another journal, and
-        StorageError.
+        Yields to the event loop only while an HSM signs. Raises JournalOutvoted when a majority has another
+        journal, and StorageError.
         """
         self._ledgers = {info.id: info for info in self._store.ledgers()}
         kept = await self._take_notices()
@@ -201,7 +204,7 @@ class Cosigning:
         return found is not None and found.id == info.id
 
     async def _take_notices(self) -> int:
-        """Handle up to the same number of notices from each peer, so that none is starved."""
+        """Handle queued messages, with a cap per peer for fairness; count the cosignatures stored."""
         kept = 0
         for peer_id, inbox in list(self._inbox.items()):
             for _ in range(min(len(inbox), NOTICES_PER_ROUND_MAX)):
@@ -238,9 +241,9 @@ class Cosigning:
         return await self._compare(info, cosigned, key)
 
     def _verified(self, info: LedgerInfo, cosigned: Cosigned) -> VerifierKey | None:
-        """Find the replica's key that made a cosignature; None if the journal lacks it.
+        """Verify a cosignature, and return the replica key that made it; None if the key is unknown.
 
-        Raises VerificationError if it claims to be from such a key, but is invalid.
+        Raises VerificationError if the cosignature names a known key but is invalid.
         """
         if cosigned.line.find("\n") != len(cosigned.line) - 1:
             return None  # It must be exactly one line, because it is stored and served unchanged.
@@ -288,7 +291,10 @@ class Cosigning:
     # Own cosignatures.
 
     async def _cosign(self) -> int:
-        """Cosign the newest tree of each ledger, unless done with the current keys."""
+        """Cosign each ledger's newest checkpoint, unless the current keys have already signed it.
+
+        Returns the number of cosignatures stored.
+        """
         # Read again: entries may have been applied while a token signed.
         self._ledgers = {info.id: info for info in self._store.ledgers()}
         present = self._present_keys()
@@ -333,9 +339,9 @@ class Cosigning:
         return self._own.signers(self._node_id, self._keys.history())
 
     def _uncosigned(self, present: tuple[str, ...]) -> list[Tree]:
-        """The trees to cosign: of changed ledgers, or of all after a change of keys.
+        """The trees to cosign: the newest of each changed ledger, or of every ledger after a key change.
 
-        Of $system also those after earlier changes of keys.
+        For the ledger $system, also the tree after each earlier key change that this node has not cosigned.
         """
         for gone in self._signed.keys() - self._ledgers.keys():
             del self._signed[gone]
@@ -352,12 +358,12 @@ class Cosigning:
         return trees
 
     def _seal_to_cosign(self, info: LedgerInfo) -> Sealed | None:
-        """The ledger's newest seal, unless an import is unfinished, or has blocks after it.
+        """The ledger's newest seal (a block that records the state's root), if it is safe to cosign.
 
-        Clients rely on this node to have the contents, and to enforce the rules, that it has cosigned. It
-        checks imported blocks less, and a compromised leader can make any new ledger an import. That leader
-        could also forge any record of where an import ended. So the seal must cover all blocks that the
-        ledger had when this process first saw it outside an import.
+        None during an import, and until a seal covers all blocks that the ledger had when this process first
+        saw it outside an import. A cosignature tells clients that this node has the contents and enforces the
+        rules, but imported blocks are checked less. A compromised leader could make any new ledger an import,
+        and forge any record of where the import ended.
         """
         if info.importing:
             return None
@@ -366,7 +372,7 @@ class Cosigning:
         return sealed if sealed is not None and sealed.size >= first_size else None
 
     async def _cosign_tree(self, tree: Tree) -> int:
-        """Cosign a tree, and send the cosignatures to all peers. Raises HardwareKeyError."""
+        """Cosign a tree, broadcast the cosignatures, and return their number. Raises HardwareKeyError."""
         rows = self._store.checkpoints
         signers = [
             each
@@ -384,7 +390,7 @@ class Cosigning:
         return len(made)
 
     async def _take_early(self, info: LedgerInfo) -> int:
-        """Handle cosignatures that arrived before this node had applied their tree."""
+        """Handle cosignatures that arrived before this node had their blocks; count those stored."""
         reached = [key for key in self._early if key[0] == info.id and key[1] <= info.size]
         return sum([await self._take_cosigned(self._early.pop(key)) for key in reached])
 
@@ -443,10 +449,11 @@ class Cosigning:
                 self._notify(peer_id, encode_notice(Cosigned(info.id, size, root, each.line)))
 
     def _sizes_to_show(self, info: LedgerInfo, wanted_size: int) -> set[int]:
-        """The wanted size, and this node's first checkpoint after the earliest contradiction.
+        """The sizes of the checkpoints whose cosignatures to send to a peer that asks for `wanted_size`.
 
-        A replica with another journal seals at other sizes. It would never ask for the checkpoints from which
-        it can learn that it is outvoted.
+        If a replica has signed a conflicting root, add the first checkpoint from the earliest conflict on.
+        A diverged replica has checkpoints at other sizes, so it would never ask for the checkpoints from
+        which it can learn that it is outvoted.
         """
         sizes = [each.size for each in self.contradictions.open_of(info)]
         following = self._store.checkpoints.listed(info.number, min(sizes), 1) if sizes else []

@@ -39,13 +39,16 @@ class Disputes:
         self._open: dict[bytes, tuple[Dispute, float]] = {}
 
     def noticed(self, dispute: Dispute) -> None:
-        """Record a dispute that an applied entry has shown. Never raises."""
+        """Record that this node's journal differs from the leader's, and start a timeout. Never raises."""
         if dispute.ledger_id not in self._open:
             self._open[dispute.ledger_id] = dispute, self._monotonic_s() + DISPUTE_TIMEOUT_S
             _log.critical("this node's journal differs from the leader's", **_details(dispute))
 
     def settle(self, ledgers: dict[bytes, LedgerInfo]) -> None:
-        """Close disputes that are resolved. Raises JournalOutvoted if this node must stop."""
+        """Dismiss mismatches with the leader's journal in which a majority agrees with this node.
+
+        Raises JournalOutvoted if this node must stop: a majority disagrees, or none agrees in time.
+        """
         against = self._contradictions.majority_against()
         if against is not None:
             raise JournalOutvoted(against)

@@ -67,9 +67,10 @@ def log_secret(log_key: Ed25519PrivateKey | None, purpose: bytes) -> bytes | Non
 
 
 def log_secrets(log_key: Ed25519PrivateKey | None, purpose: bytes) -> Iterator[bytes]:
-    """Yield `log_secret`, then for a key in a file the secret that it has in hardware.
+    """Yield the secrets that nodes may derive from the log key for `purpose`, this node's own first.
 
-    The two differ, because an HSM does not reveal the key's bytes.
+    A key in a file also yields the secret that the same key would give in an HSM. The two differ, because an
+    HSM does not reveal the key's bytes.
     """
     if isinstance(log_key, HardwareKey):
         if log_key.seed is not None:

@@ -38,7 +38,7 @@ COSIGNING_PAUSE_S = 0.02
 
 COSIGNING_RETRY_S = 0.25
 COSIGNING_IDLE_S = 1.0
-"""The longest pause between two rounds of cosigning: while work is left, and otherwise."""
+"""The longest pause of the cosigning loop when idle. COSIGNING_RETRY_S applies while work is left."""
 
 
 class Signing:
@@ -103,7 +103,7 @@ class Signing:
         return [in_use, *others, *(each.private_key for each in self._own.held)]
 
     async def watch_tokens(self) -> None:
-        """Test keys in hardware regularly, as a background task, and read their secrets."""
+        """Test HSM keys regularly, as a background task. The test signature also seeds derived secrets."""
         await watch_tokens(self._held_keys)
 
     def log_public_keys(self) -> list[bytes]:
@@ -170,9 +170,10 @@ class Signing:
             return ""  # An alarm has the reason, and the other replicas may suffice.
 
     async def keys_cosigned(self, by: Collection[str], voter_ids: Collection[str]) -> None:
-        """Wait a few seconds until these replicas have cosigned the present keys of all voters.
+        """Wait a few seconds at most until the replicas `by` have cosigned all voters' current keys.
 
-        Clients whose policy names a replica can follow it then, even if it loses its key or leaves.
+        A client that trusts such a replica can then update its policy, even if the replica loses its key or
+        leaves the cluster.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(limits.COSIGNATURES_TIMEOUT_S):
@@ -274,9 +275,9 @@ class Signing:
                 continue
 
     async def _sign_beside(self) -> None:
-        """Sign checkpoints before the round, without blocking the event loop.
+        """Sign and store new checkpoints, without blocking the event loop.
 
-        They must be on disk before the round continues, and the sync takes time.
+        The checkpoints must be on disk before they are cosigned, and the sync takes time.
         """
         try:
             await self.checkpoints.sign_beside(self.cosigning.newly_sealed(), self._synced)

@@ -1,8 +1,8 @@
 """Timestamps checkpoints with an outside authority (RFC 3161).
 
 The leader requests a timestamp for every ledger that has grown, and records it in the ledger $timestamps, so
-that all nodes and backups have it. A timestamp covers the signed note: anybody can have a text stamped, and
-sign it later with stolen keys.
+that all nodes and backups have it. A timestamp covers the checkpoint's signatures too. Otherwise an attacker
+could have a forged text timestamped now, and sign it later with stolen keys.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ TIMESTAMP_OFFSET_S_MAX = 600.0
 
 SIGNED_TABLE = "signed"
 TEXTS_TABLE = "timestamps"
-"""Timestamps that cover only a checkpoint's text. Earlier versions read and write only this table."""
+"""The table of timestamps that do not cover a checkpoint's signatures. Earlier versions use no other."""
 _SIZE_DIGITS = 16
 _ROWS_PER_SCAN = 8
 
@@ -68,7 +68,8 @@ _log = structlog.get_logger("node.timestamping")
 class Timestamp(NamedTuple):
     """A TimeStampResp (DER) for the checkpoint of `size` blocks with this root.
 
-    It covers `note`, the signed checkpoint. Those of earlier versions have none, and cover only the text.
+    `token` covers `note`, the signed checkpoint. In timestamps from earlier versions, `note` is None, and
+    `token` covers the checkpoint without its signatures.
     """
 
     size: int
@@ -128,7 +129,7 @@ def _timestamp(key: str, payload: bytes) -> Timestamp:
 
 
 def _signers(note: str) -> set[tuple[str, bytes]]:
-    """The names and ids of the keys in a note, however many. Raises MalformedNote."""
+    """The (name, key id) of each signature on a checkpoint, with no limit. Raises MalformedNote."""
     return {parse_signature_line(line)[:2] for line in note.partition("\n\n")[2].splitlines()}
 
 

@@ -1,7 +1,7 @@
 """Erases the files of erased revisions, and uploads that were aborted or abandoned.
 
-The work follows from the stored erasures and uploads, so a new leader continues it. Apply refuses to erase a
-file that is committed meanwhile (stele.rules.system.check_file_ended).
+Pending work is derived from the stored erasures and uploads, so a new leader can continue it. The state
+machine refuses to erase an upload that was committed meanwhile (stele.rules.system.check_file_ended).
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ ABANDONED_INTERVAL_S = 600.0
 
 ERASURES_AT_ONCE = 256
 PARTS_AT_ONCE = 4
-"""The parts of a file, such as chunks, whose erasures are proposed together.
+"""How many parts of a file, such as chunks, are erased in one batch.
 
 Applying the erasures reads each part, while other writes wait.
 """
@@ -168,7 +168,7 @@ class AttachmentCleanup:
         return not files.parts_left(file)
 
     async def _erase(self, files: StoredFiles, parts: list[str], reason: str) -> bool:
-        """Erase documents of a file. Returns False if a commit has come first. Raises CommitError."""
+        """Erase parts of an upload; return False if it was committed meanwhile. Raises CommitError."""
         at = self._stamps.now_us()
 
         async def erase(key: str) -> object:

@@ -1,8 +1,8 @@
-"""Stop this replica at blocks that are dated back.
+"""Stops this replica if the leader backdates a block.
 
-A retention counts from the time in a block, which the leader sets. An old time alone proves nothing, because
-entries may arrive late. But they arrive in order: no block is much older than an entry before it, unless a
-clock was wrong.
+A retention period starts at a block's time, which the leader sets, so backdating would shorten the period.
+An old time alone proves nothing, because Raft entries may arrive late. But they arrive in order: no block is
+much older than an entry before it, unless a clock was wrong.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from node import limits
 from storage.store import Store
 
 BACKDATED_S_MAX = 7 * 86_400
-"""How much older than an earlier entry a block may be. Beyond it, a replica whose clock disagrees stops."""
+"""A replica stops if a block's time is over this far behind both an earlier entry and the local clock."""
 
 PASSED_TIME_STEP_S = 3_600
 """A replica stores the time of its latest entry whenever that has advanced by this much."""
@@ -23,10 +23,10 @@ _US_PER_S = 1_000_000
 
 
 class Backdating:
-    """Detects backdated blocks, by the latest entry time that was not ahead of this node's clock.
+    """Detects backdated blocks, by comparing their times with the latest time seen in a Raft entry.
 
-    `accepted_from_us` is the operator's word that blocks may be as old as this, in microseconds since the
-    epoch. `wall_ns` returns nanoseconds since the epoch.
+    Entry times ahead of this node's clock are ignored. The operator can set `accepted_from_us` to accept all
+    block times from then on, in microseconds since the epoch. `wall_ns` returns nanoseconds since the epoch.
     """
 
     def __init__(

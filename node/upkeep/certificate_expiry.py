@@ -12,7 +12,7 @@ CERTIFICATE_EXPIRES_SOON_S = 14 * 86_400
 
 
 class Certificate(Protocol):
-    """A certificate in use. `refused` says why its files, if they have changed, are not in use."""
+    """A certificate in use. `refused` says why reloading its changed files failed, if it did."""
 
     @property
     def not_after_s(self) -> float: ...

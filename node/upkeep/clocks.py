@@ -27,7 +27,7 @@ _log = structlog.get_logger("node.clocks")
 
 CLOCKS_INTERVAL_S = 1.0
 CLOCKS_FIRST_INTERVAL_S = 0.05
-"""Intervals between time requests: normally, and until the clocks of a majority are known."""
+"""The interval between time requests to peers until the clocks of a majority are known."""
 
 CLOCKS_COMPARED_TIMEOUT_S = 1.0
 """How long writes on a new leader wait until it knows the clocks of a majority."""
@@ -36,7 +36,7 @@ CLOCK_ROUND_TRIP_S_MAX = 2.0
 """Samples with a longer round trip are ignored: their error is up to half of it."""
 
 CLOCK_DRIFT_NS = 1_000_000
-"""The drift between clocks that is tolerated while samples are kept."""
+"""How far readings of a peer's clock may differ, beyond network delay, before old readings are dropped."""
 
 _NS_PER_S = 1_000_000_000
 
@@ -101,7 +101,7 @@ class Clocks:
         return {voter: (base_ns - reference_ns) / _NS_PER_S for voter, base_ns in sorted(bases.items())}
 
     def off_s(self) -> dict[str, float]:
-        """The offsets that exceed the limit."""
+        """The clock offsets from the voters' median, for the voters that exceed the allowed offset."""
         allowed_s = self._offset_max_ns / _NS_PER_S
         return {voter: offset_s for voter, offset_s in self.offsets_s().items() if abs(offset_s) > allowed_s}
 
@@ -125,9 +125,9 @@ class Clocks:
         return (self._right_ns + self._monotonic_ns()) // 1000
 
     async def agree(self, now_us: int, doubt_us: int) -> bool:
-        """Whether this node's time is `now_us`, within `doubt_us`.
+        """Whether this node's time is within `doubt_us` of `now_us`.
 
-        If not, it asks the others again first, because clocks may have been corrected a moment ago.
+        Before returning False, polls the other voters' clocks briefly, as they may just have been corrected.
         """
         until_ns = self._monotonic_ns() + CLOCKS_COMPARED_TIMEOUT_S * _NS_PER_S
         while not (agreed := abs(now_us - self.now_us()) <= doubt_us) and self._monotonic_ns() < until_ns:
@@ -136,7 +136,7 @@ class Clocks:
         return agreed
 
     def is_compared(self) -> bool:
-        """Whether the clock was compared, or a new leader has waited long enough."""
+        """Whether a majority's clocks are known, or a new leader's wait for them has timed out."""
         waited_ns = self._monotonic_ns() - self._leads_since_ns
         return waited_ns > CLOCKS_COMPARED_TIMEOUT_S * _NS_PER_S or self._compared()[1] is not None
 
@@ -168,7 +168,7 @@ class Clocks:
         return reference_ns
 
     def _compared(self) -> tuple[dict[str, int], int | None]:
-        """The voters' clocks relative to this monotonic clock, and their median.
+        """Return ({voter: its wall clock minus this node's monotonic clock}, their median), in ns.
 
         The median is None without a majority.
         """

@@ -1,9 +1,10 @@
 """Keeps a reserve of free space on the data disks: writes are refused before a disk is full.
 
 A node with a full disk stops, and the disks of all replicas fill up at about the same time. So the leader
-refuses commands that add data when its own disk has less free space than its reserve, or so many others that
-no majority is left. Changes of rules and erasures use a part of the reserve; seals, compactions and deletions
-of ledgers use all of it. The records of a series count as erasures, because a period's deletion needs one.
+refuses commands that add data unless both the leader and a majority still have their reserve free. Changes
+of rules and erasures may use a part of the reserve; seals, compactions and deletions of ledgers may use all
+of it. Writes to the list of a series of rotated ledgers count as erasures, because deleting one of those
+ledgers requires such a write.
 """
 
 from __future__ import annotations
@@ -63,7 +64,7 @@ _FREEING = Erase | ReleaseHold | DropIndex
 _CHANGING_RULES_SIZE_BYTES = 256 << 20
 """The disk space that must stay free for a change of a table's rules to be accepted.
 
-It is capped at half of the reserve. Erasures need half as much.
+The threshold is capped at half of the configured disk reserve. The threshold for erasures is half of that.
 """
 
 DISK_CHECK_INTERVAL_S = 1.0
@@ -77,10 +78,10 @@ class DiskReserveReached(CommitError):
 
 
 class DiskSpace:
-    """The free space of this node's disk, and of those of other members that are low.
+    """Tracks the free disk space of this node, and of other members that report low space.
 
-    Low is less than twice the reserve. `on_check` gets whether this node's disk is low. Belongs to one
-    event loop.
+    Low means less than twice the reserve, the space that ordinary writes must leave free. `on_check` is
+    called with whether this node's space is low. Belongs to one event loop.
     """
 
     def __init__(
@@ -189,7 +190,7 @@ class DiskSpace:
             _log.info("disk space is sufficient; accepting writes again")
 
     def _short(self, command: Command | None = None) -> dict[str, DiskLow]:
-        """The members with less free space than their reserve, or than `command` must leave of it."""
+        """The members with too little free disk space for `command`, by default an ordinary write."""
         return {
             member_id: low
             for member_id, low in self._low().items()
@@ -212,10 +213,10 @@ class DiskSpace:
 
 
 def _left_size_bytes(command: Command | None, reserve_size_bytes: int) -> int:
-    """The free space that a command must leave; None stands for a write.
+    """The free disk space required to accept `command`, or an ordinary write if `command` is None.
 
-    Commands that may use the whole reserve are small, or delete a ledger: CreateLedger, for example, precedes
-    SetLedger. The cluster's own ledgers always take writes, so that keys and tokens can be revoked.
+    Commands that may use the whole reserve delete a ledger, or are small, as CreateLedger and the SetLedger
+    after it are. The cluster's own ledgers always take writes, so that keys and tokens can be revoked.
     """
     if isinstance(command, RequestApproval):
         return _left_size_bytes(command.wanted, reserve_size_bytes)
@@ -230,7 +231,7 @@ def _left_size_bytes(command: Command | None, reserve_size_bytes: int) -> int:
 
 
 def _is_record_of_series(command: Transact) -> bool:
-    """Whether a transaction writes a record of a series' list, which only administrators can do."""
+    """Whether a transaction updates the list of a series of rotated ledgers (administrators only)."""
     tables = [operation.table for operation in command.operations]
     return command.ledger.endswith(LIST_SUFFIX) and tables == [RECORDS_TABLE, SUMMARIES_TABLE]
 

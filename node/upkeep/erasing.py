@@ -33,17 +33,17 @@ ERASURE_POLL_S = 0.25
 _log = structlog.get_logger("node.erasing")
 
 REWRITING_SHARE_MAX = 0.2
-"""Rewrite files with at most this share of a processor. Later erasures share the next pass."""
+"""The largest fraction of one CPU spent rewriting files. Erasures are batched while rewriting pauses."""
 
 EXPIRED_SHARE_MAX = 0.03
-"""Replaces REWRITING_SHARE_MAX while only expired contents are pending. No client waits, and a pass may
-rewrite whole tables.
+"""The largest fraction of one CPU spent rewriting files while only expired contents await removal.
+It is low because no client waits, and whole tables may be rewritten.
 """
 
 EXPIRED_PAUSE_S_MAX = 3600.0
 
 ERASURE_RETRY_S = 10.0
-"""The pause after RocksDB has kept files that it no longer needs."""
+"""The delay before rewriting files again, after RocksDB has kept obsolete files with erased data."""
 
 DEFERRED_S_MAX = 3600.0
 """A snapshot or backup may delay an erasure this long before the node logs an error."""
@@ -64,7 +64,7 @@ class Log(Protocol):
 
 
 class Erasing:
-    """Clears pending erasures and deletions, as a background task."""
+    """A background task that purges erased contents and deleted ledgers from the Raft log and files."""
 
     def __init__(
         self, store: Store, log: Log, committer: Committer, stamps: Stamps, turns: ErasureTurns
@@ -77,7 +77,7 @@ class Erasing:
         self._rewriting: asyncio.Future[None] | None = None
         self._retries = 0
         self._awaited_due_s = self._expired_due_s = 0.0
-        """When the next pass may begin, in the event loop's time."""
+        """The event-loop times from which files may be rewritten: for clients' erasures, and for expiry."""
 
     async def close(self) -> None:
         """Wait for the thread that rewrites files.
@@ -92,7 +92,10 @@ class Erasing:
         return "log" if self._log.status().first_index <= index else "files"
 
     def awaited_ids(self, index: int) -> list[str]:
-        """The members that delay the erasure in entry `index`: they lack it, or rewrite files first."""
+        """The members that delay the erasure in Raft entry `index`.
+
+        They may not have that entry yet, or they are ahead of this node in the queue to rewrite files.
+        """
         if self.waiting_for(index) == "files":
             return self._turns.awaited_ids()
         status = self._log.status()
@@ -104,7 +107,7 @@ class Erasing:
         ]
 
     def paused_until_us(self) -> int | None:
-        """When the pause after the previous pass ends, since the epoch; None if there is no pause."""
+        """When file rewriting may resume, in microseconds since the epoch; None if it is not throttled."""
         if self._retries:
             return None  # The pass has failed, and waiting may not help.
         due_s = self._awaited_due_s if self._store.clearing.is_awaited else self._expired_due_s

@@ -1,8 +1,9 @@
-"""Lets voters rewrite their files in turn, so that a majority stays fast.
+"""Lets voters take turns at rewriting files after erasures, so that a majority stays fast.
 
-This is Raymond's algorithm for k-mutual exclusion, which needs no leader. A node asks all other voters, and
-begins once fewer than a minority have not agreed. A voter agrees unless it is rewriting, or has asked
-earlier. Turns only serve speed, so a node does not wait for voters that are silent or of an older version.
+This is Raymond's algorithm for k-mutual exclusion, which needs no leader; k is (voters - 1) // 2. A node asks
+all other voters for permission, and begins once fewer than k permissions are missing. A voter gives
+permission unless it is rewriting, or has asked earlier. Turns only serve speed, so a node does not wait for
+voters that are silent or of an older version.
 """
 
 from __future__ import annotations
@@ -28,7 +29,10 @@ _log = structlog.get_logger("node.erasing")
 
 
 class ErasureTurns:
-    """Agrees with the other voters on when this node rewrites its files. Belongs to one event loop."""
+    """Takes turns with the other voters at rewriting database files to purge erased data.
+
+    Belongs to one event loop.
+    """
 
     def __init__(self, node_id: str, replica: Replica) -> None:
         self._node_id = node_id
@@ -43,11 +47,11 @@ class ErasureTurns:
         self._refused_s: dict[str, float] = {}
         """When each voter last refused this node's request to rewrite files."""
         self._deferred: dict[str, int] = {}
-        """By voter, the number of its request to rewrite files that this node has refused."""
+        """The requests to rewrite files that this node has deferred, as {voter id: ticket number}."""
         self._answered = asyncio.Event()
 
     def awaited_ids(self) -> list[str]:
-        """The voters for which this node waits."""
+        """The voters whose permission this node is waiting for before it rewrites its files."""
         voter_ids, since_s = self._replica.membership.voter_ids, self._clock() - SILENCE_S_MAX
         if self._ticket is None or self._is_rewriting or self._node_id not in voter_ids:
             return []

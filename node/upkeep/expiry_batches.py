@@ -42,7 +42,7 @@ class BatchResult(NamedTuple):
 
 
 class ExpiryBatches:
-    """Proposes erasures as a stream, so the single writes of clients go first."""
+    """Commits erasures of expired documents at bulk priority, so that clients' single writes go first."""
 
     def __init__(self, committer: Committer, stamps: Stamps, pause: ExpiryPause) -> None:
         self._committer = committer

@@ -1,8 +1,8 @@
-"""Pauses expiry after older state has come back or the clock has stepped, until it is resumed.
+"""Pauses expiry after a restore, recovery, import or clock jump, until an administrator resumes it.
 
-The older state lacks the holds that were placed later, so expiry would erase what they kept. Each pause is a
-document in the table "expiry_pauses" of $system, and resuming deletes it. Every client may read $system, so
-the documents name a ledger only by its id.
+Restored data lacks the legal holds that were placed later, so expiry could erase protected documents. Each
+pause is a document in the table "expiry_pauses" of $system, and resuming deletes it. Every client may read
+$system, so the documents name a ledger only by its id.
 """
 
 from __future__ import annotations
@@ -31,16 +31,21 @@ from storage.view import View
 PAUSES_TABLE = "expiry_pauses"
 
 WHOLE_CLUSTER = "cluster"
-"""The key of the pause of all ledgers. The pause of one ledger has its id in hex as key."""
+"""The key of the document that pauses expiry in all ledgers. For one ledger, the key is its id in hex."""
 
 CLOCK = "clock"
-"""The key that records a step of the clock, beside the pause of all ledgers, which may have another cause."""
+"""The key of the document that records a clock jump.
+
+It is separate from WHOLE_CLUSTER, because expiry may be paused for another cause at the same time.
+"""
 
 POLL_S = 0.25
 
 FOLLOWING_S = 30.0
-"""A restored node that has followed a leader for this long leaves the decision to that leader, which either
-has the later holds, or was restored too and has recorded the pause."""
+"""How long a node restored from a backup follows a leader before it no longer needs to pause expiry.
+
+That leader either has the legal holds placed since the backup, or was restored too and has paused expiry.
+"""
 
 Cause = Literal["recovery", "restore", "import", "clock"]
 
@@ -48,7 +53,7 @@ _log = structlog.get_logger("node.expiring")
 
 
 def pausing(key: str, cause: Cause, stamps: Stamps) -> Operation:
-    """The write that records a pause."""
+    """Build the write that pauses automatic expiry, and records the cause."""
     return Operation("put", PAUSES_TABLE, key, _document(cause), stamps.salt())
 
 
@@ -57,7 +62,7 @@ def _document(cause: Cause) -> bytes:
 
 
 class ExpiryPause:
-    """Records pauses and their end, and tells the tasks that erase whether they must wait."""
+    """Pauses and resumes automatic expiry, and tells the erasing tasks whether they must wait."""
 
     def __init__(
         self, store: Store, replica: Replica, committer: Committer, stamps: Stamps, data_dir: Path
@@ -71,16 +76,16 @@ class ExpiryPause:
         """Whether the node was started on a backup without a recovery, and no pause is recorded yet."""
         self._steps = ClockSteps()
         self._size_before_step = self._system_size()
-        """The size of $system when the clock was last seen without a step."""
+        """The number of blocks in $system at the last check that found no clock jump."""
         self.with_abandoned_uploads: set[bytes] = set()
         """The ids of the ledgers in which this node has left abandoned uploads because of a pause."""
 
     def is_paused(self, ledger_id: bytes) -> bool:
-        """Whether expiry waits in a ledger, as far as this node has applied the log."""
+        """Whether automatic expiry is paused in a ledger, as far as this node has applied the log."""
         return self._may_lack_holds(ledger_id) or self.doubts_clock()
 
     def doubts_clock(self) -> bool:
-        """Whether a step of the clock waits for an administrator. A follower's step counts once it leads."""
+        """Whether expiry is paused for a clock jump. A follower's jump counts once it becomes leader."""
         return (self._has_stepped() and self._replica.is_leader) or self._recorded(CLOCK) is not None
 
     def may_expire(self, ledger_id: bytes) -> bool:
@@ -98,7 +103,7 @@ class ExpiryPause:
         )
 
     def alarms(self) -> list[str]:
-        """An alarm for each ledger in which expiry waits for lost holds, and one for a step of the clock."""
+        """Alarms for paused expiry: one per ledger that may have lost legal holds, one for a clock jump."""
         alarms = [
             f"expiry waits in ledger {name!r}, because a restore, recovery or import may have lost holds: "
             "place them again, then run `stele retention resume`"
@@ -113,7 +118,8 @@ class ExpiryPause:
         return alarms
 
     async def pause_import(self, ledger: str, by: str) -> None:
-        """Pause a ledger whose import is about to finish, unless it is from QLDB, which has no holds.
+        """Pause expiry in a ledger whose import is about to finish, since it may lack legal holds.
+        Imports from QLDB, which has no holds, are exempt.
 
         Call after a read barrier. Raises NotLeader and CommitError.
         """
@@ -122,9 +128,10 @@ class ExpiryPause:
             await self._write([pausing(info.id.hex(), "import", self._stamps)], by)
 
     async def resume(self, by: str) -> list[str]:
-        """End all pauses but those of unfinished imports. Returns the ledgers that were `waiting`.
+        """Resume expiry everywhere except in unfinished imports.
 
-        Call after a read barrier. Raises NotLeader and CommitError.
+        Returns the names of the ledgers that were paused and have data that can expire. Call after a read
+        barrier. Raises NotLeader and CommitError.
         """
         await self._record_restore()
         await self._record_step()
@@ -142,7 +149,7 @@ class ExpiryPause:
         return waiting
 
     async def run(self) -> None:
-        """Record the pause after a start on a backup or a step of the clock, as a background task."""
+        """Pause expiry after a restore from a backup or a clock jump. Runs as a background task."""
         followed_s = 0.0
         while True:
             await asyncio.sleep(POLL_S)
@@ -171,7 +178,7 @@ class ExpiryPause:
             _log.warning("the clock has stepped; expiry waits for `stele retention resume`")
 
     def _has_stepped(self) -> bool:
-        """Whether this node's clock has stepped. Accepts the step once expiry was resumed after it."""
+        """Whether this node's clock has jumped. A jump is forgotten once expiry has been resumed."""
         if self._steps.exceed_limit():
             view = self._pauses()
             newest = None if view is None else view.get(PAUSES_TABLE, CLOCK)
@@ -190,7 +197,7 @@ class ExpiryPause:
         return self._is_restored or any(each not in (None, _document("clock")) for each in found)
 
     def _recorded(self, key: str) -> bytes | None:
-        """The document of a pause that has not ended."""
+        """The JSON record of the expiry pause under `key`; None if no such pause is in effect."""
         view = self._pauses()
         newest = None if view is None else view.get(PAUSES_TABLE, key)
         return newest.payload if newest is not None and newest.op == "put" else None
@@ -200,7 +207,7 @@ class ExpiryPause:
         self._is_restored = False
 
     def _pauses(self) -> View | None:
-        """The present state of $system; None if no pause was ever recorded."""
+        """A current view of $system, which stores the expiry pauses; None if none was ever recorded."""
         view = None if self._store.ledger(SYSTEM_LEDGER) is None else self._store.view(SYSTEM_LEDGER)
         return None if view is None or view.table(PAUSES_TABLE) is None else view
 

@@ -41,7 +41,7 @@ class NotDelivered(Exception):
 
 
 def is_allowed(destination: str, allowed: Iterable[str]) -> bool:
-    """Whether the setting `qldb_destinations` has this stream, or this folder or one around it."""
+    """Whether `allowed` lists this Kinesis stream, or this S3 folder or one of its parents."""
     if not destination.startswith("s3:"):
         return destination in allowed
     folders = tuple(each.removesuffix("/") + "/" for each in allowed)
@@ -94,7 +94,10 @@ class Kinesis:
         self._thread.shutdown(wait=False, cancel_futures=True)
 
     async def put(self, records: list[Record]) -> None:
-        """Send the first records, and remove those that arrive. Raises NotDelivered if none does."""
+        """Send one batch from the front of `records`, and remove the accepted records from the list.
+
+        Raises NotDelivered if Kinesis accepts no record.
+        """
         batch: list[Record] = []
         size_bytes = 0
         for each in records[:_PUT_RECORDS_MAX]:

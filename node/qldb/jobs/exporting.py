@@ -58,7 +58,7 @@ async def export(run: Run, asked: Export) -> None:
 
 
 async def _object(run: Run, asked: Export, strand: Strand, first: int, stop: int) -> tuple[bytes, int]:
-    """The content of the object that begins with block `first`, and the block after it."""
+    """Build the S3 object that starts at block `first`; return (content, next block to export)."""
     pieces: list[bytes] = []
     position = first
     # AWS's sample cannot read an object with a single block.

@@ -66,7 +66,10 @@ class Stream(msgspec.Struct, frozen=True, rename="pascal", tag=True, omit_defaul
 
 
 class Job(msgspec.Struct, frozen=True, omit_defaults=True):
-    """An export or a stream of the principal `by`. Ids ascend with time; `ledger_id` is in hex."""
+    """An export to S3 or a stream to Kinesis, with its status and progress.
+
+    `by` is the principal that requested the job. Ids ascend with time; `ledger_id` is in hex.
+    """
 
     id: str
     ledger: str
@@ -89,5 +92,5 @@ class Job(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def microseconds(seconds: float) -> int:
-    """A time of a request, to the millisecond, as in QLDB."""
+    """Convert seconds to microseconds, rounded to whole milliseconds as in QLDB."""
     return round(seconds * 1_000) * 1_000

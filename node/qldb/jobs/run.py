@@ -92,7 +92,10 @@ class Run:
         self._erased_seq = 0
 
     def check(self) -> tuple[Journal, Principal]:
-        """Raise Stopped unless the job may still read its ledger and send it."""
+        """Return the ledger's journal and the principal that the job runs as.
+
+        Raises Stopped if the ledger was deleted, or the principal may no longer read it.
+        """
         job, registry, store = self.job, self.services.registry, self.services.writer.store
         info = store.ledger(job.ledger)
         if info is None or info.id.hex() != job.ledger_id:

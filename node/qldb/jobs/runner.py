@@ -144,7 +144,7 @@ def _check_stream(asked: Stream, now_us: int) -> None:
 
 
 async def _probe(job: Job, asked: Export) -> None:
-    """Raise QldbError if S3 refuses the bucket, the credentials or the encryption. It may be down."""
+    """Raise QldbError if S3 refuses the bucket, credentials or encryption. An outage is only logged."""
     try:
         async with asyncio.timeout(PROBE_TIMEOUT_S):
             await put_started(Bucket(asked.s3), job, asked)

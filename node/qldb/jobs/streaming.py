@@ -12,7 +12,7 @@ from node.qldb.jobs.run import POLL_S, ContentErased, Run
 from node.query.qldb_records import Record, StreamBlocks, control_record, decode_records
 
 IMPAIRED_AFTER_S = 5.0
-"""Shorter failures, such as throttling, do not change the status."""
+"""How long deliveries must fail before a stream is IMPAIRED, so that brief throttling does not count."""
 
 
 async def stream(run: Run, asked: Stream) -> None:

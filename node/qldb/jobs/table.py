@@ -47,7 +47,7 @@ class JobTable:
         return self._jobs
 
     def check_room(self, job: Job) -> None:
-        """Raise QldbError if too many jobs run, or a stream with this name."""
+        """Raise QldbError if too many jobs run, or the ledger has an active stream of the same name."""
         running = [each for each in self.all().values() if each.is_running]
         alike = [
             each.asked

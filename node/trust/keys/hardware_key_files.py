@@ -1,7 +1,7 @@
-"""Updates key files from settings that name a key in hardware.
+"""Updates key files from settings that name a key in a hardware security module (HSM).
 
-The journal decides which key is in use, and the setting decides where its key is. The key file caches the URI
-and the public key, so that a node starts without the HSM.
+The journal records which key is in use; the setting's URI only says how to reach a key. The key file caches
+the URI and the public key, so that a node starts without the HSM.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from stele.verify.key_history import KeyHistory
 
 
 def take_up_named_keys(config: Config, history: KeyHistory) -> None:
-    """Write keys that settings name by a `pkcs11:` URI to key files.
+    """Write the HSM keys that settings name by a `pkcs11:` URI to the key files.
 
-    The setting's URI replaces a cached URI of the same public key. Another key is added only if the file is
-    missing, or lacks the current key: after a rotation, the setting may still name a former key, which must
-    not return. Raises SigningKeyInvalid and OSError.
+    The setting's URI replaces a cached URI of the same public key. A key that is new to the file is added
+    only if the file is missing or lacks the current key: after a rotation, the setting may still name the old
+    key, which must not come back into use. Raises SigningKeyInvalid and OSError.
     """
     if is_key_uri(config.log_key_file):
         _take_up("log_key_file", str(config.log_key_file), config.log_key_path, history)
@@ -38,9 +38,9 @@ def take_up_named_keys(config: Config, history: KeyHistory) -> None:
 
 
 def stage_named_log_key(config: Config, history: KeyHistory) -> HardwareKey:
-    """Make the key that log_key_file names the next log key, and return it.
+    """Stage the HSM key from the setting `log_key_file` as the next log key, and return the key.
 
-    It replaces the URIs of waiting keys, which would block the next rotation if their HSM is lost. Raises
+    Other staged HSM keys are removed, because they would block the next rotation if their HSM is lost. Raises
     SigningKeyInvalid and OSError.
     """
     try:
@@ -62,7 +62,7 @@ def stage_named_log_key(config: Config, history: KeyHistory) -> HardwareKey:
 def outdated_setting(field: str, setting: Path | None, in_use: object) -> list[str]:
     """An alarm if a setting's URI does not name the key in use.
 
-    Only the data directory names that key then, and it may be lost.
+    In that case, the node could no longer find its key after losing its data directory.
     """
     if not is_key_uri(setting) or in_use is None:
         return []
@@ -112,9 +112,9 @@ def _write(path: Path, keys: list[PrivateKey]) -> None:
 
 
 def _stage_current_cosigner_key(config: Config, history: KeyHistory) -> None:
-    """Make the setting's key the next one, if the journal names it and the file lacks it.
+    """Stage the HSM key in `cosigner_key_file`, if it is this node's recorded key but not yet in use.
 
-    The node then switches to it as after a rotation (`ReplicaKeys.named_in`).
+    The node then switches to that key as after a rotation (`ReplicaKeys.named_in`).
     """
     path, name = config.cosigner_key_path, f"{config.cluster}/{config.node_id}"
     current = [str(key) for key in history.replicas.get(config.node_id, ())]
@@ -155,13 +155,13 @@ def _lacks_current(keys: list[PrivateKey], history: KeyHistory) -> bool:
 
 
 def _is_former_uri(key: PrivateKey, history: KeyHistory) -> bool:
-    """Whether an entry names a former log key in hardware; dropping it loses no secret."""
+    """Whether `key` is a replaced log key in an HSM, so that dropping its URI loses no secret."""
     former = {each.public_key for each in history.former_logs}
     return isinstance(key, HardwareKey) and _public(key) in former
 
 
 def _with_place(key: PrivateKey, uri: KeyUri) -> PrivateKey:
-    """The key with the current module path and PIN source of the setting."""
+    """Return `key`, updated with the module path and PIN source of `uri` if `uri` names that key."""
     if not isinstance(key, HardwareKey) or not uri.names(key.uri):
         return key
     moved = replace(key.uri, module_path=uri.module_path, pin_source=uri.pin_source)

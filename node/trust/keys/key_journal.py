@@ -41,7 +41,7 @@ _log = structlog.get_logger("node.keys")
 
 
 class RecordedKeys:
-    """Reads the applied statements about keys."""
+    """Reads the cluster's signed key changes from this node's copy of the ledger $system."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -58,7 +58,7 @@ class RecordedKeys:
         return 0 if state is None else state.size
 
     def history(self) -> KeyHistory:
-        """The keys as of the statements that this node has applied."""
+        """The cluster's current and former public keys, as far as this node has applied the log."""
         size = self.size
         if self._size < size:
             journal = self._store.journal(SYSTEM_LEDGER)
@@ -91,11 +91,11 @@ class RecordedKeys:
         return {key.key_id: key.name for keys in held for key in keys}
 
     def statements(self) -> list[RecordedStatement]:
-        """The valid statements, oldest first."""
+        """The valid signed records of key changes, oldest first."""
         return self.history().recorded
 
     def is_complete(self) -> bool:
-        """Whether this node has the content of every statement. If not, clients may find other keys."""
+        """Whether this node can read every key change. If not, its keys may differ from clients' view."""
         self.history()
         return not self._lacks_statement
 
@@ -149,11 +149,11 @@ class KeyJournal(RecordedKeys):
             return RecordedStatement(seq, note, statement)
 
     async def record_checkpoints(self) -> None:
-        """Record a checkpoint that covers the last change of keys, on the leader.
+        """On the leader, store in $system a cosigned checkpoint that covers the latest key change.
 
-        The next statement would record it, too, but may come after replaced keys were removed and all nodes
-        replaced. Does nothing without replaced keys, or if as many signatures are recorded. Raises as
-        `record`.
+        The next key change would store it too, but by then the old keys and all nodes may be gone. Does
+        nothing if no key was replaced, or if such a checkpoint with at least as many signatures is already
+        stored. Raises as `record` does.
         """
         async with self._recording:
             if not self.history().former:
@@ -173,9 +173,9 @@ class KeyJournal(RecordedKeys):
             )
 
     def has_cosigned_rotation(self, node_id: str) -> bool:
-        """Whether the replica has cosigned its last change of keys.
+        """Whether the replica has cosigned a checkpoint that covers its latest key rotation.
 
-        It does so with its former keys, too, which trust policies need, and the next change deletes these.
+        Trust policies need its old keys to cosign that checkpoint too, and the next rotation deletes them.
         """
         history, info = self.history(), self._store.ledger(SYSTEM_LEDGER)
         if info is None or not history.former.get(node_id):
@@ -189,7 +189,7 @@ class KeyJournal(RecordedKeys):
         )
 
     def _cosigned(self, from_size: int) -> dict[int, str]:
-        """The first cosigned checkpoints of $system from a size on, by size."""
+        """Return {size: signed text} for the first cosigned checkpoints of $system from `from_size` on."""
         info, rows = self._store.ledger(SYSTEM_LEDGER), self._store.checkpoints
         if info is None:
             return {}

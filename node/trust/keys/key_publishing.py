@@ -37,7 +37,7 @@ KEY_PUBLISHING_PAUSE_S = 0.3
 """The pause between two attempts to record this node's keys."""
 
 KEY_CHECK_S = 5.0
-"""How often this node's keys are compared with the journal while it does not change."""
+"""The interval at which this node compares its keys with the recorded keys, even if nothing changed."""
 
 KEY_OVERDUE_S = 30.0
 """How long a voter that knows a leader may lack a recorded key without an alarm."""
@@ -134,9 +134,9 @@ class KeyPublishing:
         return self._keys.size != size
 
     def stated(self, note: str) -> None:
-        """Record a statement for another node.
+        """On the leader, start committing a signed key change that another node has sent.
 
-        If the leader is busy, it is dropped and sent again.
+        A busy leader ignores the key change, and the other node sends it again.
         """
         if self._speaker.is_leader and self._recording < limits.VOTERS_MAX:
             self._recording += 1
@@ -158,7 +158,7 @@ class KeyPublishing:
         return unusable
 
     def _why_unusable(self, history: KeyHistory) -> str | None:
-        """Why the journal neither names this node's keys nor would accept them."""
+        """Why this node's cosigner keys cannot be recorded in the journal; None if there is no obstacle."""
         named = [str(key) for key in history.replicas.get(self._node_id, ())]
         if named == self._own.keys.verifier_keys:
             return None
@@ -195,7 +195,7 @@ class KeyPublishing:
         return next(iter(failures([present])), None)
 
     async def _statement(self, history: KeyHistory) -> str | None:
-        """The next statement to record, signed; None if there is none or signing fails."""
+        """Sign the next key change that this node needs recorded; None if none is due or signing fails."""
         signers = self._log_keys.signers(self._log_name, history)
         wanted = self._wanted(history, signers[0]) if signers else None
         if wanted is None:
@@ -238,7 +238,7 @@ class KeyPublishing:
             _log.debug("checkpoints of $system were not recorded yet", reason=str(error))
 
     async def _record(self, note: str) -> bool:
-        """Record a statement; return whether it was recorded."""
+        """Commit a signed key change to the ledger $system; return whether that succeeded."""
         try:
             recorded = await self._keys.record(note)
         except (ConsensusError, CommitError, VerificationError) as error:

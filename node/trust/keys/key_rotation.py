@@ -34,7 +34,7 @@ class KeyRotationFailed(Exception):
 
 
 class _KeysPending(KeyRotationFailed):
-    """The cluster is still recording keys, or this node is taking up its own."""
+    """The cluster has not recorded its keys yet, or this node has not switched to its new key yet."""
 
 
 def rotate_replica(config: Config, *, ml_dsa: bool, uri: str | None = None) -> list[str]:
@@ -88,10 +88,10 @@ def _present_keys(config: Config, history: KeyHistory) -> CosignerKeys:
 def _following(
     path: Path, present: CosignerKeys, history: KeyHistory, *, ml_dsa: bool, uri: str | None
 ) -> CosignerKeys:
-    """Read or create the next key.
+    """Read or create the cosigner key to rotate to.
 
-    It is on disk before the journal names it. An existing next key is never replaced, because the journal may
-    name it already, even if the answer was lost.
+    The key is saved to disk before it is recorded in the journal. A pending key is never replaced, because an
+    earlier request may have recorded it, even if the response to that request was lost.
     """
     waiting, name = next_key_file(path), present.plain.name
     if waiting.exists():

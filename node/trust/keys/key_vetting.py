@@ -55,7 +55,7 @@ class KeyVetting:
         self._known()[node_id] = held.verifier_keys
 
     def may_cosign(self, size: int) -> bool:
-        """Whether the tree of this size has the current keys, and those of other replicas are confirmed.
+        """Whether $system's first `size` blocks have all key changes, and peers' keys are confirmed.
 
         Asks for missing confirmations.
         """
@@ -75,11 +75,11 @@ class KeyVetting:
         return not waiting_for and all(each.seq < size for each in self._keys.statements())
 
     def skipped(self) -> list[int]:
-        """The sizes of $system after changes of keys that this replica, which was down, has not cosigned.
+        """The sizes of the $system checkpoints for key changes that this replica missed while down.
 
-        A trust policy that needs all replicas follows the keys from each such checkpoint to the next. The
-        list ends before the first replica key that only the log's key has authorized, unless the replica has
-        confirmed it.
+        A trust policy that requires all replicas needs each of these checkpoints cosigned to follow the key
+        changes. The list ends before the first replica key that only the log key has authorized, unless the
+        key's owner has confirmed it.
         """
         cosigned_size, history, known = self._cosigned_size(), KeyHistory(), self._known()
         found: list[int] = []
@@ -108,9 +108,9 @@ class KeyVetting:
         ]
 
     def _vouched_for(self) -> dict[str, tuple[str, ...]]:
-        """By node: the keys in the newest tree of $system that a majority vouches for.
+        """Each node's keys as of the newest checkpoint of $system that a majority has cosigned.
 
-        A majority of the replicas named there must have cosigned it, with confirmed keys.
+        The majority is of the replicas recorded at that checkpoint. Only keys known to be genuine count.
         """
         info, known = self._store.ledger(SYSTEM_LEDGER), self._known()
         found: dict[str, tuple[str, ...]] = {}
@@ -133,9 +133,9 @@ class KeyVetting:
         return found
 
     def _known(self) -> dict[str, tuple[str, ...]]:
-        """By node: confirmed keys.
+        """The public keys that each node is known to hold, by node id.
 
-        Initially those in the newest tree that this replica cosigned.
+        Initially, these are the keys recorded as of the last checkpoint of $system that this node cosigned.
         """
         if self._held is None:
             size, history = self._cosigned_size(), KeyHistory()

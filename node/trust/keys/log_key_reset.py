@@ -21,11 +21,11 @@ from storage.store import Store
 
 
 def check_log_key(config: Config, store: Store, *, reset: bool, discards_unapplied: bool) -> str | None:
-    """Check that this node can sign for the log in the store of a stopped node.
+    """Check that a stopped node has the log key that signs the checkpoints in its store.
 
-    Returns None if log_key_file has the log's key; with `reset`, a key in hardware must also sign. Otherwise,
-    with `reset`, returns a signed statement that makes the new key that it names the log's. Raises
-    SigningKeyInvalid, HardwareKeyError, ConsensusError and OSError.
+    Returns None if log_key_file has that key; with `reset`, a key in an HSM must also be able to sign.
+    Otherwise, with `reset`, returns a signed statement that replaces the log key with the new key from
+    log_key_file. Raises SigningKeyInvalid, HardwareKeyError, ConsensusError and OSError.
     """
     history = RecordedKeys(store).history() if discards_unapplied else _history(store)
     take_up_named_keys(config, history)
@@ -65,7 +65,7 @@ def _new_key_in_file(config: Config, held: LogKeys, history: KeyHistory) -> Ed25
 
 
 def _is_lost(key: Ed25519PrivateKey) -> bool:
-    """Whether the key file only names the key, and its HSM does not sign with it."""
+    """Whether `key` is in an HSM and fails to make a test signature."""
     try:
         key.sign(b"")
     except HardwareKeyError:
@@ -74,7 +74,7 @@ def _is_lost(key: Ed25519PrivateKey) -> bool:
 
 
 def _history(store: Store) -> KeyHistory:
-    """The keys as of the end of the Raft log: a recovery commits all its entries."""
+    """The cluster's key history, including unapplied Raft entries, because a recovery commits them."""
     history = RecordedKeys(store).history()
     for _, payload in payloads_after(store.raft_rows, store.machine.applied_index):
         for command in decode_group(payload).commands:

@@ -51,10 +51,10 @@ class LogKeys:
         return [key.public_key().public_bytes_raw() for key in self._keys]
 
     def signers(self, name: str, history: KeyHistory) -> list[SigningKey]:
-        """The signers for the log `name`: the current key, then former ones in the file.
+        """The signers for the log `name`: the current key, then the former keys in the log key file.
 
-        A former key continues to sign, so that clients that trust it have time to update, until it is removed
-        from the file. It is skipped while its HSM fails. Empty if the file lacks the current key.
+        A former key signs until it is removed from the file, so that clients have time to update. Former keys
+        whose HSM is failing are skipped. The list is empty if the file lacks the current key.
         """
         present = self.present(history)
         if present is None:
@@ -64,9 +64,9 @@ class LogKeys:
         return [SigningKey(name, key) for key in [present, *working]]
 
     def present(self, history: KeyHistory) -> Ed25519PrivateKey | None:
-        """The log's current key; None if the file lacks it.
+        """The log's current private key; None if it is neither loaded nor in the key file.
 
-        A key that the file had before stays in use.
+        Once loaded, the key stays in use even if it is removed from the file.
         """
         if history.log is None:
             return self.first
@@ -114,7 +114,7 @@ def _fingerprint(path: Path) -> tuple[int, int]:
 class ReplicaKeys:
     """This node's cosigner keys, created on the first start.
 
-    Later, the store requires the same keys, unless they are rotated.
+    The store records the public keys. On later starts the key file must match them, except in a rotation.
     """
 
     def __init__(self, name: str, path: Path, rows: CheckpointRows) -> None:
@@ -195,9 +195,9 @@ class ReplicaKeys:
             )
 
     def named_in(self, node_id: str, history: KeyHistory) -> bool:
-        """Whether the journal names this node's keys.
+        """Whether the journal records this node's keys as its current keys.
 
-        If it names those in the next file, switch to them, which completes a rotation.
+        If the journal records the pending keys in the `.next` file, switch to them to complete the rotation.
         """
         named = [str(key) for key in history.replicas.get(node_id, ())]
         if not named:

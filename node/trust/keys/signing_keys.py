@@ -60,7 +60,7 @@ class CosignerKeys:
         self._private_keys = private_keys
         self.cosigners = [Cosigner(name, key) for key in private_keys]
         self.plain = SigningKey(name, ed25519)
-        """The Ed25519 key for signed statements about the keys themselves."""
+        """The Ed25519 key as a plain signer, which signs key changes rather than checkpoints."""
 
     @classmethod
     def generate(cls, name: str, *, ml_dsa: bool = False) -> CosignerKeys:
@@ -92,7 +92,7 @@ class CosignerKeys:
 
 
 def next_key_file(path: Path) -> Path:
-    """The file of the next key, until the journal names it."""
+    """The file that holds a new key during a rotation, until the key is recorded in the journal."""
     return path.with_name(path.name + ".next")
 
 

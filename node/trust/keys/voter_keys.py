@@ -15,10 +15,13 @@ from node.notices import KeysAsked, KeysHeld, decode_notice, encode_notice, is_k
 from stele.verify.key_history import KeyHistory
 
 ANSWER_TIMEOUT_S = 0.5
-"""How long to wait for a voter's keys. After that, its last response from the same disk is used."""
+"""How long to wait for a voter to report its keys.
+
+After a timeout, the voter's previous report is used, unless its disk has been replaced since.
+"""
 
 _ANSWERS_SINCE_VERSION = 11
-"""A node with an older protocol cannot be asked, and is assumed to cosign."""
+"""The first protocol version in which nodes report their keys. Older nodes are assumed to cosign."""
 
 
 class _Lack(NamedTuple):
@@ -45,7 +48,7 @@ class VoterKeys:
         """By node: the incarnation of its disk, and its keys."""
 
     def take(self, peer_id: str, body: bytes) -> bool:
-        """Take a notice if it is an awaited answer; return whether it is."""
+        """Handle a peer's message if it answers a pending request for its keys; return whether it does."""
         notice = decode_notice(peer_id, body) if peer_id in self._asked and is_keys_held(body) else None
         if not isinstance(notice, KeysHeld):
             return False
@@ -54,9 +57,9 @@ class VoterKeys:
         return True
 
     async def missing(self, voter_ids: Collection[str]) -> list[str]:
-        """Why some of these voters do not cosign.
+        """A reason for each of these voters that does not cosign.
 
-        Empty if all of them have lost their keys: a restart then has nothing to spoil.
+        Empty if every voter has lost its key: nothing is cosigned anyway, so a restart can do no harm.
         """
         lacks = await self._lacks(voter_ids)
         if sum(each.needs_operator for each in lacks) == len(voter_ids):
@@ -64,9 +67,9 @@ class VoterKeys:
         return [each.text for each in lacks]
 
     async def why_unready(self) -> str | None:
-        """Why this voter does not cosign, while a majority still can.
+        """Why this voter does not cosign; None if it does.
 
-        Otherwise a readiness probe would take most nodes, or all, out of service.
+        Also None if no majority can cosign, or a readiness probe would take most nodes out of service.
         """
         own = self._lack(self._node_id)
         if own is None:
