@@ -49,20 +49,20 @@ class ApprovalRequest(msgspec.Struct, array_like=True, frozen=True):
 
     @property
     def since(self) -> int | None:
-        """For a change of rules, the block of the rules that it replaces."""
+        """If the request changes approval rules: the number of the block that set the old rules."""
         return _decode_statement(self.statement).since
 
     @property
     def nonce(self) -> str | None:
-        """Binds signatures to this request. Those of earlier versions have none."""
+        """The nonce that binds signatures to this request; None if an older release made the request."""
         return _decode_statement(self.statement).nonce
 
 
 class Pending(NamedTuple):
-    """What a ledger's state keeps of each request in memory.
+    """The in-memory summary of a request that waits for approvals.
 
-    `key` is that of the document that a write changes, else None. `basis` is the version that the write would
-    create, or the block of the rules that a change of rules replaces.
+    For a write, `key` is the document's key, and `basis` the version that it would create. Otherwise `key` is
+    None. For a change of approval rules, `basis` is the number of the block that set the old rules.
     """
 
     by: str
@@ -111,10 +111,11 @@ decode_request = msgspec.msgpack.Decoder(ApprovalRequest).decode
 
 
 def nonce_prefix(copy_id: str | None) -> str:
-    """The beginning of the nonces of all requests in one copy of a ledger.
+    """The prefix of the nonces of all approval requests in one copy of a ledger: "r" and a hash.
 
-    A snapshot has no trace of a request that was carried out. Only this prefix tells its signatures from
-    those of another copy, or of a part of a transaction. Their nonces are hex digits, so none begins with r.
+    A snapshot has no trace of a completed request, so only this prefix tells the request's signatures from
+    signatures for another copy or for part of a transaction. Copy ids and transaction nonces are pure hex, so
+    they never begin with "r".
     """
     digest = hashlib.sha256(b"request " + (copy_id or "").encode()).hexdigest()
     return f"r{digest[:_NONCE_PREFIX_LENGTH]}"

@@ -26,7 +26,7 @@ class StoredFile(NamedTuple):
     keys: FileKeys
     begun_seq: int
     has_record: bool
-    """False once the record is erased, which ends an unfinished upload."""
+    """False once the document that began the upload is erased, which aborts an unfinished upload."""
     committed_seq: int | None
 
 
@@ -70,7 +70,7 @@ class StoredFiles:
         return self._files(RECORDS_PREFIX, after)
 
     def part(self, key: str) -> rows.RevisionRow | None:
-        """The only revision of a record, chunk or manifest, which may be erased."""
+        """Read an attachment's upload record, chunk or manifest, even if erased. Each has one revision."""
         current = self._current(key)
         if current is None:
             return None
@@ -104,7 +104,7 @@ class StoredFiles:
             yield (seq, each.keys.id) if seq and seq < manifest.seq and self.name(each.keys) == name else None
 
     def superseded_by(self, file: FileKeys) -> list[str] | None:
-        """The ids that the erasure of a file's manifest names as superseded; None if it does not say."""
+        """The ids of the files that an erased file had replaced; None unless its erasure recorded them."""
         manifest = self.part(file.manifest)
         # During an import, the erasure's block may be yet to come.
         if manifest is None or manifest.erased_by is None or manifest.erased_by >= self._state.size:
@@ -117,7 +117,7 @@ class StoredFiles:
         return [key for key, current in self._scan(file.chunks_prefix) if current.op == _LIVE]
 
     def parts_left(self, file: FileKeys) -> list[str]:
-        """The keys of a file's documents that are not erased, in the order in which they can be."""
+        """The keys of a file's unerased parts, in the order to erase them: record, chunks, manifest."""
 
         def left(key: str) -> list[str]:
             current = self._current(key)
@@ -135,8 +135,8 @@ class StoredFiles:
     def ended_by(self, seq: int, erasure: rows.ErasureRow) -> Iterator[FileKeys | None]:
         """The files that must be gone after the erasure in block `seq`; None for each that stays.
 
-        These are the files of the document's revisions that are erased by then, and its unfinished uploads
-        if the newest revision is. The erasure of an upload's record ends that upload.
+        A file must go if its revision is erased by then. An unfinished upload must go if the document's
+        newest revision is erased, or if the upload's own record is erased.
         """
         if erasure.table == self._table.number:
             named = FileKeys.of(erasure.key)

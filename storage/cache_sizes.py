@@ -16,7 +16,10 @@ class CacheSizes(NamedTuple):
 
     @classmethod
     def within(cls, budget_mib: int) -> CacheSizes:
-        """Buckets get most, because every write needs one, and a miss costs a read and a hash."""
+        """Divide a memory budget among the caches.
+
+        State map buckets get the largest share: every write needs one, and a miss costs a read and a hash.
+        """
         percent_bytes = (budget_mib << 20) // 100
         return cls(48 * percent_bytes, 28 * percent_bytes, 20 * percent_bytes, 4 * percent_bytes)
 

@@ -24,7 +24,7 @@ def record_clean_end(data_dir: Path) -> None:
 
 
 def has_ended_cleanly(database: Path) -> bool:
-    """Whether the database is as `record_clean_end` found it. Raises OSError."""
+    """Whether the database was closed with empty write-ahead logs and is unchanged. Raises OSError."""
     database = (database / "CURRENT").resolve().parent  # fsck opens a folder of links.
     try:
         return (database.parent / directory.CLOSED).read_bytes() == _state_hash(database)

@@ -1,9 +1,9 @@
-"""Clear erased contents, deleted ledgers and dropped indexes from the Raft log and the files.
+"""Purge erased contents, deleted ledgers and dropped indexes from the Raft log and the files.
 
-Readers no longer see them once the command is applied, but their bytes remain. A row records that until the
-node has cleared them (node/upkeep/erasing.py). An erasure's row belongs to its ledger. Deleting the ledger
-replaces such rows by one that belongs to no ledger and covers everything that it ever held. A dropped index
-leaves the row of its progress.
+Readers no longer see them once the command is applied, but their bytes remain. A database row marks each
+purge as pending until the node has done it (node/upkeep/erasing.py). An erasure's marker is stored with its
+ledger. Deleting the ledger replaces those markers by one global marker for everything that the ledger ever
+held. For a dropped index, the row with its build state serves as the marker.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from storage.uncleared import Summary
 
 
 class PendingErasure(NamedTuple):
-    """An erasure that this node has not completed. `number` is its ledger's, and never reused."""
+    """An erasure not yet purged from this node's files. `number` is the ledger's never-reused number."""
 
     ledger: str
     number: int
@@ -40,7 +40,7 @@ class PendingErasure(NamedTuple):
 
 
 class PendingSummary(NamedTuple):
-    """Many erasures that this node has not completed."""
+    """Many erasures not yet purged from this node's files, summarized as ranges of blocks and keys."""
 
     ledger: str
     number: int
@@ -86,14 +86,14 @@ Pending = PendingErasure | PendingSummary | PendingDeletion | PendingIndex
 class _Pass:
     """The key ranges that one round of compactions rewrites to purge erased data.
 
-    The rewriting thread turns `stems` and `entries` into further ranges.
+    The compacting thread adds ranges for the erased documents (`stems`) and their index entries (`entries`).
     """
 
     ranges: set[Range] = field(default_factory=set)
     stems: defaultdict[int, set[bytes]] = field(default_factory=lambda: defaultdict(set))
-    """By ledger: prefixes of the revisions of documents."""
+    """By ledger number: the storage key prefix under which each erased document's revisions lie."""
     entries: list[tuple[IndexPlaces, str, list[Any]]] = field(default_factory=list)
-    """Documents' keys, with their values in an index."""
+    """The index entries to purge, as (the index's key prefixes, document key, indexed values)."""
 
 
 class Clearing:
@@ -132,9 +132,9 @@ class Clearing:
 
     @property
     def is_awaited(self) -> bool:
-        """Whether a client or a ledger's move may be waiting for data to be cleared.
+        """Whether a client, or a ledger's transfer to another cluster, may be waiting for a purge.
 
-        All pending work counts, except erasures of expired contents in a ledger that has no move.
+        All pending purges count, except those of expired contents in a ledger that has no transfer.
         """
         for state in self._machine.ledgers.values():
             if state.erasures.is_awaited or state.dropped_indexes or (state.row.move and state.erasures):
@@ -142,7 +142,7 @@ class Clearing:
         return next(self._engine.scan(*under(keys.DELETIONS)), None) is not None
 
     def rewriting(self, pending: Sequence[Pending]) -> Callable[[], None]:
-        """A function that clears all of this from the node's files.
+        """Return a function that purges the data of all `pending` items from the node's files.
 
         It may take minutes, and may run on a thread of its own while ledgers come and go. Raises
         `StorageFailed`, and `FilesRemain` while there is a snapshot in the data directory, or as
@@ -171,7 +171,7 @@ class Clearing:
         return partial(self._rewrite, work)
 
     def complete(self, cleared: Sequence[Pending], at: int, *, sync: bool = True) -> None:
-        """Records that all of these were cleared here, at `at` microseconds since the epoch."""
+        """Records that this node has purged the items in `cleared`, at `at` microseconds since the epoch."""
         batch = self._engine.batch()
         ledgers = {state.number: state for state in self._machine.ledgers.values()}
         for each in cleared:
@@ -201,7 +201,7 @@ class Clearing:
                 yield key, row
 
     def _ranges_of(self, deleted: set[int]) -> list[Range]:
-        """Key ranges of deleted ledgers: one per kind for each run of numbers without a living ledger."""
+        """The key ranges that cover deleted ledgers, merged where no live ledger lies between them."""
         living = {state.number for state in self._machine.ledgers.values()}
         ranges: list[Range] = []
         for lives, numbers in groupby(sorted(deleted | living), key=living.__contains__):

@@ -1,4 +1,4 @@
-"""The protocol version from which on nodes apply a command like this version does.
+"""Find the lowest protocol version that a node needs to apply a command correctly.
 
 Older nodes stop at a command that they do not know. They ignore fields that they do not know, so their
 journals would differ. The leader therefore proposes a command only if all members speak its version. It first
@@ -104,7 +104,7 @@ LATEST_VERSION = 14
 """The version whose commands and fields this code knows."""
 
 _FORMER_NAME = re.compile("[A-Za-z][A-Za-z0-9_-]{0,62}")
-"""Names of tables in version 3, which cannot erase from tables with other names."""
+"""The table names valid in protocol version 3. Nodes of that version cannot erase from other tables."""
 
 
 def least_version(command: Command) -> int:
@@ -113,7 +113,7 @@ def least_version(command: Command) -> int:
 
 
 def _version_of_fields(command: Command) -> int:
-    """The first version that knows all fields in use that a command has got since it was added."""
+    """The lowest protocol version that supports the optional fields and values that a command uses."""
     match command:
         case Import():
             of_fields = 12 if command.index else 6 if command.copy_nonce else 0

@@ -269,7 +269,10 @@ def _end(
 
 
 def end_request(state: LedgerState, transition: Transition, tx: bytes, outcome: Outcome) -> Outcome:
-    """Removes a request that was carried out or refused; after "overloaded" it stays, with its approvals."""
+    """Removes an approval request that was carried out or refused, and returns `outcome` unchanged.
+
+    A request that was refused as "overloaded" is kept, with its approvals.
+    """
     if not isinstance(outcome, Refused):
         _remove(state, transition, tx)
     elif outcome.reason != "overloaded":
@@ -307,13 +310,16 @@ def _approver(
 
 
 def end_requests(state: LedgerState, transition: Transition, why: Refused) -> None:
-    """Ends all requests of a ledger."""
+    """Removes all pending approval requests of a ledger, with the refusal `why` as their outcome."""
     for tx in sorted(state.approval_requests):
         _remove(state, transition, tx, why)
 
 
 def end_requests_to_write(state: LedgerState, transition: Transition, erasure: Erase, seq: int) -> None:
-    """Ends the requests to write a document. They may repeat contents that block `seq` has erased."""
+    """Refuses the writes that await approval for a document erased in block `seq`.
+
+    Such a write may contain a copy of the erased contents.
+    """
     found = find_table(state, transition, erasure.table)
     why = Refused(
         "version-mismatch",

@@ -1,4 +1,4 @@
-"""Apply commands that concern a ledger's time: close it up to a moment, and correct it."""
+"""Apply commands that forbid new blocks up to a given time, or set a ledger's clock back."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ def close_time(state: LedgerState, transition: Transition, command: CloseTime) -
 
 
 def correct_time(state: LedgerState, transition: Transition, command: CorrectTime) -> Committed | Refused:
-    """Corrects a ledger's time that is far ahead: appends a block with the entry's time.
+    """Sets a ledger's clock back to the Raft entry's time, by appending a correction block.
 
-    Refused if it is not far ahead. Earlier blocks keep the times in their headers; `Journal.seq_at` counts
-    those that are later than the correction as committed with it.
+    Refused unless the clock is far ahead. Existing blocks keep the times in their headers. If such a time is
+    after the corrected time, `Journal.seq_at` treats the block as committed at the corrected time.
     """
     latest = transition.at + limits.TIME_AHEAD_US
     ahead_at = max(state.last_at, state.closed_at)
@@ -60,7 +60,7 @@ def correct_time(state: LedgerState, transition: Transition, command: CorrectTim
 def keep_longer(state: LedgerState, transition: Transition, at: int) -> None:
     """Keeps a ledger's retention from ending earlier when its time is set back to `at`.
 
-    A compromised leader may set the time back to 1971, also before the ledger gets a retention.
+    A compromised leader could set the time back by decades, even before a retention is configured.
     """
     if transition.legacy.correction_prolongs_days:
         transition.change_row(state, keep_days=prolonged_days(state.row.keep_days, state.last_at, at))

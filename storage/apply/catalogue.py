@@ -209,7 +209,10 @@ def _next_entry(
 
 
 def _wrong_table(table: TableState, command: _OfTable) -> Refused | None:
-    """The refusal of a command for a table that was replaced, or is not in the state that it expects."""
+    """Refuses a command if its table was replaced, is dropped, or (for UNDROP) is not dropped.
+
+    Commands for retention and holds are allowed on a dropped table. Returns None if the command may proceed.
+    """
     if isinstance(command, UndropTable):
         if table.id != command.table_id:
             detail = (

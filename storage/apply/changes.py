@@ -30,7 +30,7 @@ _decode_leaf = msgspec.json.Decoder(_Leaf).decode
 
 
 class TooManyChanges(Exception):
-    """More has changed since a block than one Raft entry may examine."""
+    """Checking a range condition would examine more changed keys than the limit for one Raft entry."""
 
 
 class _Runs:
@@ -71,9 +71,9 @@ class _Runs:
 
 
 class Changes:
-    """Keys that blocks of one ledger revised or erased, read as far back as needed.
+    """Finds the keys written or erased after a given block, by lazily reading the journal backwards.
 
-    `written` has the blocks made by the current entry, by the keys of their rows. `erased_by` returns the
+    `written` maps storage keys to the blocks that the current Raft entry has made. `erased_by` returns the
     block that erased a document's newest revision, given its table's number and its key.
     """
 

@@ -20,9 +20,9 @@ _DELETE = rows.OP_NUMBERS["delete"]
 def violations(
     state: LedgerState, transition: Transition, operations: Sequence[Operation], left_out: Container[int] = ()
 ) -> Iterator[tuple[int, Refused]]:
-    """The operations that a declaration, a reference or a write-once table forbids, by index.
+    """Yield (position, refusal) for each operation that violates a schema, reference or write-once rule.
 
-    Those that are forbidden or `left_out` do not count as written.
+    Refused operations, and those at the positions `left_out`, are ignored when the others are checked.
     """
     written: set[bytes] = set()
     references = state.references

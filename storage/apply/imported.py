@@ -57,11 +57,11 @@ Remove = Callable[[Transition, LedgerState, int], None]
 
 
 class _Busy(Exception):
-    """The Raft entry has used up what it may read for erasures, or check of signatures."""
+    """The Raft entry has used up its budget of reads for erasures, or of signature checks."""
 
 
 class _StateDiffers(Exception):
-    """A seal's state root is not that of the blocks before it, as applying it has shown."""
+    """The state root in an imported block differs from the root computed from the preceding blocks."""
 
 
 def import_blocks(
@@ -74,9 +74,9 @@ def import_blocks(
 ) -> Committed | Refused:
     """Append blocks to a ledger, which the first block creates. Known blocks are skipped.
 
-    Stops at the first wrong block and refuses it; those before it stay. A ledger whose state differs from its
-    own seal is removed. `index` is that of the Raft entry. Raises InvariantBroken if older members would
-    finish an import that lacks contents.
+    Stops at the first wrong block and refuses it; those before it stay. The ledger is removed if an imported
+    state root is wrong. `index` is that of the Raft entry. Raises InvariantBroken if contents are missing but
+    nodes of older releases would finish the import, because a refusal would make the replicas diverge.
     """
     for block in command.blocks:
         try:
@@ -217,7 +217,7 @@ def _append(
 
 
 def _idempotency_key(header: Header, block: ImportedBlock) -> str | None:
-    """The block's idempotency key. Checks its information first, because later erasures read that again."""
+    """Validate a block's metadata JSON, which later erasures reread, and return its idempotency key."""
     if hashlib.sha256(block.information).hexdigest() != header.info:
         raise BlockInvalid(f"the information of block {header.seq} is not what its header names")
     if parse_object(block.information, len(block.information))[1] != block.information:
@@ -355,9 +355,9 @@ def _spend(transition: Transition, signatures: Sequence[Signature]) -> None:
 
 
 def _change_table(state: LedgerState, transition: Transition, seq: int, entry: TableEntry) -> None:
-    """Apply an imported catalogue entry. Raises BlockInvalid for a hold on an unknown table.
+    """Apply an imported table definition. Raises BlockInvalid for a legal hold on an unknown table.
 
-    The hold is checked here because former tables are only in the stored rows.
+    A hold may name a dropped table whose name was reused. That is checked here, as it needs a database read.
     """
     held = next((each.table_id for each in entry.holds if each.id == seq), None)
     if (

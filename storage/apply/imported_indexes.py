@@ -1,4 +1,4 @@
-"""Indexes of an import: built at its end, or ahead of it, so that no write waits for them."""
+"""Build an imported ledger's indexes: when the import ends, or during it so that no write must wait."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from storage.outcomes import Refused
 
 
 def index_ahead(state: LedgerState, transition: Transition) -> None:
-    """Begin all indexes now. Later imported blocks maintain them."""
+    """Start building all indexes before the import ends. Later imported blocks keep them up to date."""
     transition.change_row(state, indexes_ahead=True)
     for table in state.tables.values():
         if table.indexes:
@@ -65,7 +65,10 @@ def imported_changes(
 
 
 def adopt_roots(state: LedgerState, transition: Transition) -> Refused | None:
-    """Refuse to finish an import until this replica has computed the roots that it would cosign."""
+    """Accept an import's index Merkle roots once this replica has recomputed them, as it will cosign them.
+
+    Returns a refusal while the indexes are being built, or if a root differs; None if the import may finish.
+    """
     roots = state.roots_table
     if roots is None or not (stated := root_keys(transition, roots)):
         return None

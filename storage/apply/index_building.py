@@ -66,9 +66,9 @@ def build(state: LedgerState, transition: Transition, table: TableState, index: 
 def redeclare(
     state: LedgerState, transition: Transition, table: TableState, before: Declaration | None
 ) -> None:
-    """Builds the indexes again whose keys the table's new declaration has changed.
+    """Rebuilds the indexes whose key encoding the table's new declaration has changed.
 
-    The log keeps rows with the former keys. Nothing compares them: they precede the new `ready_seq`.
+    The index change log keeps rows with the old keys. They predate the rebuilt index, so are never compared.
     """
     for index in table.kept_indexes:
         if is_rekeyed(index.definition.fields, before, table.entry.declaration):
@@ -80,9 +80,9 @@ def redeclare(
 def give_up(
     state: LedgerState, transition: Transition, table: TableState, index: Index, progress: Progress
 ) -> None:
-    """Stops maintaining an index that failed or was dropped, as `progress` says.
+    """Stops maintaining an index, and sets its state to `progress`: failed or dropped.
 
-    Its entries are deleted and, with the table's last index, the log.
+    Deletes its entries. If the table has no other index, also deletes the table's index change log.
     """
     transition.indexes.forget(index, progress)
     if progress.state == "dropped":

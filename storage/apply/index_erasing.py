@@ -69,9 +69,9 @@ def _first(transition: Transition, written: list[bytes], start: bytes, end: byte
 def _forget(transition: Transition, table: TableState, key: str, seq: int, *, before: bool) -> None:
     """Erases a document's indexed values from block `seq` of the index change log.
 
-    `before` selects the values from before the block; otherwise those after it are erased. Erased deletions
-    are treated like contents, although they have nothing to hide: an exception would change the outcomes of
-    entries that earlier versions wrote.
+    `before` selects the values from before the block; otherwise those after it are erased. This is done even
+    for a delete revision, which has no values to hide: skipping it would change the outcomes of Raft entries
+    that earlier releases wrote.
     """
     row = transition.indexes.logged(table, seq)
     if row is None:

@@ -27,7 +27,10 @@ def derived_id(state: LedgerState, cause: bytes) -> bytes:
 
 
 def write_roots(state: LedgerState, transition: Transition, seal_tx: bytes) -> None:
-    """Append a block with the roots that have changed, if any have. The seal `seal_tx` must follow."""
+    """Append a block that records the changed Merkle roots of provable indexes, if any have changed.
+
+    The caller must next append the seal (the state root block) with the transaction id `seal_tx`.
+    """
     if (roots := state.roots_table) is None:
         return
     ready = {root_key(each.definition): each for each in state.ready_provable()}
@@ -52,7 +55,7 @@ def write_roots(state: LedgerState, transition: Transition, seal_tx: bytes) -> N
 
 
 def root_keys(transition: Transition, roots: TableState) -> list[str]:
-    """The keys of the documents in the roots table."""
+    """The keys of the live documents in `roots`, the system table that records indexes' Merkle roots."""
     return [
         key.removeprefix(roots.current_prefix).decode()
         for key, row in transition.current_rows_from(roots, roots.current_prefix)
@@ -61,7 +64,7 @@ def root_keys(transition: Transition, roots: TableState) -> list[str]:
 
 
 def root_document(transition: Transition, roots: TableState, key: str) -> bytes:
-    """A document of the roots table; empty if there is none."""
+    """Read the JSON that records an index's Merkle root from the system table `roots`; empty if absent."""
     current = transition.current_row(roots, roots.current_prefix + key.encode())
     if current is None:
         return b""

@@ -175,9 +175,9 @@ def forbidden_lines(
 def _line_refusal(
     transition: Transition, table: TableState, operation: Operation, holders: dict[bytes, str]
 ) -> Refused | list[bytes]:
-    """The refusal of an operation, or the unique values that its document has afterwards.
+    """Check one operation against the table's indexes. Returns a refusal, or the unique keys it takes.
 
-    `holders` has the documents that hold values because of earlier operations.
+    `holders` maps unique index keys to the documents that own them after the batch's earlier operations.
     """
     wanted: list[bytes] = []
     if operation.op == "delete":
@@ -235,7 +235,7 @@ def _entries_now(transition: Transition, table: TableState, key: str) -> tuple[b
 
 
 def entries_of(indexes: Sequence[Index], revision: bytes) -> tuple[bytes, ...]:
-    """The entries in each index of the document in a revision's row.
+    """Encode a stored revision's indexed values: one byte string for each of `indexes`.
 
     If its values are too large, the document has no entry yet in an index that is being built.
     """

@@ -100,7 +100,7 @@ class LedgerMachine:
         self.earliest_at: Callable[[int], int] = lambda entry_at_us: 0
         """Returns the earliest time that a new block may have (`Transition.earliest_at`).
 
-        The node sets this callback, which gets and records the next Raft entry's time (0: none).
+        The node sets this callback. Its argument, which it records, is the next Raft entry's time (0: none).
         """
         self.changed: tuple[LedgerState, ...] = ()
         """The ledgers that the last entry changed."""
@@ -213,7 +213,7 @@ class LedgerMachine:
         )
 
     def refusal_of_id(self, name: str, ledger_id: str, dropped: Mapping[str, bytes]) -> Refused | None:
-        """The refusal to import a ledger with the id (in hex) that one of another name has or had.
+        """Refuses an import if a ledger with another name, even a deleted one, has the hex `ledger_id`.
 
         Cosignatures, timestamps, signed writes and caches tell ledgers apart by their ids. `dropped` has the
         ids that the present entry has deleted, by name.
@@ -322,7 +322,7 @@ class LedgerMachine:
         no_branch_for(command)
 
     def _require_version(self, transition: Transition, command: RequireVersion) -> Outcome:
-        """Raises FormatUnknown if this code may not know all fields of later commands."""
+        """Increase the cluster's protocol version. Raises FormatUnknown if this node is too old for it."""
         if command.version > LATEST_VERSION:
             raise FormatUnknown(
                 f"the cluster uses version {command.version} of the protocol, and this node knows version "

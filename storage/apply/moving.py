@@ -12,7 +12,7 @@ from storage.outcomes import LedgerChanged, Refused
 
 
 def move_ledger(state: LedgerState, transition: Transition, command: MoveLedger) -> LedgerChanged | Refused:
-    """Take one step of a move. A step can be repeated."""
+    """Advance a ledger's transfer to another cluster to `command.state`. Idempotent."""
     if refused := step_refusal(state, command):
         return refused
     move = None if command.state == "live" else Move(command.state, command.target)
@@ -22,7 +22,7 @@ def move_ledger(state: LedgerState, transition: Transition, command: MoveLedger)
 
 
 def step_refusal(state: LedgerState, command: MoveLedger) -> Refused | None:
-    """Why a move cannot take this step; None if it can, or has taken it."""
+    """Why a ledger's transfer to another cluster cannot enter `command.state`; None if it can or did."""
     move = state.row.move
     present = "live" if move is None else move.state
     if move is not None and move.target != command.target:

@@ -34,7 +34,8 @@ def contents_kept(
 ) -> Refused | None:
     """The refusal to erase the contents of these revisions of a document, if a rule protects any of them.
 
-    Also if they are erased because of an `expiry` that is outdated. `going` as in `StoredFacts`.
+    An automatic `expiry` is also refused if the document or its retention has changed since it was proposed.
+    `going` has the storage keys of revisions to treat as erased already.
     """
     protection = protection_of(state, transition, table_id)
     if expiry is not None:
@@ -77,7 +78,7 @@ def check_imported_erasure(
 
 
 def protection_of(state: LedgerState, transition: Transition, table_id: str) -> Protection:
-    """The protection of a table, which may have been dropped and its name reused."""
+    """The retention, holds and approval rule that restrict erasure in a table, even a replaced table."""
     found = _recorded_protection(state, transition, table_id)
     return found._replace(holds=tuple(opened_holds(found.holds, partial(transition.block, state))))
 

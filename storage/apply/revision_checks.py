@@ -70,10 +70,10 @@ def check_revision(
     spend: Spend,
     information: bytes = b"",
 ) -> Referring | None:
-    """Check a revision's content against its table's rules, and the change if it is of the catalogue.
+    """Check a revision's content against its table's rules. A new table definition must be a valid change.
 
-    `table` and `leaf` are from `checked_leaf`. The caller checks the version, and passes the results for a
-    block to `check_references`. Raises one of INVALID.
+    Returns the revision's references to other documents, if any, for `check_references`. `table` and `leaf`
+    are from `checked_leaf`. The caller checks the version. Raises one of INVALID.
     """
     what = described(header, leaf)
     if revision.erased_by is None:
@@ -132,7 +132,7 @@ def statement_of(ledger: str, leaf: Leaf, expires: str | None, nonce: str | None
 
 
 def _check_entry(state: LedgerState, header: Header, leaf: Leaf, entry: TableEntry, legacy: Legacy) -> None:
-    """Checks that a revision of the catalogue obeys the rules, and has the form that commands give it."""
+    """Checks that a table's new definition is an allowed change, in the form that a node would write."""
     before = state.tables[leaf.key].definition if leaf.key in state.tables else None
     after = table_of(check_table_name(leaf.key), entry, header.seq, leaf.prev_seq)
     check_change(state.row.id.hex(), before, after, header.seq, header.at_us, legacy.waived_in_imports)

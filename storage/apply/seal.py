@@ -36,7 +36,10 @@ def seal(state: LedgerState, transition: Transition, command: Seal) -> Outcome:
 
 
 def seal_due(transition: Transition) -> None:
-    """Appends the seals that cannot wait for the leader. Call after the last command of an entry."""
+    """Appends a seal (a state root block) to each ledger whose provable indexes need one at once.
+
+    Call after the last command of a Raft entry.
+    """
     for state in transition.seals_due():
         if state.needs_seal:
             _append_seal(state, transition, derived_id(state, b"seal"), BY_CLUSTER)
@@ -67,9 +70,9 @@ def _append_seal(state: LedgerState, transition: Transition, tx: bytes, by: str)
 
 
 def forget_unsealed(state: LedgerState) -> None:
-    """Bounds the memory for unsealed revisions; beyond it, the seal reads their blocks again.
+    """Drops the cache of revisions written since the last seal block, if it exceeds its limit.
 
-    Call between entries, when every block is on the disk.
+    The next seal then reads their blocks again. Call between Raft entries, when every block is on the disk.
     """
     if len(state.unsealed) > limits.UNSEALED_KEYS_KEPT_MAX:
         state.map.forget()
@@ -78,10 +81,10 @@ def forget_unsealed(state: LedgerState) -> None:
 
 
 def work_ahead(state: LedgerState, keys_min: int) -> None:
-    """Does most of the next seal's work now, if at least `keys_min` keys wait for it.
+    """Precomputes Merkle tree updates for the next seal block, if at least `keys_min` keys have changed.
 
-    Call between entries. It has no visible effect; it only makes the seal quicker. Beyond a bound it does
-    nothing, because no seal seems to come.
+    Call between Raft entries. It only makes the seal quicker. It does nothing once SEAL_STAGED_ROWS_MAX rows
+    are prepared, since such a backlog suggests that the leader is not proposing seals.
     """
     if len(state.unsealed) < keys_min or state.map.staged_rows >= limits.SEAL_STAGED_ROWS_MAX:
         return
@@ -105,7 +108,7 @@ def seal_again(disk: Disk, state: LedgerState, start: int, size: int) -> None:
 
 
 def _compare_previous(transition: Transition, state: LedgerState, command: Seal) -> None:
-    """Reports a dispute if the proposer's last seal is not this replica's.
+    """Adds to `transition.disputes` if proposer and replica disagree on the last seal's journal root.
 
     The proposer had applied that seal before it proposed, so this replica has applied it, too, and maybe a
     newer one.
@@ -135,7 +138,7 @@ def update_map(state: LedgerState, transition: Transition) -> None:
 
 
 def _packed(unsealed: dict[bytes, bytes]) -> list[bytes]:
-    """Revisions as packed rows of the map."""
+    """Encode revisions as rows of the state Merkle tree: each key's SHA-256, followed by its value."""
     return [_sha256(place).digest() + entry for place, entry in unsealed.items()]
 
 

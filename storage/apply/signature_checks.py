@@ -104,7 +104,7 @@ def lines_refused(
 def _nonce_of(state: LedgerState, command: Transact, operations: Sequence[Operation]) -> str | None:
     """The nonce of signatures that are valid only in this transaction.
 
-    None if not all of its operations are to be committed, as in bulk loads of earlier versions.
+    None if `operations` is only a part of the signed command, as in bulk loads of earlier releases.
     """
     if len(operations) < len(command.signed):
         return None
@@ -162,9 +162,10 @@ def _signers(
     signed: Signed,
     nonce: str | None = None,
 ) -> tuple[SignerKey, ...] | Refused:
-    """The valid signers of a statement that the next block is to carry out.
+    """Verify the signatures on a change for the next block, and return the signers.
 
-    `nonce` is that of the transaction.
+    Refuses if a signature is invalid, or the Raft entry's budget of signature checks is used up. `nonce` is
+    the nonce that binds signatures to the enclosing transaction, if any.
     """
     transition.signatures_left -= len(signed.signatures)
     if transition.signatures_left < 0:
@@ -181,7 +182,7 @@ def _signers(
 def misnamed(
     transition: Transition, table: TableState | None, signers: Iterable[SignerKey]
 ) -> Refused | None:
-    """The refusal of signatures in which an approver takes another name than the table's rules give them."""
+    """Refuses if a signer's key is listed in the table's approval rules under a different name."""
     if table is None or transition.legacy.accepts_any_signer_name:
         return None
     try:
@@ -192,7 +193,7 @@ def misnamed(
 
 
 def _check_nonce(state: LedgerState, transition: Transition, statement: bytes, nonce: str | None) -> None:
-    """Raises InvalidSignedWrite for signatures of a request that has ended, or of another copy."""
+    """Raises InvalidSignedWrite unless the nonce is this ledger copy's, or a pending approval request's."""
     if state.phase != "live" or nonce == state.row.copy_id:
         return
     waiting = [each.statement_hash for each in state.approval_requests.values() if each.nonce == nonce]

@@ -1,4 +1,4 @@
-"""The stored rows that one Raft entry reads: each once, and most of them together."""
+"""A read cache for applying one Raft entry, which prefetches most database rows in one batch."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from storage.ledger_state import LedgerState
 
 
 class StoredRows(dict[bytes, bytes | None]):
-    """Small rows by key, as they were before the entry; None for a missing row. Reads on first use."""
+    """A read-through cache of small database rows as of before the current Raft entry; None if missing."""
 
     __slots__ = ("_disk",)
 

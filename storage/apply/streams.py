@@ -70,7 +70,7 @@ def load_lines(
 
 
 def _replaced(command: Transact, written: tuple[str, ...]) -> Refused | None:
-    """Refuses a load if its stream has written to a former table of the same name."""
+    """Refuses part of a bulk load if a table that earlier parts wrote to was dropped and recreated."""
     if not isinstance(command, Load):
         return None
     known = {table_name(each): each for each in written}
@@ -123,9 +123,9 @@ def _committed_lines(
     part: StreamPart,
     command: Transact,
 ) -> list[int] | Refused:
-    """Indexes of the operations whose lines were committed before, ascending.
+    """The ascending positions of the operations that an earlier attempt of this bulk load has committed.
 
-    Refuses if a line was committed with other content, or signed by others.
+    Each operation is one input line. Refuses if a line was committed with different content or signers.
     """
     operations, signed = command.operations, command.signed
     first, end = part.first_line, part.first_line + len(operations)

@@ -1,4 +1,4 @@
-"""Reads the facts on which the lifetimes of files and contexts depend (stele.rules.system)."""
+"""Database lookups that decide if attachments and transaction metadata may be erased (stele.rules)."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ Row = tuple[bytes, bytes]
 
 @dataclass
 class StoredFacts:
-    """Looks up the facts that decide whether an attachment or context may be erased.
+    """Looks up the facts that decide whether an attachment or a transaction's metadata may be erased.
 
-    It shows the ledger before block `seq`. The rows of an import or a snapshot also show later erasures.
-    `going` has the keys of rows that count as erased already.
+    Answers are as of just before block `seq`: later erasures, which rows from an import or snapshot already
+    show, are ignored. `going` has the keys of rows that count as erased already.
     """
 
     state: LedgerState

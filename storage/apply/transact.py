@@ -97,7 +97,7 @@ def _repeated(
 
 
 def key_reused(answer: rows.FirstAnswer, request_digest: bytes) -> Refused | None:
-    """Refuses a key that comes with another request, or whose first request is erased."""
+    """Refuses an idempotency key's reuse if the request differs, or the original's digest was erased."""
     if answer.request_digest == request_digest:
         return None
     if not answer.request_digest:
@@ -659,7 +659,7 @@ def append_record(
     at: int,
     information: bytes,
 ) -> None:
-    """Writes a block without revisions, which records what its information says."""
+    """Appends an erasure or clock correction block: no revisions, only the JSON metadata `information`."""
     header = header_bytes(
         ledger=state.row.id,
         seq=state.size,

@@ -27,10 +27,10 @@ _LINE_MAX = 1 << 63
 
 
 class Dispute(NamedTuple):
-    """A disagreement about the journal's root between this replica and a seal's proposer.
+    """A disagreement about the journal's Merkle root between this replica and a proposing leader.
 
-    For a journal of `size` blocks, the proposer's has the root `theirs`, and this replica's has `own`, None
-    if it has no such seal. Unlike an outcome, it is not the same on every replica.
+    `theirs` is the proposer's root for the first `size` blocks. `own` is this replica's, or None if it has
+    recorded no root at that size. Disputes are local: replicas that apply the same entry may find others.
     """
 
     ledger: str
@@ -68,14 +68,14 @@ class Transition:
         """The stored revision that was read last. An erasure needs it several times."""
         self._dropped: set[int] = set()
         self.dropped_ids: dict[str, bytes] = {}
-        """For each ledger name that this step deleted: the concatenated ids of its ledgers."""
+        """For each ledger deleted by this Raft entry: the joined ids of all ledgers that had its name."""
         self._changes: dict[int, Changes] = {}
         self.condition_rows_left = limits.CONDITION_SCAN_ROWS_MAX
-        """Documents that conditions of this step may still read one by one."""
+        """How many more documents this Raft entry may scan to check transactions' preconditions."""
         self.conditions_left = limits.CONDITIONS_PER_ENTRY_MAX
         self.updated_size_bytes_left = limits.UPDATED_PER_ENTRY_SIZE_BYTES_MAX
         self.approval_requests: dict[bytes, bytes] = {}
-        """Rows of requests that this step has put."""
+        """The encoded approval requests that the current Raft entry has written."""
         self.signatures_left = limits.SIGNATURES_PER_ENTRY_MAX
         self.erasure_rows_left = limits.ERASURE_WALK_ROWS_MAX
         self.erasure_size_bytes_left = limits.ERASURE_READ_SIZE_BYTES_MAX
@@ -83,7 +83,7 @@ class Transition:
         self._ledgers: dict[int, LedgerState] = {}
         self._tables: dict[tuple[int, int], TableState] = {}
         self.check_time: Callable[[int], None] = lambda at_us: None
-        """Raises if this replica's clock is far behind a time on which something irreversible relies."""
+        """Raises if the local clock is far behind the given time. Guards irreversible acts like erasure."""
         self.earliest_at = 0
         """The earliest time allowed for a new, non-imported block. An earlier time stops the replica."""
         self.legacy = legacy_at(0)
@@ -92,7 +92,7 @@ class Transition:
 
     @property
     def indexes(self) -> IndexStep:
-        """The secondary indexes. All commands of the step share it."""
+        """The reader and writer of secondary indexes, shared by all commands of this Raft entry."""
         if self._indexes is None:
             self._indexes = IndexStep(self.disk, self.batch)
         return self._indexes
@@ -193,12 +193,12 @@ class Transition:
             self._indexes.written()
 
     def seals_due(self) -> list[LedgerState]:
-        """The ledgers whose provable indexes cannot wait for the leader's next seal."""
+        """The ledgers to seal when this Raft entry ends, after an erasure or too many index changes."""
         due = () if self._indexes is None else sorted(self._indexes.seals_due)
         return [self._ledgers[number] for number in due if number in self._ledgers]
 
     def current(self, table: TableState, key: bytes) -> rows.Current | None:
-        """The current revision whose row has this key, deleted ones included."""
+        """Look up a document's newest revision, which may be a delete, by the storage key `key`."""
         row = self.current_row(table, key)
         return None if row is None else rows.decode_current(row)
 
@@ -209,7 +209,7 @@ class Transition:
         return self.current_rows.get(key) or self.stored[key]
 
     def changes(self, state: LedgerState) -> Changes:
-        """The keys that the ledger's newest blocks revised. All commands of the step share it."""
+        """The ledger's lookup of recently changed keys, shared by all commands of this Raft entry."""
         found = self._changes.get(state.number)
         if found is None:
             found = self._changes[state.number] = Changes(self.disk, state, self.blocks, self.erased_by)
@@ -296,7 +296,10 @@ class Transition:
         return sorted([key for key in self.revision_rows if key.startswith(stem)])
 
     def last_revision(self, written: list[bytes], stem: bytes, end: bytes) -> bytes | None:
-        """The last key of a document's revisions before `end`. `written` are those of this step, sorted."""
+        """The greatest storage key below `end` among the revisions of the document with the prefix `stem`.
+
+        `written` has the sorted keys of the revisions that the current Raft entry has written.
+        """
         newest = self.newest_place(stem)
         if newest is not None and end <= newest[0]:
             return None
@@ -305,9 +308,9 @@ class Transition:
         return max([*written[max(at - 1, 0) : at], *([] if found is None else [found[0]])], default=None)
 
     def revisions(self, stem: bytes, start: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Rows of one document's revisions, newest first.
+        """Yield (storage key, row) for the revisions of the document with the prefix `stem`, newest first.
 
-        `stem` is their key without the place. Of the stored ones, only the row `start` and older ones.
+        Rows on disk are read from the key `start` on. Rows written by the current Raft entry are merged in.
         """
         newest = self.newest_place(stem)
         if (
@@ -345,7 +348,7 @@ class Transition:
         return found
 
     def information(self, state: LedgerState, seq: int) -> bytes:
-        """The information of block `seq`."""
+        """The JSON metadata of block `seq`, such as its author and idempotency key."""
         return rows.information_of(self._block_row(state, seq))
 
     def block(self, state: LedgerState, seq: int) -> rows.StoredBlock:
@@ -381,7 +384,7 @@ class Transition:
         self.put(key, rows.encode(answer))
 
     def line_runs(self, state: LedgerState, key_hash: bytes, first: int, end: int) -> list[rows.LineRun]:
-        """Committed runs of a bulk stream that have lines from `first` to `end` (exclusive)."""
+        """The committed line ranges of a bulk load that overlap the lines `first` to `end` (exclusive)."""
         begin = keys.line_run(state.number, key_hash, 0)
         behind = keys.line_run(state.number, key_hash, first + 1)
         before = self.disk.last(begin, behind)
@@ -404,9 +407,9 @@ class Transition:
         return run.first_line + run.line_count > line + 1
 
     def line_of(self, state: LedgerState, key_hash: bytes, seq: int, leaf_index: int) -> int | None:
-        """The line of a bulk stream that wrote this revision, if one did.
+        """The number of the bulk load's input line that wrote this revision, or None.
 
-        Reads all runs of the stream, one per chunk, once in a step.
+        Reads all committed line ranges of the load, one per chunk, and caches them for this Raft entry.
         """
         place = state.number, key_hash
         runs = self._runs_of_blocks.get(place)

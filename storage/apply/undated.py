@@ -1,8 +1,8 @@
-"""Apply the undated log entries of store formats 5 and 6.
+"""Apply Raft entries of store formats 5 and 6, which have no time of their own ("undated").
 
 Replicas stop for an upgrade at different entries. One that applies an old entry afterwards must make the
-block that the others made before, so the decisions of those formats are frozen here. The rows are today's.
-The clients of these entries are gone: only what is written matters, not the reason for a refusal.
+block that the others made before, so the decisions of those formats are frozen here. Rows are written in the
+current format. The clients of these entries are gone, so the reason for a refusal does not matter.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _KEY_USED = Refused("idempotency-key-reused", "the idempotency key was used befo
 
 
 class UndatedEntry:
-    """Applies the commands of one entry. `apply_current` applies a command by today's rules."""
+    """Applies one Raft entry of store format 5 or 6. `apply_current` is the normal command handler."""
 
     def __init__(
         self, transition: Transition, index: int, apply_current: Callable[[Transition, Command, int], Outcome]
@@ -126,7 +126,7 @@ class UndatedEntry:
         )
 
     def _holds(self, state: LedgerState, condition: Condition, read_seq: int) -> bool:
-        """Whether a condition holds. An erasure is not a change."""
+        """Whether a transaction's precondition holds. Erasing a document does not count as changing it."""
         table = state.tables[condition.table]
         if condition.key is None:
             if not self._was_written(state, table, read_seq):
@@ -140,7 +140,10 @@ class UndatedEntry:
         return version == (condition.version if condition.kind == "version" else None)
 
     def _was_written(self, state: LedgerState, table: TableState, read_seq: int) -> bool:
-        """Whether a table has revisions after a block. `last_seq` also counts erasures."""
+        """Whether a table has revisions after block `read_seq`.
+
+        Reads the blocks, because erasures also advance `table.last_seq`.
+        """
         blocks = (self._transition.block(state, seq) for seq in range(table.last_seq, read_seq, -1))
         return any(decode_leaf(leaf).table == table.id for block in blocks for leaf in block.leaves)
 

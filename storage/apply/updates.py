@@ -22,7 +22,10 @@ _TOO_LARGE = Refused(
 def evaluated(
     state: LedgerState, transition: Transition, command: Updating
 ) -> tuple[Operation, ...] | Refused:
-    """The operations with a put for each update, which sees the earlier ones. Their tables must be active."""
+    """Return the command's operations, with each update replaced by a put of the resulting document.
+
+    Each update sees the effects of the earlier operations. The tables must be active.
+    """
     found: list[Operation] = []
     written: dict[tuple[str, str], bytes] = {}
     size_bytes = 0
@@ -52,7 +55,7 @@ def evaluated(
 
 
 def _stored(transition: Transition, table: TableState, key: str) -> bytes | Refused:
-    """A document's content, or the refusal of its update."""
+    """A document's current content, or a refusal if the document is missing, deleted or erased."""
     current = transition.current_row(table, table.current_prefix + key.encode())
     if current is None:
         return Missing(0).refused(table.name, key)

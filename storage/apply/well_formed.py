@@ -1,8 +1,9 @@
 """Check the form of commands on every replica.
 
 The API lets no malformed command through, but a compromised leader can propose any. With a write to the
-catalogue, or a name that imitates an id, it could get around the rules of a table. No version has proposed
-such commands, so these checks do not wait for a protocol version, which one node can hold back.
+catalogue, or a name that imitates an id, it could get around the rules of a table. No release has proposed
+such commands, so the checks apply at every protocol version. Otherwise one node could disable them by
+holding the cluster's version back.
 """
 
 from __future__ import annotations

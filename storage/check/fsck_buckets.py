@@ -57,4 +57,4 @@ class FiledBuckets(StateBuckets):
         """Do nothing: the first part of a split bucket overwrites it under the same number."""
 
     def change(self, changed: dict[int, bytes], divided: Iterable[int], size: int, rows: int) -> None:
-        """Do nothing: after a seal, the caller reads the old buckets and then calls `put`."""
+        """Ignore the state map's changes: fsck first reads the old buckets, and then calls `put` itself."""

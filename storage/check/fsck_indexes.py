@@ -136,7 +136,7 @@ class _Table:
             previous = document
 
     def _check_documents(self, indexes: Sequence[Index], before: bytes = keys.BEHIND_ALL) -> int:
-        """Checks that every document before that key has its entries; returns how many there are."""
+        """Checks the index entries of each document whose key is below `before`; counts those documents."""
         count, prefix = 0, self._table.current_prefix
         for key, value in self._engine.scan(prefix, prefix + before):
             document = key[len(prefix) :]
@@ -161,7 +161,7 @@ class _Table:
     def _entries(
         self, indexes: Sequence[Index], document: bytes, current_row: bytes | None
     ) -> tuple[bytes, ...] | None:
-        """What a document should have in some indexes; None when there is none. Raises _Unreadable."""
+        """A document's expected entry in each index; None unless it is live. Raises _Unreadable."""
         if current_row is None:
             return None
         current = rows.decode_current(current_row)

@@ -29,7 +29,7 @@ PROGRESS_EVERY_BLOCKS = 256
 
 @dataclass
 class CheckedJournal:
-    """Results of the first pass, with which the other passes compare their rows."""
+    """The results of fsck's pass over the journal, with which later passes compare the stored rows."""
 
     tree: JournalTree
     revisions: int = 0
@@ -42,7 +42,7 @@ class CheckedJournal:
     blocks_size_bytes: int = 0
 
     erased: dict[tuple[str, str], dict[int, int]] = field(default_factory=dict)
-    """Erased revisions whose erasure is not reached yet: (table id, key) -> version -> its block."""
+    """Revisions erased by a block not yet checked: (table id, key) -> version -> erasing block."""
 
     erased_earlier: Counter[int] = field(default_factory=Counter)
     """By erasure block: how many revisions it has erased in the blocks that the check skips."""
@@ -60,7 +60,7 @@ class StateCheck(Protocol):
 
 
 class JournalCheck:
-    """Walks the blocks of one ledger in order, keeping what the next one must continue."""
+    """Checks a ledger's blocks in order, each against the hash and time of the previous block."""
 
     def __init__(
         self, engine: Engine, report: FsckReport, name: str, row: rows.LedgerRow, state: StateCheck
@@ -107,7 +107,7 @@ class JournalCheck:
         return f"ledger {self.name!r} block {seq}"
 
     def check(self, seq: int, stored: bytes | None) -> None:
-        """Checks one block. Continues from the stored one, so that one fault gives few findings."""
+        """Checks one block. The next is compared with its stored hash, so that faults do not cascade."""
         where = self.where(seq)
         if stored is None:
             self.report.add(where, "the row is missing")
@@ -254,7 +254,7 @@ class JournalCheck:
             return False  # The walk reports a damaged block when it reaches it.
 
     def _check_leaf(self, where: str, header: Header, at: int, index: int, encoded: bytes) -> None:
-        """A leaf's revision row must hold the payload committed to and repeat what the block says."""
+        """Checks that a revision's stored row matches the content hash and the metadata in its block."""
         self.result.revisions += 1
         self.report.revisions += 1
         try:

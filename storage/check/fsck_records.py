@@ -1,4 +1,4 @@
-"""fsck, third pass: the small rows beside the journal: first answers, refusals, table use, checkpoints."""
+"""fsck, third pass: auxiliary rows such as idempotency records, refusals, table statistics, checkpoints."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def check_sent_records(
     own: Engine | None = None,
     first_seq: int = 0,
 ) -> None:
-    """Checks the records that a node takes from a snapshot, except the first answers.
+    """Checks the auxiliary rows that a node takes from a snapshot, except the idempotency records.
 
     `own` is that node's database, which has the blocks before `first_seq`.
     """
@@ -79,7 +79,7 @@ def check_first_answer(engine: Engine, report: FsckReport, name: str, key: bytes
 
 
 def _check_line_runs(engine: Engine, report: FsckReport, name: str, number: int, own: Engine | None) -> None:
-    """Each run of committed lines names revisions of a block that its stream made, and no line is in two."""
+    """Checks that a bulk load's committed line ranges do not overlap, and point into blocks that it made."""
     prefix = keys.of_ledger(b"N", number)
     free_from = b"", 0
     for key, value in engine.scan(prefix, keys.end_of(prefix)):
@@ -206,7 +206,7 @@ def _check_cosignatures(engine: Engine, report: FsckReport, name: str, number: i
 def _check_erasures(
     engine: Engine, report: FsckReport, name: str, number: int, journal: CheckedJournal, first_seq: int
 ) -> None:
-    """Every erasure block must have a row that says what to clear. The progress is the node's own."""
+    """Checks that erasure blocks and their cleanup rows match. Ignores the node-local cleanup progress."""
     prefix = keys.of_ledger(b"E", number)
     stored: dict[int, tuple[int, str]] = {}
     start = keys.erasure(number, first_seq) if first_seq else prefix

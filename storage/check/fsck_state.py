@@ -21,12 +21,12 @@ _NOTHING: Final = b""
 
 
 class ReplayedState:
-    """The state map as recomputed from the journal.
+    """Recomputes the state map (the Merkle tree of newest revisions) to check its stored leaf buckets.
 
-    The buckets are in `file`, and the tree takes up to 45 MB. A stored bucket may be as of any seal after
-    `keys.state_written`: `_stored` has the hashes that each bucket had before those seals, and after each
-    that changed it. All stored buckets together, with later changes from the journal, must give the newest
-    root, as at a start (storage/apply/recovery.py).
+    The recomputed buckets are in `file`, and the tree takes up to 45 MB. A node writes buckets back lazily,
+    so a stored bucket may be any version since the journal size in `keys.state_written`. `_stored` has the
+    hashes of those versions. The stored buckets plus the journal's later changes must give the newest root,
+    as when a node starts (storage/apply/recovery.py).
     """
 
     def __init__(
@@ -58,7 +58,7 @@ class ReplayedState:
         self._unsealed[hashed] = pack_row(hashed, version, seq, leaf_hash)
 
     def seal(self, where: str, header: Header, size: int, root: bytes) -> None:
-        """Checks a seal's state root, and the seal's row."""
+        """Recomputes the state root, and compares it with a seal block's header and its stored summary."""
         self._map.stage(list(self._unsealed.values()))
         changed = {first_of(node): bucket for node, bucket in self._map.seal(size).items()}
         if size > self._written:
@@ -93,7 +93,7 @@ class ReplayedState:
             self._check_start(where)
 
     def _check_saved_tree(self, where: str) -> None:
-        """Checks what a clean stop has saved for the next start. Pages may be missing: it then uses none."""
+        """Checks the tree pages saved at a clean shutdown. Gaps are fine: startup then ignores all pages."""
         size = 0 if self.newest is None else self.newest.size
         for level, page, hashes in self._map.tree.pages():
             stored = self._engine.get(keys.saved_tree_page(self._row.number, size, level, page))
@@ -126,7 +126,7 @@ class ReplayedState:
             self._report.compare(where, stored, expected)
 
     def _check_start(self, where: str) -> None:
-        """Checks that stored buckets, as of several seals, give the newest root together."""
+        """Checks that the stored state map plus later writes gives the newest root, as startup requires."""
         found = StateMap(self._engine, self._row.number, WriteBack())
         expected = EMPTY if self.newest is None else self.newest.state_root
         try:

@@ -1,7 +1,8 @@
-"""fsck: rebuild the trees of provable indexes from the documents, and compare rows and roots.
+"""fsck: rebuild the Merkle trees of provable indexes from the documents, and compare rows and roots.
 
-The stored buckets supply the order of the documents, and a count shows that none is left out. So only changes
-since the newest seal are kept in memory. Findings name no node, because its path is content.
+Documents are visited in the order of the stored leaves, and a count shows that none is left out. So only
+changes newer than the stored tree are kept in memory. Findings omit a tree node's path, because the path
+would reveal indexed values.
 """
 
 from __future__ import annotations
@@ -53,11 +54,11 @@ class KnownNodes:
 
     erased: int
     newer_keys: list[str]
-    """The documents that were written after that seal."""
+    """The keys of the documents written after the newest seal block, and so not yet in the tree."""
 
 
 SoundIndexes = Mapping[bytes, KnownNodes | None]
-"""By prefix: the indexes whose entries, and nodes if they have any, the caller has computed itself."""
+"""The indexes that the caller has computed itself, by key prefix; the value describes any Merkle tree."""
 
 NO_INDEXES: SoundIndexes = {}
 
@@ -96,7 +97,7 @@ def check_trees(
 
 
 def root_document(disk: Disk, roots: TableState, key: bytes) -> bytes:
-    """A document of the roots table; empty if there is none."""
+    """Read the JSON that records an index's Merkle root from the system table `roots`; empty if absent."""
     stem = roots.revisions_prefix + key + b"\0"
     return next((row[rows.REVISION_HEAD_SIZE_BYTES :] for _, row in disk.scan(stem, keys.end_of(stem))), b"")
 
@@ -126,7 +127,7 @@ class TreeEntries:
         self._leaves = Leaves(table.id, partial(stored_block, disk, index.ledger))
 
     def as_of(self, key: str, seal_seq: int) -> tuple[int | None, _Entry | None]:
-        """The operation of a document's newest revision before a seal, and its entry."""
+        """(operation code, index entry) of a document before block `seal_seq`; (None, None) if absent."""
         stem = self._table.revisions_prefix + key.encode() + b"\0"
         found = self._disk.cursor(keys.end_of(stem)).seek(stem + keys.revision_suffix(seal_seq, 0))
         if found is None:
@@ -151,7 +152,8 @@ class TreeEntries:
 class _TreeCheck:
     """Checks the stored Merkle tree of one provable index against the table's documents.
 
-    The nodes are as of the newest seal if that seal has the tree's root, and otherwise as of now.
+    Once the journal records the tree's root, the stored nodes reflect the documents as of the newest seal
+    block. Until then, they reflect the current documents.
     """
 
     def __init__(
@@ -172,14 +174,15 @@ class _TreeCheck:
         self._entries = TreeEntries(disk, table, index)
         self._nodes_seq = end.size
         self._changed: dict[str, _Entry | None] = {}
-        """For each document that is newer than the stored tree: its entry in that tree."""
+        """For each document written since the tree was stored: its old entry in the tree, or None."""
         self._documents = self._found = self._erased_now = self._erased_in_nodes = 0
         self._known_rows = 0
 
     def faults(self, roots: dict[tuple[str | None, str], bytes], known: KnownNodes | None) -> Iterator[str]:
         """Yield a message for each fault in the index tree. Raises one of `DAMAGE`.
 
-        If the journal should record the tree's root, removes that root's document from `roots`.
+        `roots` has the index roots that the journal records. If the tree is marked as recorded there, its
+        root is compared and removed from `roots`.
         """
         index, prefix = self._index, self._index.tree_prefix
         row = self._disk.get(prefix + HEAD) if index.is_kept else None
@@ -215,7 +218,7 @@ class _TreeCheck:
         return sum(1 for each in ranges for _ in self._disk.scan(*each))
 
     def _read_newer(self, known: KnownNodes) -> None:
-        """Load the sealed index entries of the documents written since the seal, and count erased ones.
+        """Load the old index entries of documents written since the tree was stored; count erased documents.
 
         Reads only `known.newer_keys`, not the whole table.
         """
@@ -226,7 +229,7 @@ class _TreeCheck:
             self._erased_now += (current.op == rows.CURRENT_ERASED) - (op == rows.CURRENT_ERASED)
 
     def _read_table(self) -> None:
-        """Count the documents that the build has passed, and find those that are newer than the nodes."""
+        """Count the documents indexed so far, and find those written since the tree was stored."""
         for encoded, row in _rows_under(self._disk, self._table.current_prefix):
             key, current = encoded.decode(), rows.decode_current(row)
             if not self._index.has_passed(key):

@@ -28,9 +28,9 @@ from storage.statemap.tree import NUMBERS_END, first_of
 def check_block(disk: Disk, state: LedgerState, seq: int) -> int:
     """Recomputes block `seq` and the rows that belong to it; returns how many revisions it has.
 
-    Compares the header with the tree, information and leaves with the header, each revision's payload with
-    its commitment (unless it is erased), current rows with the newest revision, and the tiles that the block
-    completed with those above. Raises BlockUnknown, too.
+    Compares the header with the Merkle tree, metadata and leaves with the header, each unerased payload with
+    its commitment, current rows with the newest revision, and the tree tiles that the block filled with their
+    parent hashes. Raises InvariantBroken for damage, and BlockUnknown if there is no such block.
     """
     journal = Journal(disk, state)
     block = journal.block(seq)
@@ -97,11 +97,10 @@ def _check_tiles(disk: Disk, state: LedgerState, size: int) -> None:
 
 
 def check_bucket_at(disk: Disk, state: LedgerState, start: int) -> int | None:
-    """Checks the first stored bucket of the state map from number `start` on.
+    """Checks the first stored bucket of the state map from number `start` on, and that none was skipped.
 
-    Also checks that none is missing before it. Returns the number after it, None when there is no such
-    bucket. It is compared with the hash that it had when it was written: newer buckets may still be in
-    memory.
+    Returns the next `start`, or None if no bucket is left. The expected hash is the one from the bucket's
+    last write to disk, because a newer version may still be in memory.
     """
     prefix = keys.of_ledger(b"S", state.number)
     row = disk.cursor(keys.end_of(prefix)).seek(keys.state_bucket(state.number, start))

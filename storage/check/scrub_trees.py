@@ -33,11 +33,11 @@ def tree_rows(disk: Disk, ledger_number: int) -> Iterator[bytes]:
 
 
 def check_tree_row_at(disk: Disk, state: LedgerState, start: bytes) -> bytes | None:
-    """Check a ledger's first row of a tree from `start` on, which is empty at first.
+    """Check the next stored row of a ledger's index Merkle trees, from `start` on. Begin with b"".
 
-    Returns the next `start`; None if there is no such row. A whole round ties every node to the root in the
-    journal. Staged changes last only until the next seal, and are left to fsck. Raises InvariantBroken and
-    StorageFailed.
+    Returns the next `start`; None if no row is left. A full scan verifies every node against the root in the
+    journal. Changes not yet merged into a tree are short-lived, and are left to fsck. Raises InvariantBroken
+    and StorageFailed.
     """
     trees = keys.of_ledger(b"p", state.number)
     if (found := disk.cursor(keys.end_of(trees)).seek(trees + start)) is None:
@@ -67,7 +67,7 @@ def _has_root(disk: Disk, state: LedgerState, prefix: bytes, head_row: bytes) ->
 
 
 def _is_intact(disk: Disk, prefix: bytes, row: bytes) -> bool:
-    """Whether a node follows from its children, or from its keys and tags."""
+    """Whether a stored tree node equals the node recomputed from its children or, for a leaf, entries."""
     node = node_of(row)
     if isinstance(node, Inner):
         inner = Inner(node.prefix, [b""] * 16)

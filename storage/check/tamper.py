@@ -1,7 +1,7 @@
 """Alter a byte of a stopped node's store, for tamper drills.
 
-This is what an attacker with access to the disk could do. The database's own checksums are right afterwards,
-except for the byte of a table file. Only `steled demo` calls this.
+This is what an attacker with access to the disk could do. RocksDB's checksums stay valid, unless the byte is
+altered directly in an SST file. Only `steled demo` calls this.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from storage.statemap.tree import first_of
 from storage.store import Store
 
 _SECONDS_AT = 4
-"""In a time of 8 bytes: a byte whose lowest bit stands for 2^24 microseconds, 17 seconds."""
+"""The offset in an 8-byte time of the byte whose lowest bit stands for 2^24 microseconds, 17 seconds."""
 
 
 class NothingToAlter(StorageError):
@@ -34,9 +34,9 @@ class NothingToAlter(StorageError):
 
 
 class Target(NamedTuple):
-    """What to alter: one of `KINDS` that belongs to a document.
+    """What to tamper with: a document, and the `kind` of its stored data, such as "revision" or "block".
 
-    `byte` is the offset in it; None chooses one whose change is visible.
+    `byte` is the offset in that row or file. None picks a meaningful byte, such as a letter of the content.
     """
 
     kind: str
@@ -47,7 +47,10 @@ class Target(NamedTuple):
 
 
 class Altered(NamedTuple):
-    """What was altered: `where` for people, `row` in hex or the name of the file, and the byte."""
+    """A report of one altered byte: its offset `byte`, and its values `before` and `after`.
+
+    `where` is a description for people. `row` is the row's key in hex, or the name of the file.
+    """
 
     kind: str
     where: str
@@ -62,7 +65,7 @@ class _Place(NamedTuple):
     where: str
     key: bytes
     byte: int
-    """Offset of the byte whose change is the most visible."""
+    """The default offset to alter in the row: a meaningful byte, such as part of a time or version."""
 
 
 def alter(data_dir: Path, target: Target) -> Altered:
@@ -151,7 +154,7 @@ def _bucket(store: Store, state: LedgerState, table: TableState, key: str, _: Cu
 
 
 def _index(store: Store, _: LedgerState, table: TableState, key: str, __: Current) -> _Place:
-    """The last byte of the document's amount in a provable index."""
+    """Locate the byte to alter in a provable index: the last byte of the document's summed value."""
     for name, index in table.indexes.items():
         prefix, fields = index.tree_prefix + NODES, len(index.definition.fields)
         for row, value in store.engine.scan(prefix, keys.end_of(prefix)):
@@ -197,13 +200,13 @@ _SHOWN_SIZE_BYTES = 8
 
 FILE = "file"
 KINDS = (*_PLACES, FILE)
-"""Rows that belong to a document, and a byte of the file in which the database keeps its content."""
+"""The kinds of data that can be tampered with: several kinds of database row, and a raw SST file."""
 
 
 def _alter_file(path: Path, target: Target) -> Altered:
-    """Alters the file in which the end of the document's key can be read.
+    """Flips a bit in the first SST file that contains the last bytes of the document's key.
 
-    Compression leaves text that does not repeat as it is.
+    The search works in compressed files, because compression stores non-repeating text literally.
     """
     shown = target.key.encode()[-_SHOWN_SIZE_BYTES:]
     for file in sorted(path.glob("*.sst")):

@@ -121,7 +121,7 @@ def clock_us(connection: Connection) -> int:
 
 
 def flushed_lsn(connection: Connection) -> int:
-    """A position after every commit so far, also an asynchronous one."""
+    """Flush the WAL, and return an LSN after every commit so far, including asynchronous commits."""
     query(connection, "SELECT pg_logical_emit_message(true, 'stele.flush', '')")
     return newest_lsn(connection)
 

@@ -60,9 +60,9 @@ class Snapshot:
         self._present = present
 
     def table(self, entry: Followed) -> Table:
-        """Describe a followed table as of this snapshot.
+        """Describe the mirrored PostgreSQL table `entry` as of this snapshot.
 
-        Raises Unread if the table is gone, or a change of its definition needs another reconcile.
+        Raises Unread if the table is gone, or its definition has changed so that it must be compared again.
         """
         if entry.oid in self.catalogue.tables and entry.shape is not None:
             table = self.catalogue.table(entry)

@@ -22,10 +22,11 @@ from stele.source.upgrade import upgraded
 
 
 class Start(NamedTuple):
-    """The plan for a source's start.
+    """The plan for starting to mirror PostgreSQL tables into a ledger.
 
-    `settings` includes the options, and `added` has the tables that they name for the first time. `surveyed`
-    is the result of `survey`. `advice` has the SQL that the server, the role and the added tables need.
+    `settings` has the user's options applied. `added` names the tables that the options newly add. `surveyed`
+    has the settings updated to PostgreSQL's catalogue. `advice` has the SQL that must first be run to prepare
+    the server, the role and the added tables.
     """
 
     catalogue: Catalogue
@@ -91,7 +92,10 @@ def planned_start(
 def _lacking(
     catalogue: Catalogue, surveyed: CatalogueState, added: set[str], state: State | None
 ) -> list[str]:
-    """The SQL that must run before the start. A table that is not in `added` does not block others."""
+    """The SQL that the user must run before mirroring can start.
+
+    A problem with one table blocks the other tables only if that table is newly `added`.
+    """
     settings = surveyed.settings
     preparation = publication.preparation(catalogue, settings, settings.slot)
     may_prepare = {*preparation} <= {each.statement for each in surveyed.changes}

@@ -30,9 +30,10 @@ FORM = 2
 class Position(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """How far the source has recorded the WAL. Every block of the source writes this document.
 
-    The ledger has each transaction whose commit record starts before `lsn`. It has `parts` blocks with the
-    first `changes` of the transaction at `lsn`. `commit_lsn` and `xid` name the last transaction recorded.
-    In a block without changes, `complete_at` is a time up to which the ledger has all commits.
+    The ledger has each transaction whose commit record starts before `lsn`. If the transaction at `lsn` is
+    partly recorded, `changes` counts its recorded changes and `parts` counts the blocks that hold them.
+    `commit_lsn` and `xid` name the last transaction recorded. In a block without changes, `complete_at` is a
+    time up to which the ledger has all commits.
     """
 
     lsn: str
@@ -52,12 +53,12 @@ class Followed(msgspec.Struct, frozen=True, omit_defaults=True):
     """The quoted name under which the table was first followed, if it has been renamed."""
     former_oids: tuple[int, ...] = ()
     relatives: tuple[str, ...] = ()
-    """The tables of the ledger that have recorded the same rows. Their erasures count here too."""
+    """Other ledger tables that have mirrored the same rows. Rows erased there count as erased here."""
     key: tuple[str, ...] = ()
     recorded_key: tuple[str, ...] = ()
-    """The key that the documents have until the next reconcile, if `key` has changed."""
+    """The old key columns after `key` has changed. Documents use them until the table is reconciled."""
     accepted_key: tuple[str, ...] = ()
-    """The key that a user has confirmed. It is recorded even if it looks like a secret."""
+    """Key columns that the user has approved for recording, even if they look like secrets."""
     former_keys: tuple[tuple[str, ...], ...] = ()
     excluded: tuple[str, ...] = ()
     """The current and former names of the excluded columns."""
@@ -69,7 +70,10 @@ class Followed(msgspec.Struct, frozen=True, omit_defaults=True):
     is_insert_only: bool = False
     is_removed: bool = False
     is_kept: bool = False
-    """The table was dropped and its documents stay. `is_removed` is set too, for release 0.4.0."""
+    """Whether the PostgreSQL table was dropped and the ledger keeps its documents.
+
+    `is_removed` is then set too, for compatibility with release 0.4.0.
+    """
     is_recorded: bool = False
     """The table exists in the ledger."""
     is_published: bool = False
@@ -83,13 +87,13 @@ class Followed(msgspec.Struct, frozen=True, omit_defaults=True):
     refusal: str = ""
     """Why the last attempt to create or publish the table failed."""
     is_pending: bool = False
-    """Whether the table awaits a reconcile, in the form that release 0.3.0 uses."""
+    """Release 0.3.0's flag for a table that must be synchronized again. `reason` replaces it."""
     shape_hash: str = msgspec.field(default="", name="shape")
-    """The hash that release 0.3.0 saved in place of `shape`."""
+    """The hash of the table's definition, which release 0.3.0 saved instead of the definition."""
 
     @property
     def names(self) -> tuple[str, str]:
-        """The first and the present quoted name."""
+        """The PostgreSQL table's quoted names: (name when first mirrored, current name)."""
         return self.first_name or self.sql_name, self.sql_name
 
     def has_had(self, oid: int) -> bool:
@@ -106,9 +110,10 @@ class Followed(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Published(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The saved state of a publication.
+    """The saved state of a PostgreSQL publication.
 
-    For the insert-only publication, `lsn` is the first position from which it can be streamed; 0 if unknown.
+    Tables of which only inserts are mirrored have a separate publication. `lsn` is the first WAL position
+    from which that publication can be streamed; 0 if unknown.
     """
 
     oid: int
@@ -122,8 +127,10 @@ class Published(msgspec.Struct, frozen=True, omit_defaults=True):
 class Settings(msgspec.Struct, frozen=True, omit_defaults=True):
     """A source's saved settings. `slot` also names the publication; `tables` is keyed by ledger table.
 
-    `gap` is the reason of a gap that a reconcile has found. `is_rewound` is as in Gap, until all tables are
-    reconciled. `publication_oid` and `cause` belong to `form` 1, which release 0.3.0 wrote.
+    `gap` says why the ledger may have missed changes, if a comparison with PostgreSQL has found that.
+    `is_rewound` means that the database may have older contents than the ledger; it stays set until all
+    tables are reconciled. `form` is the format version. `publication_oid` and `cause` belong to format 1,
+    which release 0.3.0 wrote.
     """
 
     slot: str
@@ -156,7 +163,7 @@ class Settings(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def reconcilable(self) -> list[str]:
-        """The tables that await a reconcile, and that the source can read or that no longer exist."""
+        """The tables that need synchronizing with PostgreSQL and are ready: readable, or gone."""
         return [name for name in self.pending if self._is_reconcilable(self.tables[name])]
 
     def _is_reconcilable(self, entry: Followed) -> bool:
@@ -179,7 +186,7 @@ class Settings(msgspec.Struct, frozen=True, omit_defaults=True):
         return [self.slot, self.inserts_publication] if inserts and 0 < inserts.lsn <= lsn else [self.slot]
 
     def with_inserts_from(self, before: Settings, lsn: int) -> Settings:
-        """Record that the insert-only publication can be streamed from a snapshot's `lsn` on.
+        """Return settings in which the publication of insert-only tables is usable from a snapshot's `lsn`.
 
         Has no effect unless the publication was the same in `before`, the settings when the snapshot began.
         """
@@ -216,7 +223,10 @@ class Settings(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def secret_check(secret: bytes | None) -> str:
-    """A fingerprint of the key secret. It equals no hashed key, because no key contains a slash."""
+    """A fingerprint of the secret with which document keys are hashed; "" without a secret.
+
+    It hashes "/check", which cannot collide with a document key, because keys contain no slash.
+    """
     return "" if secret is None else hmac.digest(secret, b"/check", "sha256").hex()[:16]
 
 
@@ -234,9 +244,10 @@ class State:
         return parse_lsn(self.position.lsn)
 
     def conditions(self, ahead: int = 0) -> list[VersionIs]:
-        """The version conditions for a block that has `ahead` uncommitted blocks before it.
+        """Conditions that fail a write if another process has changed the settings or the position.
 
-        Each run first writes the settings, so the blocks of two runs cannot interleave.
+        `ahead` counts this process's earlier blocks that are not committed yet. Each process first writes the
+        settings, so the blocks of two processes cannot interleave.
         """
         version = None if self.position_version is None else self.position_version + ahead
         return [
@@ -246,7 +257,7 @@ class State:
 
 
 async def read_state(ledger: Ledger) -> State | None:
-    """The state as of one block; None if no source has written to the ledger."""
+    """Read the source's settings and WAL position from one snapshot; None if none were ever saved."""
     try:
         position = await ledger.get(STATE_TABLE, POSITION, verify=False)
     except NotFound:

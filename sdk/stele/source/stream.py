@@ -77,7 +77,7 @@ class Stream:
 
     @asynccontextmanager
     async def reading(self, replication: Replication) -> AsyncIterator[None]:
-        """Use `replication`, and acknowledge the committed position periodically in the background."""
+        """Set the connection that `read` uses, and periodically acknowledge the committed LSN on it."""
         self._replication = replication
 
         async def acknowledge() -> None:
@@ -99,7 +99,10 @@ class Stream:
         return self._recorder.state.lsn if self._expected_lsn is None else self._slot_lsn
 
     async def read(self, until_lsn: int | None, is_over: Callable[[], bool] = lambda: False) -> bool:
-        """Record the transactions before `until_lsn`. Returns False if `is_over` stops it between two."""
+        """Record the streamed transactions before `until_lsn` in the ledger, and return True.
+
+        Stops early and returns False if `is_over()`, which is called between transactions, is true.
+        """
         recorder, replication, count = self._recorder, self._replication, 0
         self._until_lsn = until_lsn = _NO_END if until_lsn is None else until_lsn
         replication.resume(self._committed_lsn)

@@ -100,7 +100,10 @@ def _unfitness(catalogue: Catalogue, entry: Followed, table: Table) -> list[str]
 
 
 def _ended(before: Followed, entry: Followed) -> Followed:
-    """Update an entry whose PostgreSQL table is gone. A reconcile deletes or keeps its documents."""
+    """Return a mirrored table's settings, updated because its PostgreSQL table is gone.
+
+    The next synchronization deletes or keeps the table's documents.
+    """
     entry = replace(entry, is_removed=entry.is_removed or entry.is_kept)
     reason = entry.reason
     if before.oid:

@@ -44,11 +44,12 @@ class UnfitTable(InputError):
 
 @dataclass(frozen=True)
 class Table:
-    """An ordinary table, or the root of partitions.
+    """An ordinary PostgreSQL table, or the root of a partitioned table.
 
     `columns` omits the `generated` and `excluded` ones. `key` has the columns of the replica identity index,
-    or else of the primary key. `identity` is `relreplident`. `type_map` is the version of its stored forms.
-    The key of a table that `is_insert_only` has its first columns, and several rows may share it.
+    or else of the primary key. `identity` is `relreplident`. `type_map` is the version of the mapping from
+    PostgreSQL's types to stored values. If `is_insert_only`, the key consists of the table's original
+    columns, without those added later, and several rows may share a key.
     """
 
     oid: int
@@ -73,7 +74,7 @@ class Table:
 
     @cached_property
     def fields(self) -> dict[str, tuple[str, ValueType]]:
-        """The name and the type of each column's field."""
+        """Map each column name to the (name, type) of the document field that stores the column."""
         taken, found = {ION, UNFIT}, {}
         for column in self.columns:
             name = column.name
@@ -96,7 +97,7 @@ class Table:
         return Declaration(tuple(fields))
 
     def check_key(self) -> None:
-        """Raise UnfitTable unless every row has a key that the stream shows."""
+        """Raise UnfitTable unless the table has a unique key whose columns are all replicated."""
         shown = f"table {self.schema}.{self.name}"
         if not self.key:
             raise UnfitTable(f"{shown} has no primary key or replica identity index: add one")

@@ -73,7 +73,7 @@ def completed(
 
 
 def _note(previous: dict[str, Any] | None, name: str) -> Any:
-    """The note, such as ERASED, that replaces field `name` in the previous document, if any.
+    """The marker, such as ERASED, that the previous document has instead of a value for `name`, or None.
 
     A missing field counts as erased if any field was erased, because the column may have been renamed.
     """

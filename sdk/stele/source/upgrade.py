@@ -23,7 +23,7 @@ _VERSIONS = "SELECT attnum, xmin::text FROM pg_attribute WHERE attrelid = %s AND
 
 
 def upgraded(connection: Connection, settings: Settings) -> Settings:
-    """Convert settings to the current format. An unchanged table needs no reconcile."""
+    """Convert a source's saved settings to the current format, without resyncing unchanged tables."""
     if settings.form == FORM:
         return settings
     catalogue = read_catalogue(connection, scope_of(settings))

@@ -37,9 +37,9 @@ class Derived(NamedTuple):
 
 
 class ValueType(NamedTuple):
-    """How a PostgreSQL type is stored: a field without a name, and a conversion from text.
+    """How a PostgreSQL type is stored. `field` is a template for the field's declaration, with no name.
 
-    `convert` raises Unfit. It is None if the text is stored unchanged.
+    `convert` turns PostgreSQL's text into the stored value, or raises Unfit. None stores the text unchanged.
     """
 
     field: Field

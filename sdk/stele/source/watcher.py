@@ -34,7 +34,7 @@ _RESTS_PER_READ = 20
 
 _REFUSAL_RETRY_S = 60.0
 _FILES_INTERVAL_S = 600.0
-"""The minimum interval between saves in which only file numbers changed, as after each TRUNCATE."""
+"""The minimum interval between saves of the settings if only relfilenodes changed, as after TRUNCATE."""
 
 _VISIBLE_WAIT_S = 1.0
 _ASYNCHRONOUS_COMMIT_US_MAX = 30_000_000
@@ -70,7 +70,7 @@ class Watcher:
     async def start(
         self, catalogue: Catalogue, settings: Settings, position: Position | None, context: dict[str, Any]
     ) -> None:
-        """Save the settings, which fences out earlier runs, and publish their tables."""
+        """Save the settings, which fences out earlier runs, and update PostgreSQL's publications."""
         self.catalogue = catalogue
         await self._adopt(_without_refusals(settings), position, context, is_first=True)
         await self.publish()
@@ -143,7 +143,7 @@ class Watcher:
         await self.change_entry(name, lambda entry: replace(entry, reason=merged(entry.reason, reason)))
 
     async def keep(self, name: str, entry: Followed) -> bool:
-        """Record that a table was dropped and keeps its documents. False if its entry has changed."""
+        """Record that a table was dropped and keeps its documents. Returns False if `entry` is stale."""
         async with self._lock:
             if self.settings.tables[name] != entry:
                 return False
@@ -152,7 +152,7 @@ class Watcher:
             return True
 
     async def publish(self) -> None:
-        """Change the publications, one table at a time. A locked table waits for the next call."""
+        """Alter the publications to match the mirrored tables. A locked table waits for the next call."""
         if not (changes := self.surveyed.changes):
             return
         additions = [each for each in changes if each.is_addition]

@@ -98,7 +98,10 @@ class Connection:
         watch_forks(self)
 
     def _after_fork(self) -> None:
-        """Leave a reading transaction to the parent, or all workers would write in that one transaction."""
+        """In a forked child, forget the inherited transaction if it has no writes yet.
+
+        Otherwise the later writes of all forked workers would go into that one transaction.
+        """
         self._lock = threading.RLock()
         if self._transaction is None:
             return
@@ -109,7 +112,10 @@ class Connection:
             self._fork_risk = "this process does not check the earlier reads for conflicts"
 
     def _notice_fork(self) -> None:
-        """Warn at a child's first use of the connection. Many children never use it."""
+        """Warn once if a transaction was open during a fork.
+
+        The warning waits for the child process's first use of the connection, which may never come.
+        """
         notice_fork()
         if risk := self._fork_risk:
             self._fork_risk = ""
@@ -305,7 +311,7 @@ class Cursor:
 
 
 def _may_mean_write(statement: str) -> bool:
-    """Whether a failed statement was a write of documents, perhaps misspelt or of another database."""
+    """Guess whether a failed statement meant to write documents, despite typos or another SQL dialect."""
     word = first_word(statement)
     if may_change(statement) or word in ("SELECT", "EXPLAIN"):
         return may_change(statement) and word not in DEFINING

@@ -1,4 +1,4 @@
-"""The exceptions of PEP 249, and which of the client's each stands for."""
+"""The exceptions of PEP 249, and the translation of `stele.client` errors into them."""
 
 from __future__ import annotations
 
@@ -77,7 +77,10 @@ class UnknownLedger(OperationalError, ProgrammingError):
 
 @contextmanager
 def translated(*, defines: bool = False) -> Iterator[None]:
-    """Raise the client's errors as those of PEP 249. `defines`: for CREATE, ALTER, DROP or UNDROP."""
+    """Re-raise the client's errors as exceptions of PEP 249.
+
+    Set `defines` for CREATE, ALTER, DROP or UNDROP: a failed condition then becomes DuplicateObject.
+    """
     try:
         yield
     except client.SteleError as error:

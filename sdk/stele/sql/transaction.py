@@ -39,7 +39,10 @@ class ImplicitTransaction:
     def run(
         self, statement: str, parameters: Sequence[object], *, has_rows: bool, timeout_s: float | None = None
     ) -> ResultTable:
-        """Run a statement. `has_rows`: the caller needs its columns. `timeout_s` is for the snapshot."""
+        """Run a statement. Set `has_rows` if the result's columns are needed.
+
+        `timeout_s` applies only after the transaction has fallen back to a read-only snapshot.
+        """
         self.has_writes |= may_change(statement)
         if self.has_writes and self._refusal is not None:
             raise self._refusal

@@ -42,11 +42,11 @@ class ColumnType(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
 
 
 class AnswerReceipt(msgspec.Struct, forbid_unknown_fields=True, frozen=True, kw_only=True):
-    """A statement and its answer as of block `read_seq`, whose time is `at`.
+    """A query and its result, signed by replicas, as of block `read_seq`, whose time is `at`.
 
-    `sealed_at` is the time of the checkpoint's last block. `types` belong to the parameters. The dialect
-    "postgres" has `parameter_types` and `column_types` instead, and its rows are arrays of texts. Its
-    `time_zone` is omitted for UTC.
+    `sealed_at` is the time of the last block that the checkpoint in `proof` covers. `types` gives the types
+    of `parameters`. The dialect "postgres" has `parameter_types` and `column_types` instead, and its rows are
+    arrays of texts. Its `time_zone` is omitted for UTC.
     """
 
     receipt: Literal[3]
@@ -104,7 +104,7 @@ class _Kind(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class CosignedAnswer:
-    """A verified answer. `signers` names the replicas that signed it, of the policy's `replicas`.
+    """A verified query result. `signers` names the replicas that signed; `replicas` counts all trusted ones.
 
     `tables` is None if the receipt does not record the tables that were read.
     """
@@ -119,7 +119,7 @@ class CosignedAnswer:
 
     @property
     def caveat(self) -> str | None:
-        """What an answer of `changes()` does not prove. Its rows depend on the asker's grants."""
+        """For a query of `changes()`, a warning that it covers only tables the asker may read, or None."""
         if not _CALLS_CHANGES.search(self.receipt.statement):
             return None
         if self.tables is None:
@@ -158,7 +158,7 @@ def is_cosigned(text: bytes) -> bool:
 
 
 def replica_policy(policy: TrustPolicy, origin: str) -> TrustPolicy:
-    """The part of a policy that the replicas of a log must meet. Raises Unsigned if it demands none."""
+    """Reduce a trust policy to the log's replicas. Raises Unsigned if no replica is required to sign."""
     replicas = policy.of_replicas(origin)
     if replicas.quorum == NO_QUORUM:
         raise Unsigned(
@@ -236,7 +236,7 @@ def _signers(text: str, lines: _Lines, replicas: TrustPolicy, prefix: str = "") 
 
 
 def _tables(answer: str, lines: _Lines, replicas: TrustPolicy) -> tuple[TableRead, ...] | None:
-    """The list of tables, if a quorum has signed one for the text `answer`. Raises VerificationError."""
+    """The tables that the query read; None unless a quorum signed that list. Raises VerificationError."""
     lists = [start + rest for (name, start), rest in lines.items() if name == _TABLES]
     if not lists:
         return None

@@ -16,7 +16,7 @@ from stele.verify.errors import Malformed
 from stele.verify.limits import ANSWER_RECEIPT_SIZE_BYTES_MAX, RECEIPT_SIZE_BYTES_MAX
 
 RESULT = ("columns", "row_types", "rows")
-"""The members of the result, in canonical order."""
+"""The JSON members of a receipt that hold the query's result, in canonical order."""
 
 BATCH_SIZE_BYTES = 64 << 10
 
@@ -24,9 +24,9 @@ _Item = TypeVar("_Item")
 
 
 class AnswerText:
-    """A receipt whose rows and their types stay text. Nothing here checks a signature.
+    """A query's receipt whose rows and row types are kept as unparsed JSON. Checks no signatures.
 
-    `members` has empty `rows` and `row_types` in their place. All methods raise Malformed.
+    `members` is the parsed receipt, with `rows` and `row_types` emptied. All methods raise Malformed.
     """
 
     def __init__(self, text: bytes) -> None:

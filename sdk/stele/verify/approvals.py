@@ -69,7 +69,7 @@ class RequiredSigners:
         object.__setattr__(self, "_rule", ApprovalRule("put", self.required, tuple(found.values())))
 
     def check(self, table: str, key: str, version: int, seq: int, signers: Iterable[str]) -> None:
-        """Check one revision. Raises Unapproved."""
+        """Raise Unapproved if this requirement covers the revision and `signers` do not satisfy it."""
         if table.lower() == self.table.lower() and seq >= self.since_seq:
             _check(self._rule, f"version {version} of {key!r} in {table!r}", signers)
 
@@ -146,9 +146,9 @@ class ApprovalHistory:
     """Tracks the rules and declarations of all tables, and checks blocks against them."""
 
     def __init__(self, ledger: str, signers: Sequence[RequiredSigners] = (), first_seq: int = 0) -> None:
-        """`signers`: signatures that the reader demands in addition to the tables' rules.
+        """Track approval rules from block `first_seq` on. `signers` are required in addition to those rules.
 
-        If `first_seq` is not 0, the first entry of each older table is taken on trust, with its signatures.
+        For a table older than `first_seq`, the first definition seen and its signatures are taken on trust.
         """
         self._ledger = ledger
         self._signers = signers
@@ -161,7 +161,7 @@ class ApprovalHistory:
         self.keep_days: dict[str, int] = {}
         """The retention of every table seen, by id, even if another table has its name now."""
         self.opened_holds: dict[int, Hold] = {}
-        """The concealed holds whose blocks were seen, with their terms."""
+        """By hold id: the legal holds whose hidden details were read from the block that placed them."""
         self.ended_retentions = EndedRetentions()
         self.unsigned_releases = 0
         """How many holds ended without the signatures that they demand: earlier versions recorded none."""

@@ -1,4 +1,4 @@
-"""The files that a verified block proves (stele.format.attachment)."""
+"""List the file attachments that were committed in a verified block (stele.format.attachment)."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from stele.verify.proof_shape import ShownBlock
 
 
 class ProvedFile(NamedTuple):
-    """A file that was committed with this version of the document that its manifest names."""
+    """A verified attachment. `manifest` names its document, and `version` the revision it came with."""
 
     id: str
     manifest: Manifest

@@ -29,7 +29,7 @@ def parse_table(name: str, payload: bytes, seq: int, prev_seq: int | None) -> Ta
 
 
 def table_of(name: str, entry: TableEntry, seq: int, prev_seq: int | None) -> Table:
-    """The table of an entry, with the checks that need no earlier entry. Raises VerificationError."""
+    """Build a Table from a catalogue entry, checking the entry in isolation. Raises VerificationError."""
     with rules_checked(f"block {seq}: entry of table {name!r} in the catalogue"):
         return changes.table_of(name, entry, seq, prev_seq)
 

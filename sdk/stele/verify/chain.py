@@ -59,12 +59,11 @@ class Chain:
         new_replay: NewReplay | None = None,
         store: Store | None = None,
     ) -> None:
-        """`ledger` is the ledger id in hex. `history`: remember every key (see History).
+        """Start verifying the ledger with the hex id `ledger` at block `first_seq`.
 
-        `signers`: signatures that the reader demands of revisions. `replaced`: an empty store for History.
-        `reread`, `new_rows`, `new_replay` and `store` are those of `ExportVerifier`.
-
-        Roots of the state and of indexes are recomputed only with `history` and if `first_seq` is 0.
+        `history`: remember every key, and old write times in the empty `replaced`. `signers`: signatures
+        required of revisions. `reread` fetches earlier blocks again. `new_rows`, `new_replay` and `store`
+        supply storage. State and index roots are recomputed only with `history` and if `first_seq` is 0.
         """
         store = store or Store()
         self.ledger = ledger
@@ -203,9 +202,9 @@ class Chain:
         self._check_seal(header)
 
     def _check_seal(self, header: shape.Header) -> None:
-        """Check the members of a seal.
+        """Check the header fields that belong to seals, the blocks that record the state root.
 
-        It has a state root, all corrections and no revisions; others have no state root.
+        A seal has that root, lists the time corrections and has no revisions. Other blocks have no such root.
         """
         seq = self.next_seq
         named = named_corrections(header, f"block {seq}")
@@ -227,7 +226,7 @@ class Chain:
             self.indexes.seal(seq, partial(current_contents, self.history, self.state, self._reread))
 
     def _check_revisions(self, block: shape.Block) -> int:
-        """Check leaves, commitments and their root. Returns the number of colons in their JSON."""
+        """Check a block's revisions. Returns their JSON's colon count, used to detect duplicate keys."""
         seq = self.next_seq
         _expect(seq, "revision_count", block.header.revision_count, len(block.revisions))
         hashes = []
@@ -283,10 +282,10 @@ def _check_previous(leaf: shape.Leaf, seq: int) -> None:
 
 
 def _check_members(line: bytes, colons: int, seq: int) -> None:
-    """Refuse repeated members. Another reader might use the one not checked here.
+    """Refuse duplicate JSON keys, because another parser might use the value that was not checked.
 
-    In text without \\u escapes, each colon belongs to a member or to a string, as in its canonical parts. If
-    both have the same number, no member was dropped. Otherwise the line is parsed again.
+    `colons` counts the colons in the parsed and re-encoded block. If `line` has as many, and no \\u escapes,
+    parsing dropped no duplicate. Otherwise the line is parsed again.
     """
     if line.count(b":") != colons or b"\\u" in line:
         shape.refuse_repeated_members(line, f"block {seq}")

@@ -28,7 +28,7 @@ _block_decoder = msgspec.json.Decoder(shape.Block)
 
 
 def rereading(export: Callable[[int, int], Iterable[bytes]]) -> Reread:
-    """The `Reread` of a function such as `BlockingLedger.export`, whose first line is not a block."""
+    """Wrap an export function, such as `BlockingLedger.export`, to skip the export's header line."""
     return lambda from_seq, to_seq: islice(export(from_seq, to_seq), 1, None)
 
 

@@ -17,7 +17,7 @@ from stele.verify.errors import BrokenChain, Malformed, Mismatch
 from stele.verify.store import Pairs, Store
 
 Corrections: TypeAlias = tuple[tuple[int, str], ...]
-"""Block and time of each correction, as in block headers. Both ascend."""
+"""The (block number, new time) of each block that set the ledger's clock back. Both ascend."""
 
 
 class EndedRetentions:
@@ -36,7 +36,7 @@ class EndedRetentions:
         return iter(self._pairs)
 
     def early(self, corrections: Corrections) -> tuple[int, ...]:
-        """The erasure blocks that a later correction has moved inside the retention."""
+        """The erasure blocks that came before their retention ended, as a later clock correction shows."""
         if not corrections:
             return ()
         times = [(seq, parse_time(at)) for seq, at in corrections]
@@ -48,7 +48,7 @@ class EndedRetentions:
 
 
 def named_corrections(header: shape.Header, what: str) -> Corrections:
-    """The corrections that a seal names. Raises Malformed."""
+    """Validate and return the clock corrections that a block's header lists. Raises Malformed."""
     if isinstance(header.corrections, UnsetType):
         return ()
     if header.kind != "seal":
@@ -65,10 +65,9 @@ def named_corrections(header: shape.Header, what: str) -> Corrections:
 
 
 def after(corrections: Corrections, block: shape.Block, last_at: str) -> Corrections:
-    """The corrections including `block`, if it is one.
+    """Return the list of clock corrections as of `block`; unchanged unless `block` corrects the clock.
 
-    `last_at` is the time of its predecessor. `last_at` is "" if the predecessor was not read. Raises
-    VerificationError for an invalid correction.
+    `last_at` is the previous block's time, or "" if unknown. Raises VerificationError for a bad correction.
     """
     header, correction = block.header, block.info.correction
     if (header.kind == "correction") != isinstance(correction, shape.Correction):

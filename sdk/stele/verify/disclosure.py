@@ -1,4 +1,4 @@
-"""Find the holds whose terms a receipt shows."""
+"""Warn if a receipt discloses the key, reason and author of a legal hold."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from stele.verify.catalogue import CATALOGUE
 
 
 def hold_warnings(receipt: bytes) -> list[str]:
-    """A warning for each table of which a verified receipt or erasure list shows plain holds."""
+    """A warning for each table whose legal holds are readable in a verified receipt or erasure list."""
     shown: dict[str, set[int]] = {}
     waiting = [msgspec.json.decode(receipt)] if b'"holds"' in receipt else []
     while waiting:

@@ -14,7 +14,7 @@ from stele.verify.proof import ProofVerifier, Proven, TableState
 from stele.verify.shape import Count
 
 Found = Literal["document", "erased", "gone", "table-dropped", "not-found", "table-unknown"]
-"""The answer: a document (200), or the problem: the first three have the status 410, the others 404."""
+"""A read's outcome. HTTP 200: "document". 410: "erased", "gone", "table-dropped". 404: the others."""
 
 _WITHOUT_REVISION: Final[Mapping[TableState, Found]] = {
     "active": "not-found",
@@ -81,7 +81,7 @@ def verify_absence(
 
 
 def found_in(proven: Proven) -> Found:
-    """The correct answer for this proof.
+    """The outcome that a document read must report, given what its proof shows.
 
     Raises Incomplete for a revision with withheld content.
     """
@@ -98,7 +98,7 @@ def found_in(proven: Proven) -> Found:
 
 
 def with_data(proof: dict[str, object], data: object) -> dict[str, object]:
-    """Insert the document of an answer into its proof, where receipts have it."""
+    """Copy a proof and add a response's document as `document.revision.data`, as a receipt stores it."""
     document = proof.get("document")
     revision = document.get("revision") if isinstance(document, dict) else None
     if not isinstance(document, dict) or not isinstance(revision, dict):

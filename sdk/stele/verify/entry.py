@@ -1,4 +1,4 @@
-"""Verify what a proof states about one key's revisions: checks 5 and 6 of docs/reference/formats.md."""
+"""Verify that a key's revisions and their contents are in the ledger (docs/reference/formats.md)."""
 
 from __future__ import annotations
 
@@ -35,9 +35,9 @@ class Subject(NamedTuple):
 class Fact:
     """A proven revision.
 
-    `tx` and `at` are None if only the state proof names the revision. `data` is None for a delete, and for
-    erased or withheld content, when `opened` is False. `erased_by` is the block proved to have erased it.
-    `signers` are the verifier keys that have signed the revision.
+    `tx` and `at` are None if the proof omits the revision's block header. `opened` is False for erased or
+    withheld content. `data` is None in that case, and for a delete. `erased_by` is the block proved to have
+    erased the content. `signers` are the verifier keys that have signed the revision.
     """
 
     version: int
@@ -64,7 +64,7 @@ class Moment:
     at: str | None = None
 
     def __post_init__(self) -> None:
-        """Raises Malformed unless exactly one is given."""
+        """Raises Malformed unless exactly one of `seq` and `at` is given."""
         if (self.seq is None) == (self.at is None):
             raise Malformed("a moment is either a block or a time")
         if self.at is not None:
@@ -95,7 +95,7 @@ def current_fact(evidence: Evidence, entry: Entry, subject: Subject) -> Fact | N
 def revision_fact(
     evidence: Evidence, entry: Entry, subject: Subject, version: int, moment: Moment | None
 ) -> Fact | None:
-    """Revision `version`.
+    """Verify the proof of a document's revision `version`, and return that revision.
 
     None if it did not exist yet as of the checkpoint, or of `moment`.
     """
@@ -154,9 +154,9 @@ def fact_as_of(evidence: Evidence, entry: Entry, subject: Subject, moment: Momen
 
 
 def history_facts(evidence: Evidence, entry: Entry, subject: Subject) -> tuple[Fact | None, tuple[Fact, ...]]:
-    """The newest revision and the older ones shown, without gaps.
+    """Verify a key's history, and return (newest revision, the consecutive older revisions in the proof).
 
-    (None, ()) if there never was one.
+    Returns (None, ()) if the key never existed.
     """
     _expect_absent(entry.successor, "successor")
     newest = _newest(evidence, entry, subject)

@@ -35,19 +35,19 @@ Ranges = tuple[tuple[Count, Count], ...]
 KeptBy = Literal["hold", "retention", "approval", "shared", "later", "request"]
 """Why selected contents were not erased.
 
-"shared": a context whose transaction has other contents that stay. "later": not in the erasure's preview.
-"request": not written yet, and waiting for approvals.
+"shared": metadata of a transaction whose other contents stay. "later": not in the erasure's preview.
+"request": the contents are in an uncommitted write that waits for approvals.
 """
 
 PROVED_RULES: Final = frozenset(("hold", "retention", "approval"))
 
 
 class RuleUnproved(Incomplete):
-    """A list names a rule that its receipts do not show."""
+    """An erasure list claims that a rule, such as a hold, prevented an erasure, but does not prove it."""
 
 
 class Kept(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Versions that were selected and not erased. `table` is an id, and `hold` the block of the hold."""
+    """Versions that an erasure left in place. `table` is a table id; block `hold` placed the legal hold."""
 
     table: str
     key: str
@@ -59,7 +59,7 @@ class Kept(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
 class WritingBlock(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The leaf hash and inclusion path of a block whose contents were later erased.
 
-    A restored journal with this block has the same revisions up to it; later revisions may differ.
+    A restored journal that contains this block matches the original up to the block, but may differ later.
     """
 
     seq: Count
@@ -68,9 +68,9 @@ class WritingBlock(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class HoldTerms(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The terms of a concealed hold in an erasure list, from the block that placed the hold.
+    """The details of a legal hold that the catalogue stores only as a hash, from the block that placed it.
 
-    Version 0.2.0 takes it for a newer receipt, and asks for an upgrade.
+    `receipt` is 2, so that version 0.2.0 reports a newer format and asks for an upgrade.
     """
 
     receipt: Literal[2]
@@ -83,7 +83,7 @@ class _AnyRule(msgspec.Struct):
 
 
 class ErasureList(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A list as stored. All paths lead to `checkpoint`; `rules` are `HoldTerms` and receipts of tables."""
+    """A file that proves erasures against `checkpoint`. `rules` proves why the `kept` contents stay."""
 
     erasure_list: Literal[1]
     ledger: str
@@ -109,11 +109,11 @@ class Erased(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class ListReport:
-    """The result of verifying a list.
+    """The result of verifying an erasure list.
 
-    `rules` describes the proved rule of each entry of `kept`, or is None where no rule applies. `hashes` are
-    the leaf hashes of all proved blocks. `holds` has the table's id and the hold's id of each hold that the
-    receipts of these rules show.
+    `rules[i]` describes the proved rule that prevented the erasure of `kept[i]`, or is None where no rule
+    applies. `hashes` are the leaf hashes of all proved blocks. `holds` has the (table id, hold id) of each
+    legal hold that the list's receipts show.
     """
 
     ledger: str
@@ -185,10 +185,10 @@ def _erased(shown: ShownErasure, verifier: ProofVerifier, note: str) -> Erased:
 
 
 class _Rules:
-    """The rules of tables, from verified receipts.
+    """The rules that protect tables from erasure, read from verified receipts.
 
-    A table whose name was reused has no state to prove. A block of the catalogue shows its retention, which
-    never decreases.
+    The current rules of a dropped table cannot be proved once its name is reused. Its retention, which never
+    decreases, is read from an earlier block of the catalogue instead.
     """
 
     def __init__(

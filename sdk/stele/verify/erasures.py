@@ -31,7 +31,7 @@ class Erasures:
         """For each erasure block still to be read, the commit time of the newest content it erases."""
 
     def awaited_claims(self) -> list[tuple[int, str, str, list[int]]]:
-        """Erased revisions without their erasure block: (block, table id, key, versions)."""
+        """Revisions marked as erased by a block not read yet: (that block, table id, key, versions)."""
         versions: dict[tuple[int, str, str], list[int]] = {}
         if self._claims:
             for (seq, _), (table, key, version) in sorted(self._claims.items()):
@@ -39,7 +39,7 @@ class Erasures:
         return [(*place, each) for place, each in versions.items()]
 
     def restore(self, erased: int, claims: Sequence[tuple[int, str, str, list[int]]]) -> None:
-        """Restore the state from `erased` and `awaited_claims`."""
+        """Restore the count of erased revisions, and the saved result of `awaited_claims`."""
         self.erased = erased
         for seq, table, key, versions in claims:
             for version in versions:
@@ -73,7 +73,7 @@ class Erasures:
             self.newest_put_at[revision.erased] = max(header.at, self.newest_put_at.get(revision.erased, ""))
 
     def check_block(self, block: shape.Block, seq: int) -> None:
-        """Check that block `seq` names all revisions that refer to it.
+        """Check that block `seq` really erases each earlier revision that is marked as erased by it.
 
         Raises VerificationError.
         """

@@ -140,7 +140,7 @@ class Unprovable(Incomplete):
 
 @contextmanager
 def checking(subject: str, advice: str = "") -> Iterator[None]:
-    """Name what is checked, such as "the export a.ndjson", in a failure's message. Its class stays."""
+    """Prefix the message of any VerificationError with `subject`, such as "the export a.ndjson"."""
     try:
         yield
     except VerificationError as error:

@@ -24,9 +24,9 @@ class Evidence:
     """A checkpoint with verified signatures, and the state root in its last block."""
 
     def __init__(self, checkpoint: Checkpoint, ledger: str, seal: Seal | UnsetType) -> None:
-        """`ledger` is the ledger's id in hex.
+        """Prepare to check proofs against `checkpoint`. `ledger` is the ledger's id in hex.
 
-        Raises VerificationError unless the seal is the last block.
+        Raises VerificationError if `seal`, the block with the state root, is not the checkpoint's last block.
         """
         self.checkpoint = checkpoint
         self.ledger = ledger
@@ -70,9 +70,9 @@ class Evidence:
         self._check_included(header, place.path, what)
 
     def check_erasure(self, leaf: shape.Leaf, seq: int, shown: ShownErasure) -> int:
-        """The block that erased a revision of block `seq`.
+        """Verify that block `shown` erased the revision `leaf` of block `seq`. Raises VerificationError.
 
-        Raises VerificationError unless it names it.
+        Returns the number of the erasing block.
         """
         header, erasure = shown.header, shown.info.erasure
         self._check_header(header, "erasure")

@@ -246,11 +246,11 @@ class ExportVerifier:
     def check_late(
         self, late: Sequence[LateErasure], export: Callable[[int, int], Iterable[bytes]]
     ) -> list[tuple[shape.Block, list[int]]]:
-        """Check erasures after the export's end like all others. Call it once, after `finish`.
+        """Verify erasures that happened after the export's last block. Call it once, after `finish`.
 
         Holds and retentions may have changed since, so the chain is continued up to the last erasure, with
-        the lines of `export(from_seq, to_seq)`. Returns each erasure block with the `seq` of its entries in
-        `late`. Raises VerificationError.
+        the lines of `export(from_seq, to_seq)`. Returns pairs of (erasure block, numbers of the blocks in
+        `late` whose contents it erased). Raises VerificationError.
         """
         if self._begun is None or not late:
             return []

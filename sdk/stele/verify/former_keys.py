@@ -31,7 +31,7 @@ class ReplacedKeys(OtherKeys):
 
 @dataclass(frozen=True, slots=True)
 class Accepted(Generic[T]):
-    """The result of a check, and the policy that it passed. `replaced_at` is set for former keys."""
+    """A verification's result and trust policy. If old keys were needed, `replaced_at` is when they ended."""
 
     result: T
     policy: TrustPolicy
@@ -75,7 +75,7 @@ def former_policies(policy: TrustPolicy) -> Iterator[tuple[str, TrustPolicy]]:
 
 
 def former_keys_item(replaced_at: str | None) -> dict[str, str]:
-    """The member of a command's result that says that former keys were used; empty otherwise."""
+    """A "keys" field for a command's output, noting that old keys were used; {} without `replaced_at`."""
     return {} if replaced_at is None else {"keys": f"verified with former keys, replaced at {replaced_at}"}
 
 

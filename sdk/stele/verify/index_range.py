@@ -35,10 +35,10 @@ _EMPTY_ROOT = sha256(_ROOT).digest()
 
 @dataclass(frozen=True, slots=True)
 class ProvenIndex:
-    """A provable index of the table with the id `table`, as of a seal with the time `at`.
+    """The verified root and definition of an index of the table with the id `table`, as of the time `at`.
 
     `erased` counts the table's documents whose newest revision was erased; no range has them. `signers` are
-    the reader's demands on the table.
+    the signatures that the caller requires on the table's revisions.
     """
 
     evidence: Evidence
@@ -69,18 +69,18 @@ class Row(NamedTuple):
 
 
 class Total(NamedTuple):
-    """The number of entries in a range, and the sum of their amounts in the smallest unit."""
+    """The entry count of an index range, and the total of its summed field, unscaled (1.50 is 150)."""
 
     entries: int
     units: int
 
 
 Groups = dict[bytes, Total]
-"""By the encoded values of their first fields, the totals of all entries in a range."""
+"""The count and sum of each group in a range, keyed by the encoded leading index fields (GROUP BY)."""
 
 
 class _Opened(NamedTuple):
-    """A shown entry. `key` is in hex."""
+    """An index entry that the proof discloses, rather than only its hash. `key` is in hex."""
 
     key: str
     hash: bytes
@@ -144,7 +144,7 @@ class RangeVerifier:
             raise InvalidProof("an earlier node of the proof was refused")
 
     def _path_of(self, entries: int, units: int, content: bytes) -> str:
-        """Check that this is the expected node, and return its path."""
+        """Check a node's count, sum and hash against its parent or the root. Returns the node's path."""
         found = _summary(entries, units, sha256(content).digest())
         if not self._expected:
             if (root := sha256(_ROOT + found).digest()) != self._index.root:
@@ -240,9 +240,9 @@ class RangeVerifier:
         return Row(leaf.key, msgspec.json.decode(payload), leaf, key)
 
     def _check_signers(self, shown: Shown, leaf: shape.Leaf, hashed: bytes) -> None:
-        """Check a row's signatures against the table's rules and the reader's demands.
+        """Check that a row has the signatures that the table's rules and the caller require.
 
-        A row without an inclusion path counts as written in the newest block, to which all demands apply.
+        A row without an inclusion path counts as written in the newest block, where all requirements apply.
         """
         index = self._index
         seq, at = index.checkpoint.size - 1, None
@@ -266,7 +266,7 @@ def _cuts(bound: str, path: str) -> bool:
 
 
 def _group_of(path: str, fields: int) -> bytes | None:
-    """The encoded first fields of all keys that begin with these hex digits; None if they may differ."""
+    """The first `fields` encoded values of the hex key prefix `path`; None if the prefix is too short."""
     start = bytes.fromhex(path[: len(path) // 2 * 2])
     try:
         size_bytes = scalars_size_bytes(start, fields)

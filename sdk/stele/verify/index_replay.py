@@ -39,14 +39,14 @@ class Content(NamedTuple):
 
 
 class TreeChanges(msgspec.Struct, array_like=True):
-    """Documents to remove, and then to add: each with its key in the tree, its amount as text and its tag."""
+    """Documents to remove from an index tree, then to add as (tree key, value to sum, revision hash)."""
 
     removed: list[str] = []
     added: dict[str, tuple[bytes, str, bytes]] = {}
 
 
 class ReplayedTree:
-    """A tree, and the tree key of each document. It starts empty."""
+    """An index's recomputed Merkle tree, with a map from document keys to tree keys. It starts empty."""
 
     def __init__(self, new_rows: NewRows) -> None:
         self._nodes, self._tree_keys, self._batches = new_rows(), new_rows(), new_rows()
@@ -82,7 +82,7 @@ class ReplayedTree:
 
 
 class IndexReplay:
-    """The documents of an index, whose changes reach its tree in batches. It starts empty."""
+    """Recomputes an index's Merkle root from added and removed documents, in batches. It starts empty."""
 
     def __init__(self, created_seq: int, new_rows: NewRows) -> None:
         self._created_seq = created_seq
@@ -91,14 +91,14 @@ class IndexReplay:
         self.keep_in(Store())
 
     def keep_in(self, store: Store) -> None:
-        """Choose the store for the keys that are not in the tree. Call it before `add`."""
+        """Choose where to store the keys of documents that cannot be indexed. Call it before `add`."""
         self._hidden = Map(store, None, str, bool)
         """Documents whose content is not shown."""
         self.unfit = Map(store, None, str, bool)
-        """Documents that the index cannot hold: their block replaces them, or the build has failed."""
+        """Unindexable documents. Valid only if overwritten in the same block, or if the build failed."""
 
     def add(self, provable: Provable, key: str, content: Content | None) -> None:
-        """Add a document that is not in the index; None is erased or withheld content."""
+        """Add a document to the index, which must not have it yet. None is erased or withheld content."""
         if content is None:
             self._hidden[key] = True
             return
@@ -124,7 +124,7 @@ class IndexReplay:
                 self._flush()
 
     def root(self) -> bytes | None:
-        """The root; None while the index has a document whose content is not shown."""
+        """The Merkle root; None while the content of any added document is erased or withheld."""
         if self._hidden:
             return None
         self._flush()

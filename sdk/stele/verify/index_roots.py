@@ -26,10 +26,10 @@ _root_decoder = msgspec.json.Decoder(RootDocument)
 
 
 class RootCounts(NamedTuple):
-    """How many sealed roots of provable indexes were compared with the documents, and how many were not.
+    """How many index roots in the journal were recomputed from the documents, and how many were not.
 
-    A root is not recomputed if it, or a content that it covers, is erased or withheld. The same holds for
-    contents older than their index, if the journal cannot be read a second time.
+    A root is not recomputed if it, or a content that it covers, is erased or withheld. Nor is it if it covers
+    documents written before the index was created, and the journal cannot be read a second time.
     """
 
     recomputed: int = 0
@@ -40,7 +40,7 @@ NO_ROOTS = RootCounts()
 
 
 class SavedRoots(msgspec.Struct, frozen=True, array_like=True):
-    """The state of `IndexRoots` at a seal. It has no trees, because their keys and amounts are content."""
+    """The state needed to resume `IndexRoots`. It omits the trees, which contain values of documents."""
 
     counts: RootCounts
     documents: dict[str, dict[str, RootDocument | None]]
@@ -53,19 +53,19 @@ class _Index:
     definition: IndexDefinition
     provable: Provable
     replay: IndexReplay | None = None
-    """The recomputed tree. None until a root needs it, unless the index is older than all documents."""
+    """The recomputed tree. If the table had documents before the index, None until a root is checked."""
     has_root: bool = False
     root: RootDocument | None = None
     """The index's root document as of the last seal; None if it is withheld."""
     differences: int = 0
-    """The entries that the index has gained or lost since the last seal."""
+    """The number of entries that the index has gained or lost since the last seal block."""
 
     def __str__(self) -> str:
         return f"index {self.definition.name!r} of {self.table_id}"
 
 
 class IndexRoots:
-    """Follows provable indexes and their root documents. All methods raise VerificationError."""
+    """Checks the index Merkle roots that a journal records. All methods raise VerificationError."""
 
     def __init__(self, history: History, new_rows: NewRows, new_replay: NewReplay | None = None) -> None:
         self._history = history
@@ -73,9 +73,9 @@ class IndexRoots:
         self._sealed_seq = 0
         self._indexes: dict[str, list[_Index]] = {}
         self._documents: dict[str, dict[str, RootDocument | None]] = {}
-        """The root documents, by the id of their table and their key; None if withheld."""
+        """The documents that record index roots, by table id and key; None if the content is not shown."""
         self._rewritten: set[str] = set()
-        """The keys of the roots that were put since the last seal."""
+        """The keys of the documents that have recorded a new index root since the last seal block."""
         self._erased: dict[str, Map[str, bool]] = {}
         """By table id, the keys whose newest revision is an erased put. Any table may get an index later."""
         self.tables: set[str] = set()
@@ -93,7 +93,7 @@ class IndexRoots:
         return SavedRoots(self.counts, self._documents, erased)
 
     def restore(self, saved: SavedRoots, tables: Iterable[Table], seq: int) -> None:
-        """Continue at the seal in block `seq`, after the history was restored."""
+        """Resume checking index roots from the state saved at block `seq`. Restore `History` first."""
         self.counts, self._documents = saved.counts, saved.documents
         for table_id, keys in saved.erased.items():
             self._erased_in(table_id).update(dict.fromkeys(keys, True))
@@ -104,7 +104,7 @@ class IndexRoots:
             index.has_root, index.root = key in documents, documents.get(key)
 
     def change_table(self, table: Table, seq: int) -> None:
-        """Process an entry of the catalogue in block `seq`."""
+        """Update the tracked indexes to match the table definition that block `seq` has written."""
         if kind_of_id(table.id, table) == "roots":
             self._documents.setdefault(table.id, {})
             self.tables.add(table.id)
@@ -124,7 +124,7 @@ class IndexRoots:
             self.tables.add(table.id)
 
     def append(self, leaf: shape.Leaf, seq: int, content: Content | None) -> None:
-        """Apply a revision to its table's provable indexes, or record the index root in it.
+        """Apply a revision to its table's indexes or, if the revision stores an index root, keep that root.
 
         Call it for revisions of `self.tables`, before `History.append`.
         """
@@ -155,7 +155,7 @@ class IndexRoots:
             self._remove(erasure.table, erasure.key, newest[1])
 
     def seal(self, seq: int, contents: Contents) -> None:
-        """Refuse a root that is wrong, stale, missing or of no index at the seal in block `seq`."""
+        """Check all index roots as of block `seq`. Raises for a wrong, stale, missing or orphaned root."""
         self._sealed_seq = seq
         owned = {(each.definition.roots, root_key(each.definition)) for each in self._all()}
         for table_id, documents in self._documents.items():

@@ -33,9 +33,9 @@ _KEYS_PER_STATEMENT_MAX: Final = 2
 
 @dataclass(frozen=True, slots=True)
 class KeyStatement:
-    """A parsed statement, before its signatures are checked.
+    """A parsed announcement that sets or retires signing keys, before its signatures are checked.
 
-    `node_id` is None for the log.
+    `node_id` names the replica that owns the keys, or is None for the cluster's checkpoint signing key.
     """
 
     action: Literal["set", "reset", "retire"]
@@ -75,7 +75,7 @@ class RecordedStatement(NamedTuple):
 
     @property
     def is_marked_routine(self) -> bool:
-        """Whether the note says that the keys that it ends were neither lost nor stolen."""
+        """Whether the key change is marked as routine: the old keys were neither lost nor stolen."""
         return any(line.startswith(f"\u2014 {_ROUTINE} ") for line in split_note(self.note)[1])
 
 
@@ -92,17 +92,17 @@ def note_in(document: bytes) -> str:
 
 
 class KeyHistory:
-    """The keys of one cluster after its statements so far.
+    """A cluster's current and former signing keys, replayed from its signed key changes (statements).
 
-    `log` is the log's present key, under the name of the ledger that holds the statements. `replicas` has the
-    present keys of each replica, by node id, the one of type 04 first. `former` has the keys that they
+    `log` is the current checkpoint signing key, named after the ledger that holds the statements. `replicas`
+    has each replica's current keys by node id, the Ed25519 key first. `former` has the keys that they
     replaced: a replica may still sign with these until it replaces its keys again. `former_logs` and
-    `retired` are the keys that are no longer valid. `successors` has the key that each replaced first key of
-    a replica has signed as its successor. `recorded` has the valid statements that `replay` has found.
+    `retired` are the keys that are no longer valid. `successors` maps a replica's old Ed25519 key to the
+    replacement that it signed. `recorded` has the valid statements that `replay` has found.
     """
 
     def __init__(self, anchor: VerifierKey | None = None) -> None:
-        """`anchor` is the log key that the first statement must set; None accepts any.
+        """Start an empty history. The log's first signing key must be `anchor`; None accepts any.
 
         With an anchor, the log's key cannot be reset.
         """
@@ -172,7 +172,7 @@ class KeyHistory:
         return statement
 
     def _replace(self, node_id: str, keys: tuple[VerifierKey, ...]) -> None:
-        """Replace a replica's keys. A retirement, which sets none, invalidates the former ones as well."""
+        """Replace a replica's keys. Empty `keys` retires the replica, which invalidates all its keys."""
         ended = self.former.pop(node_id, ())
         present = self.replicas.pop(node_id, ())
         replaced = tuple(key for key in present if key not in keys)
@@ -187,7 +187,7 @@ class KeyHistory:
         self.retired += [(node_id, key) for key in ended]
 
     def _check_log(self, statement: KeyStatement) -> list[VerifierKey]:
-        """The keys that must have signed the statement."""
+        """Validate a change of the log's signing key, and return the keys that must have signed it."""
         if [key.algorithm for key in statement.keys] != [ED25519]:
             raise InvalidKeyStatement("the log's key", expected="one of type 01")
         key = statement.keys[0]
@@ -228,7 +228,7 @@ class KeyHistory:
         return [self._present_log()]
 
     def has_named(self, public_key: bytes) -> bool:
-        """Whether a statement has ever set this key, for the log or a replica."""
+        """Whether this key has ever been registered as a signing key of the log or of a replica."""
         return public_key in self._ever
 
     def _present_log(self) -> VerifierKey:
@@ -243,5 +243,5 @@ class KeyHistory:
 
 
 def _plain(key: VerifierKey) -> VerifierKey:
-    """The same Ed25519 key for plain signatures. A cosigner signs other texts than checkpoints with it."""
+    """Retype a cosigning key as an ordinary Ed25519 key, to verify texts that are not checkpoints."""
     return VerifierKey(key.name, ED25519, key.public_key)

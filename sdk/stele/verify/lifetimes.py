@@ -1,4 +1,4 @@
-"""Follow files and contexts through a journal, and check that none is erased too early."""
+"""Check that a journal erases no file attachment or transaction metadata (context) too early."""
 
 from __future__ import annotations
 
@@ -33,13 +33,13 @@ class Lifetimes:
         self._rules = rules
         self.protection = rules.protection
         self._owners = Map(store, "owners", tuple[str, str], bytes)
-        """The encoded owning revisions of each unerased context, manifest and upload record."""
+        """For each unerased file record or transaction context: the user revisions of its block, encoded."""
         self._erased = Map(store, "erased versions", tuple[str, str], list[tuple[int, int]])
         self.unkept_contexts = 0
-        """How many contexts were erased under a hold or retention, as version 0.2.0 allowed."""
+        """How often transaction metadata was erased despite a hold or retention, as 0.2.0 allowed."""
 
     def append(self, block: shape.Block, at_us: int) -> None:
-        """Record which revisions own the block's contexts, file manifests and upload records.
+        """Link a block's transaction metadata, file manifests and upload records to its user revisions.
 
         These system documents come last in a block.
         """

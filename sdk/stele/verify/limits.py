@@ -30,28 +30,28 @@ HISTORY_REVISIONS_MAX: Final = 10_000
 
 RECEIPT_SIZE_BYTES_MAX: Final = 64 << 20
 ANSWER_RECEIPT_SIZE_BYTES_MAX: Final = 200 << 20
-"""The receipt of a cosigned answer. Its members other than the rows and their types have the usual limit."""
+"""The maximum size of a cosigned query receipt. Only rows and row types may exceed a normal receipt's."""
 
 CHECKPOINTS_CACHED_MAX: Final = 16
 """Cache of checkpoints whose signatures were verified."""
 
 TABLES_CACHED_MAX: Final = 64
-"""Tables per cached checkpoint whose entries were verified."""
+"""The maximum number of verified table definitions that are cached per checkpoint."""
 
 POLICY_SIZE_BYTES_MAX: Final = 1 << 18
 POLICY_ENTRIES_MAX: Final = 256
-"""Logs, witnesses and groups in a policy; C2SP tlog-policy demands 32 of each."""
+"""The limit on logs, witnesses and groups in a policy. C2SP tlog-policy needs at least 32 of each."""
 
 EXPORT_START_SIZE_BYTES_MAX: Final = 2 << 20
 """The first line of an export. Its checkpoint takes the largest part."""
 
 EXPORT_LINE_SIZE_BYTES_MAX: Final = 64 << 20
-"""One block of an export. Together with the key history, this bounds the verifier's memory."""
+"""The maximum size of an export's line (one block). With the key history, it bounds verifier memory."""
 
 PROGRESS_EVERY_BLOCKS: Final = 1000
 
 SAVED_ROWS_PER_FRAME_MAX: Final = 16_384
-"""Keys or buckets in one frame of a saved replay."""
+"""The maximum number of keys or buckets in one chunk of a verification's saved state."""
 
 BUCKET_DEPTH_MAX: Final = 256
 BUCKET_ROWS_MAX: Final = 12
@@ -76,7 +76,7 @@ WITNESS_PATH_LENGTH_MAX: Final = 63
 """Proof lines of a request to a witness (C2SP tlog-witness)."""
 
 KEY_BLOCKS_MAX: Final = 1 << 16
-"""Blocks of the ledger of keys replayed to update a policy: two or three for each statement."""
+"""The most blocks of `$system` that are replayed to update a policy. A key change takes two or three."""
 
 WITNESSED_LOGS_MAX: Final = 10_000
 """Logs that a witness cosigns. Bounded because a cluster's key can sign for any number of ledgers."""

@@ -40,7 +40,7 @@ class OpaqueBlock(msgspec.Struct, forbid_unknown_fields=True):
     revisions: list[_Revision]
 
     def hash(self) -> bytes:
-        """The header's leaf hash. Raises VerificationError unless the header commits to the rest."""
+        """The header's leaf hash. Raises VerificationError unless the block's body matches the header."""
         root = root_of([leaf_hash(_canonical(each.leaf)) for each in self.revisions])
         _expect(self.header, "revision_root", root)
         _expect(self.header, "info", sha256(_canonical(self.info)).digest())
@@ -53,7 +53,7 @@ class OpaqueBlock(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class _Part(msgspec.Struct):
-    """Any object of a document's proof, with the members that hold records or lead to them."""
+    """A lenient schema for any object in a proof: headers, leaves, Merkle paths and nested objects."""
 
     header: Record | None = None
     info: Record | None = None
@@ -70,7 +70,7 @@ class _Part(msgspec.Struct):
 
 
 class OpaqueProof(msgspec.Struct):
-    """A proof about a document or a block, whose records may have any members."""
+    """A proof of a document or block, parsed leniently so that a newer format can be told from forgery."""
 
     checkpoint: str
     path: str = ""
@@ -97,7 +97,7 @@ def refuse_newer_block(block: OpaqueBlock, path: str, checkpoint: Checkpoint) ->
 
 
 def refuse_newer_proof(proof: OpaqueProof, checkpoint: Checkpoint, ledger_id: str) -> None:
-    """Raise NewerFormat if a proof shows an unknown record of the journal. Raises VerificationError."""
+    """Raise NewerFormat if a proved record has an unknown format, or VerificationError for a bad proof."""
     seal = None
     if proof.seal is not None and proof.seal.header is not None:
         seal = Seal(

@@ -92,7 +92,7 @@ class VerifierKey:
         return f"{self.name}+{self.key_id.hex()}+{encoded}"
 
     def for_cosignatures(self) -> VerifierKey:
-        """The same key and name as type 04, for witnesses that publish a key of type 01."""
+        """The same key retyped for cosignatures, for witnesses that publish a plain Ed25519 key."""
         return VerifierKey(self.name, COSIGNATURE_V1, self.public_key)
 
     def verify(self, text: str, signature: bytes) -> int | None:

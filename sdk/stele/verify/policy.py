@@ -156,7 +156,7 @@ class TrustPolicy:
         return TrustPolicy((log,), self.witnesses, self.groups, self.quorum)
 
     def of_replicas(self, origin: str) -> TrustPolicy:
-        """The policy without outside witnesses. A group keeps its threshold, or needs all that remain.
+        """The policy without outside witnesses. Each k-of-n threshold is capped at the remaining members.
 
         A replica has no URL, and its key is named "<cluster>/<node>".
         """
@@ -176,8 +176,8 @@ class TrustPolicy:
     def with_keys(self, former: FormerKeys) -> TrustPolicy | None:
         """Copy the policy with a cluster's former keys; None if they cannot meet its quorum.
 
-        A group of all replicas gets the former replicas. Its threshold never falls, and rises by one for each
-        additional member. In other policies, each replica gets its own former key.
+        A rule "k of all replicas" becomes "k of the replicas in `former`". If there were n more replicas
+        then, k rises by n; it never falls. Without such a rule, each replica just gets its own former key.
         """
         cluster = Origin.parse(former.log.name).cluster
         logs = [key for key in self.logs if Origin.parse(key.name).cluster == cluster]
@@ -203,7 +203,7 @@ class TrustPolicy:
             return None
 
     def replica_algorithm(self, origin: str) -> int:
-        """The strongest type among the replicas' keys. Former keys of another type do not count."""
+        """The strongest algorithm among the replicas' keys. Old keys are accepted only if they use it."""
         return max((each.key.algorithm for each in self.of_replicas(origin).witnesses.values()), default=0)
 
     def check_quorum(self, signers: Iterable[VerifierKey]) -> None:
@@ -237,10 +237,10 @@ class TrustPolicy:
         return self.quorum == NO_QUORUM or self.quorum in met
 
     def cosigners(self, *, without_outside: bool = False) -> str:
-        """The quorum by key ids, for a server that waits for it.
+        """Encode the required cosignatures as key ids, so that a server can wait for them; "" if none.
 
-        For example "2(0d3f9a11,77aa03c2,c01b55d9)". Groups may be nested. Empty if no cosignature is
-        required. `without_outside`: the part that remains if all witnesses with a URL sign later.
+        "2(0d3f9a11,77aa03c2,c01b55d9)" means two of three keys. Groups may be nested. `without_outside`
+        leaves out the witnesses that have a URL, and lowers the thresholds as if they had signed.
         """
         texts = {
             name: "" if without_outside and witness.url is not None else witness.key.key_id.hex()

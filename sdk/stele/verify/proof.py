@@ -49,14 +49,14 @@ TableState = Literal["active", "dropped", "absent"]
 
 @dataclass(frozen=True, slots=True)
 class Proven:
-    """What was proved, as of `checkpoint`.
+    """The verified facts about a document and its table, as of `checkpoint`.
 
-    `table` is the id of the table with this name, None if there was none. `revision` is the revision in
-    question, possibly a delete; None if there was none, or if a dropped table hides it. For a history,
-    `older` has the revisions before `revision`, down to version 0. `approvals`, `holds` and `retention` are
-    the table's present ones, if the current revision was in question. `declaration` and `write_once_seq` are
-    the table's at the moment in question, as is its whole `entry` in the catalogue, which block `entry_seq`
-    has written.
+    `table` is the table's id; None if no table had the name. `revision` is the requested revision, possibly a
+    delete; None if there was none, or if a dropped table hides it. For a history, `older` has the revisions
+    before `revision`, down to version 0.
+
+    `entry` (written by block `entry_seq`), `declaration` and `write_once_seq` define the table at the
+    requested time. `approvals`, `holds` and `retention` are set only if the current revision was requested.
     """
 
     checkpoint: Checkpoint
@@ -217,7 +217,7 @@ class ProofVerifier:
     def older(
         self, proof: object, table_id: str, key: str, after: Fact
     ) -> tuple[Checkpoint, tuple[Fact, ...]]:
-        """More revisions of a history: those just before `after`, proved earlier."""
+        """Verify the next page of a history: the revisions just older than the verified revision `after`."""
         evidence, parsed = self._open(proof)
         facts = older_facts(evidence, parsed.document, Subject(table_id, key), after)
         found_table = self._table(evidence, parsed, table_name(table_id), None)
@@ -227,10 +227,7 @@ class ProofVerifier:
         return evidence.checkpoint, facts
 
     def table(self, proof: object, name: str) -> Proven:
-        """The table that has the name as of the proof's checkpoint.
-
-        Covers none of its documents.
-        """
+        """Verify the definition of table `name` as of the proof's checkpoint. Covers no documents."""
         evidence, parsed = self._open(proof)
         found_table = self._table(evidence, parsed, name, None)
         _expect_nothing(parsed.document, f"the proof is of table {name!r} alone")
@@ -325,10 +322,10 @@ class ProofVerifier:
         return known[1]
 
     def _checked_table(self, evidence: Evidence, entry: Entry, name: str, moment: Moment | None) -> _Table:
-        """Verify the table's entry in the catalogue, as for `_table`.
+        """Verify the definition of table `name`, now or as of `moment`, without using the cache.
 
-        Each table is a document of the catalogue, keyed by name. A proof has only one entry, so only a replay
-        of the journal shows whether it follows from the one before.
+        Each table is a document of the catalogue, keyed by name. A proof has only one definition, so only a
+        replay of the journal shows whether the change from the previous definition was allowed.
         """
         subject = Subject(CATALOGUE, name)
         if moment is None:

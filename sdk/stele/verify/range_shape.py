@@ -22,7 +22,7 @@ Positive = Annotated[int, Meta(ge=1, le=SEQ_MAX)]
 # The lookahead is for Python, whose $ also matches before a line feed. OpenAPI has no \Z.
 Bound = Annotated[str, Meta(pattern=r"^([0-9a-f]{2})*$(?!\n)", max_length=_BOUND_DIGITS_MAX)]
 Units = Annotated[str, Meta(pattern=r"\A(?:0|-?[1-9][0-9]{0,59})\Z")]
-"""Enough for 2**53 amounts of 38 digits. No total of a node can overflow 256 bits."""
+"""An integer amount or sum as text. It fits 2**53 amounts of 38 digits; no total can overflow 256 bits."""
 
 
 class KeyRange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -64,7 +64,7 @@ class RangeRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unkno
 
 
 class Head(msgspec.Struct, forbid_unknown_fields=True):
-    """The DocumentProof of an index's root, and the Entry of its table under the same seal."""
+    """The start of a range proof: proofs of the index's root and its table's definition, as of one block."""
 
     root: dict[str, object]
     table: dict[str, object]
@@ -81,9 +81,9 @@ class Inner(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Shown(msgspec.Struct, forbid_unknown_fields=True):
-    """Entry `at` of a bucket: either its `key` and `tag`, or its document.
+    """Disclosed entry `at` of an index leaf: its `key` and salted revision hash `tag`, or its document.
 
-    `place` proves that a document is older than a demand for signatures.
+    `place` is an inclusion proof, which shows that the document was written before signatures were required.
     """
 
     at: Count
@@ -96,7 +96,7 @@ class Shown(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Bucket(msgspec.Struct, forbid_unknown_fields=True):
-    """A bucket, in ascending order. `hashes` are those of the entries that are not shown."""
+    """A leaf node of an index tree, in key order. `hashes` stands in for the entries not in `shown`."""
 
     amounts: Annotated[list[Units], Meta(min_length=1, max_length=INDEX_BUCKET_ENTRIES_MAX)]
     hashes: Path

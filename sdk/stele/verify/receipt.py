@@ -60,9 +60,9 @@ class ReceiptTimestamp(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
 class Receipt(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):
     """A claim and its proof. `ledger` is the log's origin, "<cluster>/<ledger>".
 
-    `table` and `key` name a document (all kinds but block), `version` belongs to a revision, `as_of_seq` or
-    `as_of` (a time as in headers) to as-of, `block` (the block as served) to block. The proof contains the
-    revision's data. The members from `statement` to `erased` belong to a statement, which names no document.
+    `kind` decides which fields are set. A document's receipt has `table` and `key`, and its data in `proof`.
+    Kind "revision" adds `version`; "as-of" adds `as_of_seq` or `as_of` (a time as in headers). A block's
+    receipt has `block`, as served. A query's receipt has the fields from `statement` to `erased`.
     """
 
     receipt: Literal[1, 2]
@@ -88,18 +88,17 @@ class Receipt(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw
 class ReceiptReport:
     """The result of verifying a receipt.
 
-    `proven` is None for a block, `block` for all other kinds. `existed_at` is the time at which an authority
-    stamped a checkpoint that covers it; None without a timestamp or without trusted authorities.
+    A document's receipt sets `proven`, a block's receipt sets `block`, and a query's receipt sets `ranges`.
 
-    `signed_at` is the same time if the timestamp also covers signatures that meet the policy. Rely only on
-    it after a theft of keys: anybody can have a false checkpoint stamped, and sign it later.
+    `existed_at` is when a timestamp authority attested a checkpoint that includes the proved data; None
+    without a timestamp or without trusted authorities. `signed_at` is the same time if the timestamp also
+    covers signatures that meet the policy. After a theft of keys, rely only on `signed_at`: anybody can have
+    a false checkpoint timestamped, and sign it later.
 
     `proved_until` is set if the receipt is as of a time after the checkpoint's last block: it is that block's
     time. Later blocks may have changed the document before the time claimed.
 
-    A statement has `ranges` instead of `proven`.
-
-    `policy` is the policy that the checkpoint met. `keys_replaced_at` is set if that has former keys.
+    `policy` is the policy that the checkpoint met. `keys_replaced_at` is set if that policy has former keys.
     """
 
     receipt: Receipt = field(repr=False)
@@ -196,7 +195,7 @@ def is_signed(note: str, policy: TrustPolicy, origin: str) -> bool:
 
 
 def _stamped_checkpoint(checkpoint: Checkpoint, timestamp: ReceiptTimestamp) -> Checkpoint:
-    """The stamped checkpoint, which must extend the receipt's own."""
+    """Return the checkpoint that `timestamp` covers, after verifying that it extends `checkpoint`."""
     root = shape.decode_hex(timestamp.root, HASH_SIZE_BYTES, "timestamp: root")
     path = [shape.decode_hex(each, HASH_SIZE_BYTES, "timestamp: path") for each in timestamp.path]
     verify_consistency(checkpoint.size, timestamp.size, path, checkpoint.root, root)
@@ -331,7 +330,7 @@ def _moment(receipt: Receipt) -> Moment | None:
 
 
 def _proved_until(receipt: Receipt) -> str | None:
-    """The time of the last block of a verified receipt, if it claims a later one."""
+    """The time of the last block that a verified receipt covers, if `as_of` is later; otherwise None."""
     if isinstance(receipt.as_of, UnsetType):
         return None
     last = shape.convert(receipt.proof.get("seal"), Seal, "seal").header.at

@@ -21,7 +21,7 @@ class ReplacedPuts:
         store = store or Store()
         self._times = Map(store, "puts", tuple[str, str, int], int)
         self._spans = Map(store, "spans of puts", tuple[str, str], tuple[int, int])
-        """The lowest and highest version of each key, which bound a search."""
+        """The lowest and highest stored version of each key, to limit the lookups of `latest_at_us`."""
 
     def add(self, put: ReplacedPut) -> None:
         table, key, version, at_us = put
@@ -30,7 +30,7 @@ class ReplacedPuts:
         self._spans[table, key] = min(lowest, version), max(highest, version)
 
     def latest_at_us(self, table: str, key: str, first: int, last: int) -> int | None:
-        """The latest time of the versions `first` to `last`; None if none of them is here."""
+        """The latest commit time among a key's versions `first` to `last`; None if none is stored."""
         lowest, highest = self._spans.find((table, key)) or (0, -1)
         versions = range(max(first, lowest), min(last, highest) + 1)
         times = (self._times.find((table, key, version)) for version in versions)

@@ -1,10 +1,10 @@
-"""Save the state of a journal's replay, to resume it later.
+"""Save the state of a journal's verification, to resume it later.
 
-The state is that before the last block read, which is a seal. After restoring it, the seal is read again:
-the tree's root must then be the one in a signed checkpoint, the seal's state root must match the saved
-buckets, and every key's newest version its row in the map. The signed checkpoint thus authenticates the saved
-state, except the ids of tables, their approval rules and holds, the times of puts, the ended retentions,
-the erasures, the owners of files and contexts, and the roots of indexes. The journal summarizes none of them.
+The state is saved as of just before a seal, a block that records the state map's root. Resuming reads that
+seal again. The journal's root must then match a signed checkpoint, the seal must match the saved state map,
+and the map must match every key's saved newest version. The checkpoint thus authenticates the saved state.
+The exceptions are parts of which the journal has no hash: table ids, approval rules, holds, times of puts,
+ended retentions, erasures, the owners of files and contexts, and the roots of indexes.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ from stele.verify.replaced_puts import ReplacedPut, ReplacedPuts
 
 
 class Mark(msgspec.Struct, frozen=True):
-    """The point just before a seal at which a journal's verification can resume.
+    """A point at which a journal's verification can resume: just before a seal (a state root block).
 
-    It omits the state of document keys, which the seal does not change.
+    It needs no copy of the documents' newest versions, because a seal writes no documents.
     """
 
     size: int
@@ -43,9 +43,9 @@ class Mark(msgspec.Struct, frozen=True):
     revisions: int
     seals: int
     offset_bytes: int
-    """The offset of the seal in the file from which the blocks are read."""
+    """The offset in the journal's file of the block at which verification resumes."""
     digest: bytes
-    """A digest of that file up to this offset."""
+    """A digest of the journal's file up to `offset_bytes`."""
     corrections: tuple[tuple[int, str], ...]
     withheld: int = 0
 
@@ -111,10 +111,10 @@ def mark(chain: Chain, offset_bytes: int, digest: bytes) -> Mark:
 
 
 def saved(chain: Chain, marked: Mark) -> Iterator[bytes]:
-    """The state as frames to store.
+    """Serialize a chain's verification state as chunks of bytes, for `restored`.
 
-    Call it just after appending the seal that follows `marked`. Raises Malformed for a chain without history,
-    or one with further blocks.
+    Take `marked`, append exactly one seal block, and then call this. Raises Malformed for a chain without
+    history, or one with further blocks.
     """
     head = head_of(chain, marked, with_keys=True)
     if chain.history is None or chain.state is None:
@@ -182,10 +182,10 @@ def restored(
     reread: Reread | None = None,
     new_rows: NewRows = dict,
 ) -> tuple[Chain, Mark]:
-    """Restore a chain, which continues at the seal that it was saved before.
+    """Deserialize the output of `saved`. Returns the chain, and the journal position at which it resumes.
 
-    Trust it only after appending that seal and comparing the tree's root with a signed checkpoint. Raises
-    OtherVersion, Malformed and Mismatch.
+    Trust the chain only after appending the next block, a seal, and comparing the tree's root with a signed
+    checkpoint. Raises OtherVersion, Malformed and Mismatch.
     """
     digest = hashlib.sha256()
     waiting = iter(frames)
@@ -252,7 +252,7 @@ def take_up(chain: Chain, head: Head) -> None:
 
 
 def _compare(chain: Chain) -> None:
-    """Check that the map has exactly the history's keys and newest versions."""
+    """Raise Mismatch unless `chain.state` and `chain.history` have the same keys and newest versions."""
     if chain.history is None or chain.state is None:
         return
     count = 0

@@ -123,7 +123,7 @@ class Leaf(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Revision(msgspec.Struct, forbid_unknown_fields=True):
-    """A leaf with the salt of its commitment, or `erased`, the block that erased it.
+    """A revision in a block: its Merkle leaf, with `salt` and `data` or the number of the erasing block.
 
     `data` stays unparsed until it is canonicalized.
     """
@@ -216,7 +216,7 @@ def convert(value: object, shape: type[Shape], where: str) -> Shape:
 
 
 def _malformed(where: str, error: Exception) -> VerificationError:
-    """The error for a value of another shape. newer.py decides what an UnknownForm means."""
+    """Convert a schema error to Malformed or, if a newer format may be why, NewerFormat or UnknownForm."""
     kind = (
         NewerFormat if _is_newer_file(str(error)) else UnknownForm if _is_unknown(str(error)) else Malformed
     )

@@ -56,13 +56,12 @@ def _place_prefix(ledger_id: str, table_id: str) -> bytes:
 
 
 def verify_state(proof: object, place: bytes, state_root: bytes) -> StateRow | None:
-    """The row of a key in the map with this root.
+    """Verify a Merkle proof of a key's newest revision, and return its row; None if the key never existed.
 
-    `place` is from `place_of`. None: the key never existed. `proof` is the JSON object of a state proof:
-    "bucket_depth", "rows" (base64 of the bucket's rows), "siblings" (base64 of three hashes per level, from
-    the bucket's depth up, in the order of children) and "empty" (which of them are omitted because they have
-    no rows; this is mandatory for such ones). Raises Malformed, and InvalidProof when it does not lead to
-    `state_root`.
+    `place` is the key's hash, from `place_of`. `proof` is a JSON object: "bucket_depth", "rows" (base64 of
+    the bucket's rows), "siblings" (base64 of three hashes per level, from the bucket's depth up, in the order
+    of children) and "empty" (marks the siblings without rows, which must be omitted). Raises Malformed, and
+    InvalidProof if the proof does not lead to `state_root`.
     """
     if len(place) != _HASH_SIZE_BYTES or len(state_root) != _HASH_SIZE_BYTES:
         raise Malformed("place and state root: bytes", expected=_HASH_SIZE_BYTES)
@@ -163,7 +162,7 @@ def _check_root(node: bytes, path: int, siblings: bytes, state_root: bytes) -> N
 
 
 _Subtree = bytes | int
-"""The sorted rows of a bucket, or the page with the hashes and subtrees of four children."""
+"""A leaf's sorted rows, or the number of the page with an inner node's four hashes and subtrees."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_node = msgspec.msgpack.Decoder(tuple[list[bytes], list[_Subtree]]).decode
@@ -175,7 +174,7 @@ def _split(rows: bytes) -> list[bytes]:
 
 
 def _merged(bucket: bytes, rows: list[bytes]) -> bytes:
-    """A bucket with sorted newer rows."""
+    """Merge sorted `rows` into a bucket's packed rows, replacing old rows that have the same key hash."""
     if not bucket:
         return b"".join(rows)
     parts, start, at, end = [], 0, 0, len(bucket)
@@ -191,7 +190,7 @@ def _merged(bucket: bytes, rows: list[bytes]) -> bytes:
 
 
 def _quarters(rows: list[bytes], depth: int) -> dict[int, list[bytes]]:
-    """Rows by the child that they belong to."""
+    """Group rows by child node (0 to 3), given by the two bits of their key hash at bit `depth`."""
     quarters: dict[int, list[bytes]] = {}
     byte, shift = depth >> 3, 6 - depth % 8
     for row in rows:
@@ -210,7 +209,7 @@ class StateReplay:
         self._store = store or Store()
         pages = self._store.extents["state"].pages
         self.is_resumed = bool(pages)
-        """Whether an earlier run wrote pages. They are then checked against the root before they change."""
+        """Whether an earlier run stored tree nodes. Their hashes are then verified before they change."""
         self._expected: dict[bytes, tuple[int, int] | None] = {}
         if not pages:
             pages.append(self._store.add(_encode((_EMPTY, b""))))
@@ -219,7 +218,7 @@ class StateReplay:
         self._changed_max = self._store.budget_bytes // 4096  # They take a tenth of the budget.
 
     def expect(self, leaf: shape.Leaf) -> None:
-        """Record that the map should have the revision before `leaf`. Call it before `put`.
+        """Note that the state map must hold the previous version of `leaf`'s key. Call it before `put`.
 
         `root` later raises StateDamaged if the map does not.
         """
@@ -249,14 +248,11 @@ class StateReplay:
 
     @property
     def rows(self) -> int:
-        """The number of keys in the map, as of the last `root`."""
+        """The number of keys in the state map, as of the last call of `root()`."""
         return sum(map(len, self.buckets())) // _ROW_SIZE_BYTES
 
     def restore(self, rows: bytes) -> None:
-        """Insert rows of a map replayed before.
-
-        Raises Malformed.
-        """
+        """Load packed state map rows that an earlier run has saved. Raises Malformed."""
         if len(rows) % _ROW_SIZE_BYTES:
             raise Malformed("rows of a replayed state map", found=f"{len(rows)} bytes")
         self._changed.update((row[:_HASH_SIZE_BYTES], row[_HASH_SIZE_BYTES:]) for row in _split(rows))

@@ -58,7 +58,7 @@ def parts_of(proof: object) -> list[ShownPart]:
 
 
 def verify_parts(proof: object, verifier: ProofVerifier) -> tuple[ProvenRanges, ...]:
-    """Verify all parts, which must have one checkpoint. Raises VerificationError."""
+    """Verify all range proofs of a query, which must share one checkpoint. Raises VerificationError."""
     found = tuple([_verified(each, verifier) for each in parts_of(proof)])
     if len({each.index.checkpoint for each in found}) > 1:
         raise Mismatch("the parts of the proof have different checkpoints")

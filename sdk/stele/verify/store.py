@@ -1,4 +1,4 @@
-"""The growing state of a replay, in pages.
+"""Paged maps and lists for the data that accumulates while a journal is verified.
 
 This package does no I/O, so the store that spills to a file is in `stele.journal.spilled_store`.
 """
@@ -43,7 +43,7 @@ class Extent:
 
 
 class Store:
-    """Numbered pages for one replay, all in memory."""
+    """In-memory storage for a journal's verification: byte strings (pages), addressed by number."""
 
     def __init__(self, budget_bytes: int = sys.maxsize, scratch: Store | None = None) -> None:
         self.budget_bytes, self._scratch = budget_bytes, scratch
@@ -94,7 +94,7 @@ class Pairs:
 class _Directory:
     """Finds a key's page by four bytes of its hash, with linear hashing.
 
-    A row is the hash and the page's number. Rows are so small that a new key rarely needs the file.
+    A row is the hash and the page's number. Rows are so small that adding a key rarely needs disk I/O.
     """
 
     def __init__(self, store: Store, extent: Extent) -> None:
@@ -140,7 +140,7 @@ def _hashed(text: bytes) -> bytes:
 
 
 class Map(MutableMapping[_Key, _Value]):
-    """An unordered map in a store: a dict while there is room, and then pages that are filled in turn.
+    """An unordered map that is a dict until its memory budget is used, and then spills to `Store` pages.
 
     An entry of a page is a newline, the key, a tab and the value. Both are JSON, which has neither character.
     A value is never None, and must be assigned again after a change.

@@ -61,10 +61,10 @@ class Standing:
 
 @dataclass(frozen=True, slots=True)
 class Succession:
-    """An updated policy, and the size and root of the ledger of keys behind it.
+    """A trust policy updated to newer keys, with the size and root of `$system`, which records those keys.
 
-    `logs` are the keys that the log had until then, since its last reset, including those before the first
-    policy's: the checkpoints that they signed remain valid.
+    `logs` are all checkpoint signing keys from the last key reset up to that size, even keys older than the
+    original policy: the checkpoints that they signed remain valid.
     """
 
     policy: TrustPolicy
@@ -74,10 +74,10 @@ class Succession:
 
 
 class KeyReplay:
-    """Replays the ledger of keys from its first block.
+    """Verifies `$system`, the ledger that records the cluster's key changes, from its first block.
 
-    `standings` has the valid keys after each seal, and `notes` the checkpoints that the ledger contains: the
-    earlier ones of its own, with the cosignatures of their time.
+    `standings` has the valid keys after each seal block. `notes` has the earlier checkpoints of `$system`
+    that are stored in it as documents, with their original cosignatures.
     """
 
     def __init__(self, ledger_id: str) -> None:
@@ -89,7 +89,7 @@ class KeyReplay:
         """By node id, the time of the recovery that left the node out."""
         self.statements = self._history.recorded
         self.times: dict[int, str] = {}
-        """The times of the blocks that have a statement."""
+        """The commit time of each block that records a key change, by block number."""
 
     def feed(self, line: bytes) -> None:
         """Check the next block, JSON text as served. Raises VerificationError."""
@@ -114,8 +114,8 @@ class KeyReplay:
         """Whether a quorum of the policy's replicas are still members and signed their key changes.
 
         True means that the new keys do not indicate forgery. It is not enough to trust them, because the
-        members may have changed. If any replica qualifies, the keys in `outside` also count towards the
-        quorum.
+        members may have changed. The keys of `outside` witnesses also count towards the quorum, provided that
+        at least one replica counts.
         """
         present = {key for keys in self._history.replicas.values() for key in keys}
         cosigners = [each.key for each in policy.witnesses.values()]
@@ -127,7 +127,7 @@ class KeyReplay:
         return True
 
     def recovery_without(self, policy: TrustPolicy) -> str | None:
-        """The time of a recovery that has left too few of the policy's replicas. It is not proved."""
+        """The unverified time of a recovery that left too few replicas for the policy's quorum, or None."""
         clusters = {key.name.rpartition("/")[0] for key in policy.logs}
         lost = {f"{cluster}/{node_id}": at for cluster in clusters for node_id, at in self.lost.items()}
         cosigners = [each.key for each in policy.witnesses.values()]
@@ -180,10 +180,10 @@ def carry_over(
     notes: Iterable[str],
     since: Succession | None = None,
 ) -> Succession | None:
-    """Update `policy` by the checkpoints of the ledger of keys.
+    """Update `policy` to newer keys, following the signed checkpoints (`notes`) of the ledger `$system`.
 
-    None if they allow no change. `since` is an earlier result. Raises Mismatch when a trusted quorum has
-    signed another journal of keys than the one replayed.
+    Returns None if no checkpoint justifies an update. `since` is an earlier result. Raises Mismatch when a
+    trusted quorum has signed another history of `$system` than the one replayed.
     """
     found = since
     if since is not None:
@@ -261,9 +261,9 @@ def _is_signed(text: str, lines: Iterable[str], policy: TrustPolicy, standing: S
 
 
 def _logs_from(policy: TrustPolicy, standing: Standing) -> tuple[VerifierKey, ...]:
-    """The log's keys since the one in the policy. Each has signed its successor.
+    """The tail of `standing.logs` from the newest key that the policy trusts; empty if it trusts none.
 
-    Empty when the policy names none of them.
+    Each key has signed its successor.
     """
     cluster = _cluster_of(standing)
     trusted = {key.public_key for key in policy.logs if key.name.rpartition("/")[0] == cluster}
@@ -276,12 +276,12 @@ def _cluster_of(standing: Standing) -> str:
 
 
 def successor(policy: TrustPolicy, standing: Standing, given: TrustPolicy) -> TrustPolicy | None:
-    """The policy, updated to the keys in `standing`.
+    """Return the policy, updated to the log key and the replica keys in `standing`.
 
-    These are the log's key, and all replicas instead of their old group. The group's threshold stays that of
-    the original policy `given`, but at least a majority. Returns None if the log's keys do not lead there, or
-    if there are fewer replicas than the threshold. Replicas elsewhere in the policy, as in several groups,
-    get their present keys. Outside witnesses are kept. An ML-DSA key is replaced only by another one.
+    A single rule "k of these replicas" becomes "k of all current replicas", with k as in the original policy
+    `given`, but at least a majority. Other replicas in the policy just get their current keys. Outside
+    witnesses are kept. An ML-DSA key is replaced only by another one. Returns None if no chain of signed key
+    changes links the policy's log key to the new one, or if there are fewer than k replicas.
     """
     if not _logs_from(policy, standing):
         return None
@@ -305,7 +305,7 @@ def successor(policy: TrustPolicy, standing: Standing, given: TrustPolicy) -> Tr
 
 
 def _with_present_keys(witnesses: Mapping[str, Witness], standing: Standing) -> dict[str, Witness]:
-    """Replicas with the keys that they cosigned with at that time; those that were removed keep theirs."""
+    """Copy `witnesses`, giving each replica its key in `standing`. Removed replicas keep their old key."""
     taken = {each.key for each in witnesses.values()}
     found = dict(witnesses)
     for label, each in witnesses.items():

@@ -193,7 +193,7 @@ def _verify_pss(
     text: str,
     authorities: Sequence[x509.Certificate],
 ) -> None:
-    """Make the checks that the library makes for other signature algorithms."""
+    """Verify a timestamp's digests, RSASSA-PSS signature and certificates; rfc3161_client cannot."""
     imprint = decoded.tst_info.message_imprint
     if imprint.message != hashlib.new(_digest(imprint.hash_algorithm).name, text.encode()).digest():
         raise ValueError("it is not for this checkpoint")

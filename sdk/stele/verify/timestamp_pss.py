@@ -83,7 +83,7 @@ def check_chain(
 
 
 def _declared_salt_size(info: SignerInfo) -> int:
-    """The salt's length in the signer's parameters, which must name its one hash. Raises ValueError."""
+    """The declared PSS salt length. Raises ValueError unless content, PSS and MGF1 use the same hash."""
     if len(info.signature_algorithm) != 2:
         raise ValueError("it lacks the parameters of RSASSA-PSS")
     declared = info.signature_algorithm[1].parse(PssParameters)

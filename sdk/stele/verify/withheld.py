@@ -1,4 +1,4 @@
-"""Places of revisions that are shown with neither content nor erasure."""
+"""Track withheld revisions: those whose content an export omits without marking it as erased."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from stele.verify.store import Pairs, Store
 
 
 class LateErasure(NamedTuple):
-    """A withheld revision of block `seq`, which a block after the end of the export has erased."""
+    """A revision of block `seq` whose content an export omits, erased after the export's last block."""
 
     seq: int
     erased_by: int
@@ -19,9 +19,9 @@ class LateErasure(NamedTuple):
 
 
 class WithheldPlaces:
-    """The block and index of withheld revisions, by table name.
+    """The (block, index in block) of each revision whose content an export omits, by table name.
 
-    They are packed, because all revisions are withheld from an auditor.
+    The pairs are stored compactly, because an auditor's export omits the content of every revision.
     """
 
     def __init__(self, store: Store | None = None) -> None:

@@ -75,11 +75,11 @@ def origin_of(request: AddCheckpoint) -> str:
 
 
 def judge(request: AddCheckpoint, logs: TrustPolicy, cosigned: Checkpoint | None) -> Checkpoint:
-    """The checkpoint to cosign, after all checks of the protocol, in its order.
+    """Check a request as the witness protocol prescribes, in its order. Returns the checkpoint to cosign.
 
-    Checkpoints are accepted for the log lines of `logs`. A line for one ledger covers all of its cluster,
-    including later ones. `cosigned` is the latest checkpoint cosigned for the request's origin. Nothing else
-    may be cosigned between reading it and storing the result. Raises NotCosigned.
+    `logs` has the accepted log keys. A key listed for one ledger covers all current and future ledgers of its
+    cluster. `cosigned` is the latest checkpoint cosigned for the request's origin. Nothing else may be
+    cosigned between reading it and storing the result. Raises NotCosigned.
     """
     origin = origin_of(request)
     try:

@@ -141,7 +141,7 @@ class DatabaseFile(Response, frozen=True):
 
 
 class DatabaseHead(Response, frozen=True):
-    """The origin of the files: cluster, node, database, and last Raft log entry."""
+    """A database backup's files, with the cluster, node, database and Raft index that they come from."""
 
     cluster: str
     node: str

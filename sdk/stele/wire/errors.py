@@ -1,4 +1,4 @@
-"""Problem documents, and those errors of the client that verifying a receipt can raise, too."""
+"""HTTP problem documents, and the exceptions that the client and receipt verification share."""
 
 from __future__ import annotations
 

@@ -37,7 +37,7 @@ COPY_HEADER = "Stele-Copy"
 
 
 def copy_state(importing: bool, move: Move | None) -> str | None:
-    """The value of COPY_HEADER; None for the live copy. During a move's pause, that is still the source."""
+    """A ledger's COPY_HEADER value: "importing", "moved", or None if it is live or paused for a move."""
     if importing:
         return "importing"
     return None if move is None or move.state == "paused" else "moved"

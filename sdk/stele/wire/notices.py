@@ -1,7 +1,7 @@
-"""Notices: the warnings that a correct statement can get.
+"""Recognize notices: warnings that do not imply a mistake in the statement.
 
-Programs turn a statement's `warnings` into errors, so responses have these in `notices` instead. They are
-recognized by their texts, because nodes of 0.5.0 send them among the warnings.
+Applications may treat a response's `warnings` as errors, so notices go in the separate field `notices`.
+Notices are recognized by their texts, because nodes of 0.5.0 send them among the warnings.
 """
 
 from __future__ import annotations

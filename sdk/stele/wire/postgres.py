@@ -13,7 +13,7 @@ DEFAULT_ZONE: Final = "UTC"
 """Requests and receipts omit this `time_zone`, because older nodes and verifiers refuse the member."""
 
 USER_HEADER: Final = "Stele-User"
-"""The percent-encoded `current_user` of a sender without a principal. Older nodes ignore it."""
+"""The HTTP header with an unauthenticated client's percent-encoded `current_user`. Old nodes ignore it."""
 
 NOW_HEADER: Final = "Stele-Now"
 """The header that fixes now() across several requests, in microseconds since 1970. Older nodes ignore it."""
@@ -28,7 +28,7 @@ QUERY_CANCELED: Final = "57014"
 IN_TRANSACTION: Final = "25001"
 
 PAGE_RULE: Final = "page"
-"""The `rule` of a problem whose query succeeds if its rows are streamed."""
+"""The `rule` field of a query-too-large error if the query would succeed with streamed rows."""
 
 
 class Column(Response, frozen=True):
@@ -65,7 +65,7 @@ class TextRows(Response, frozen=True):
 
 
 def dialect_members(parameter_types: Sequence[str | None], time_zone: str) -> dict[str, Any]:
-    """The members of a request or receipt that say how to read its statement."""
+    """The JSON fields that give a statement's dialect, parameter types and zone in a request or receipt."""
     types = {"parameter_types": [*parameter_types]} if parameter_types else {}
     zone = {} if time_zone == DEFAULT_ZONE else {"time_zone": time_zone}
     return {"dialect": DIALECT, **types, **zone}

@@ -7,13 +7,13 @@ from typing import Final
 from stele.wire.errors import Problem
 
 ANSWER_RULE: Final = "answer"
-"""Of query-too-large: the answer has too many rows or bytes, and streaming it is not possible."""
+"""The `rule` of a query-too-large error if the result has too many rows or bytes and cannot be streamed."""
 
 EXPIRED_RULE: Final = "expired"
-"""Of unauthenticated: the token has expired."""
+"""The `rule` field of an "unauthenticated" error if the token has expired."""
 
 GRAMMAR_RULE: Final = "grammar"
-"""Of query-invalid: the statement cannot be parsed. SQLSTATE 42601 is also that of other errors."""
+"""The `rule` of a query-invalid error for a parse failure, which SQLSTATE 42601 alone does not identify."""
 
 
 def is_answer_too_large(problem: Problem) -> bool:

@@ -1,4 +1,4 @@
-"""Lets FastAPI and pydantic serialize results. Only they call the methods that import pydantic."""
+"""Lets FastAPI and pydantic serialize results. pydantic is imported only when it calls these hooks."""
 
 from __future__ import annotations
 

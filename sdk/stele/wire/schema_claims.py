@@ -1,6 +1,6 @@
-"""Tag a schema statement with the version of its deployment record.
+"""Tag a schema statement with the version of the document that tracks its `stele schema apply` run.
 
-The leader can then refuse a deployment that another has overtaken. The tag, called a claim, is a comment
+The leader can then refuse the statement if another run has taken over. The tag, called a claim, is a comment
 after the statement, because older nodes refuse unknown members of a request.
 """
 
