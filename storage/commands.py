@@ -23,9 +23,9 @@ from stele.wire.ledgers import MoveStep
 
 
 class Operation(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """One revision to make: `payload` is the canonical document, empty for a delete.
+    """One write to a document. `payload` is the canonical JSON for a put, and empty for a delete.
 
-    Only `Updating` has updates, whose `payload` is the JSON of a `stele.rules.updates.Change`.
+    An update's `payload` is a `stele.rules.updates.Change` as JSON. Only `Updating` commands have updates.
     """
 
     op: Literal["put", "delete", "update"]
@@ -36,23 +36,23 @@ class Operation(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 
 class SignedOperation(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """Signatures of an operation, which makes this version of its document."""
+    """The signatures on a write, and the version that the document must have after the write."""
 
     version: int
     signed: Signed
 
 
 class Condition(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """A condition of a transaction.
+    """A precondition that must hold for a transaction to commit.
 
-    With `key`: the document's version is `version` (kind "version"), there is no live document
-    (kind "absent"), or one (kind "present"), it is at one of the versions that `tags` names, each a version
-    or an ETag (kind "tagged"), or it was not changed since the transaction's `read_seq` (kind "unchanged").
-    With neither `key` nor `index`: no document changed since `read_seq` whose key has `prefix`, or lies in
-    low <= key < high (in UTF-8; empty: no bound). With `index`: none whose values in that index are or were
-    in this range.
+    With `key`, the document must: have `version` (kind "version"), not exist ("absent"), exist ("present"),
+    match a version or ETag in `tags` ("tagged"), or be "unchanged" since the transaction's `read_seq`.
+    Without `key`, no document in a range may have changed since `read_seq`. The range is the keys with
+    `prefix`, or low <= key < high (in UTF-8; empty: no bound). With `index`, the range applies to the
+    documents' current and former values in that index.
 
-    An erased document is absent, except for a transaction that puts its key in a referenced table.
+    An erased document counts as absent. However, "absent" fails if the transaction puts the erased key into
+    a table that foreign keys refer to.
     """
 
     table: str
@@ -85,7 +85,10 @@ class SetLedger(msgspec.Struct, array_like=True, frozen=True, tag="set-ledger"):
 
 
 class MoveLedger(msgspec.Struct, array_like=True, frozen=True, tag="move-ledger"):
-    """Take a step of a move to the cluster `target` (storage/lifecycle.py), whose copy has `size` blocks."""
+    """Set the state of a ledger's transfer to the cluster `target` (storage/lifecycle.py).
+
+    `size` is the number of blocks in the target's copy.
+    """
 
     ledger: str
     state: MoveStep
@@ -119,10 +122,10 @@ class CreateSystemTable(CreateTable, array_like=True, frozen=True, tag="create-s
 
 
 class DeclareTable(msgspec.Struct, array_like=True, frozen=True, tag="declare-table"):
-    """Replace a table's declaration, if that is still `replaced`. `table_id` as in `DropTable`.
+    """Replace a table's declaration (schema), provided that the current declaration equals `replaced`.
 
     The leader has checked the documents as of block `checked_seq`, so none may have changed since; None if
-    there was nothing to check.
+    there was nothing to check. A `table_id` excludes a later table with the same name.
     """
 
     ledger: str
@@ -182,7 +185,7 @@ class CreateIndex(msgspec.Struct, array_like=True, frozen=True, tag="create-inde
 
 
 class CreateProvableIndex(CreateIndex, array_like=True, frozen=True, tag="create-provable-index"):
-    """Also keep a Merkle tree of the index, with the sums of the field `sum` (storage/index/provable.py)."""
+    """Create an index with a Merkle tree, which proves ranges, counts and the totals of the field `sum`."""
 
     sum: str | None = None
 
@@ -192,7 +195,7 @@ class UndropWithIndexes(UndropTable, array_like=True, frozen=True, tag="undrop-w
 
     indexes: tuple[CreateIndex | CreateProvableIndex, ...] = ()
     checked_seq: int | None = None
-    """For a table with references, the block as of which the leader has found all their targets."""
+    """For a table with foreign keys: the block at which the leader found that all referenced rows exist."""
 
 
 class DropIndex(msgspec.Struct, array_like=True, frozen=True, tag="drop-index"):
@@ -214,9 +217,10 @@ class DropIndex(msgspec.Struct, array_like=True, frozen=True, tag="drop-index"):
 
 
 class SetRetention(msgspec.Struct, array_like=True, frozen=True, tag="set-retention"):
-    """How long contents of a table are kept (stele.rules). `table_id` as in `DropTable`.
+    """Set how long a table's contents must be kept, and when they expire (stele.rules).
 
-    With `keeps_expiry`, the table's present `erase_after_days` stays instead.
+    With `keeps_expiry`, `erase_after_days` is ignored and the table keeps its current setting. A `table_id`
+    excludes a later table with the same name.
     """
 
     ledger: str
@@ -233,7 +237,10 @@ class SetRetention(msgspec.Struct, array_like=True, frozen=True, tag="set-retent
 
 
 class PlaceHold(msgspec.Struct, array_like=True, frozen=True, tag="place-hold"):
-    """Keep contents of a table until the hold is released. With `terms_salt`, the hold is concealed."""
+    """Place a legal hold, which prevents the erasure of a table's contents until it is released.
+
+    With `terms_salt`, the hold is concealed: the catalogue has only a salted hash of its details.
+    """
 
     ledger: str
     table: str
@@ -252,7 +259,10 @@ class PlaceHold(msgspec.Struct, array_like=True, frozen=True, tag="place-hold"):
 
 
 class ConcealHold(msgspec.Struct, array_like=True, frozen=True, tag="conceal-hold"):
-    """Replace a plain hold: one block places a concealed copy, and the next one removes the original."""
+    """Replace a legal hold's details in the catalogue by their salted hash.
+
+    One block places the concealed copy of the hold, and the next block removes the original.
+    """
 
     ledger: str
     table: str
@@ -293,9 +303,9 @@ class SignedRelease(ReleaseHold, array_like=True, frozen=True, tag="signed-relea
 
 
 class SetApprovals(msgspec.Struct, array_like=True, frozen=True, tag="set-approvals"):
-    """Set whose signatures operations on a table need.
+    """Set a table's approval rules, which say who must sign which operations.
 
-    `signed`: signatures of those whom the current rules name. `table_id` as in `DropTable`.
+    `signed` has the approvals that the current rules require. `table_id` excludes a later table of that name.
     """
 
     ledger: str
@@ -311,12 +321,11 @@ class SetApprovals(msgspec.Struct, array_like=True, frozen=True, tag="set-approv
 
 
 class ChangeApprovals(SetApprovals, array_like=True, frozen=True, tag="change-approvals"):
-    """Set a table's approval rules, with stricter checks than `SetApprovals`.
+    """Set a table's approval rules, with stricter checks than `SetApprovals`, which older Raft logs have.
 
-    Adding a rule for another operation also needs the approvals of all present rules. `replaced`: only if
-    block `replaced` set the present rules, or 0 if the table never had any. Logs of earlier versions have
-    `SetApprovals`. Replicas of these versions stop at this command. They would accept such a rule without
-    approvals, and then differ.
+    Adding a rule for another operation also needs the approvals of all current rules. If `replaced` is given,
+    it must be the block that set the current rules, or 0 if the table never had any. This is a separate
+    command so that older replicas stop at it, instead of accepting an unapproved rule and diverging.
     """
 
     replaced: int | None = None
@@ -345,11 +354,11 @@ class Transact(msgspec.Struct, array_like=True, frozen=True, tag="transact"):
     """An atomic transaction: every operation in one block, or a refusal and no block.
 
     `request_digest` identifies the request; an idempotency key that is reused with another digest is refused.
-    With `stream`, the idempotency key covers a whole bulk stream (storage/apply/streams.py). `table_ids`:
-    only these tables, not others that have their names now. `information`: further members of
-    the block's information (stele.format.block.information_bytes). `signed`: one for each operation,
-    if any is signed. `system`: puts of new documents in system tables, which `operations` cannot write;
-    they come last in the block. Only a counter may exist already.
+    With `stream`, the idempotency key covers a whole bulk stream (storage/apply/streams.py). The transaction
+    is refused if a table in `table_ids` was replaced by another table of the same name. `information` adds
+    to the block's metadata (stele.format.block.information_bytes). `signed` has one item for each operation,
+    if any is signed. `system` has puts to system tables, which `operations` cannot write. They come last in
+    the block, and must create new documents, except that they may overwrite a column's counter.
     """
 
     ledger: str
@@ -370,15 +379,15 @@ class Transact(msgspec.Struct, array_like=True, frozen=True, tag="transact"):
 
 
 class Updating(Transact, array_like=True, frozen=True, tag="updating"):
-    """A transaction with updates, which apply evaluates on the newest documents."""
+    """A transaction with partial updates, which each replica evaluates against the newest documents."""
 
 
 class Load(Transact, array_like=True, frozen=True, tag="load"):
-    """Lines of a bulk load: a transaction that leaves out lines instead of failing.
+    """A part of a bulk load: a transaction that skips invalid lines instead of failing.
 
-    It leaves out deletes of documents that do not exist, and what indexes or a table's rules forbid. A stream
-    does not write to a new table with the name of one that it has written to. Logs of earlier versions have
-    bulk loads as `Transact`, which does neither.
+    It skips deletes of missing documents, and writes that an index or a table's rules forbid. It is refused
+    if a table that the load has written to was dropped and created again. Older Raft logs have bulk loads as
+    `Transact`, which neither skips lines nor makes that check.
     """
 
 
@@ -387,18 +396,19 @@ class SignedLoad(Load, array_like=True, frozen=True, tag="signed-load"):
 
 
 class Expiry(msgspec.Struct, array_like=True, frozen=True):
-    """Why contents have expired: the table erases them after `days` without a version after `version`."""
+    """The grounds for an automatic erasure: the newest `version` is older than the table's limit, `days`."""
 
     days: int
     version: int
 
 
 class Erase(msgspec.Struct, array_like=True, frozen=True, tag="erase"):
-    """Removes payload and salt of revisions of one document; `versions` None: of all that it has.
+    """Remove the payload and salt of some `versions` of one document, or of all versions if None.
 
-    `table` is a table's name, or an id `name@number`, which also reaches a table whose name another one
-    has now. `signed`: signatures of an erasure that names its versions. `ignores_deletions`: a retention
-    does not keep deletions, which have no content. `expiry`: only while this is so.
+    `table` is a name, or an id `name@number`, which also reaches a dropped table whose name was reused.
+    `signed` has the signatures of an erasure that lists its versions. With `ignores_deletions`, retention
+    does not protect deletions, which have no content. With `expiry`, the table's expiry period and the
+    document's newest version must still match `expiry`.
     """
 
     ledger: str
@@ -418,14 +428,17 @@ class Erase(msgspec.Struct, array_like=True, frozen=True, tag="erase"):
 
     @property
     def ends_requests(self) -> bool:
-        """Whether requests to write the document end. Earlier versions left them, with what they contain."""
+        """Whether the erasure also cancels writes to the document that are waiting for approval.
+
+        Commands of earlier versions leave those requests, and the contents in them, in place.
+        """
         return self.ignores_deletions or self.expiry is not None
 
 
 class RequestApproval(msgspec.Struct, array_like=True, frozen=True, tag="request-approval"):
-    """Keep a command until its approvers have signed it, or until `expires_at` (microseconds since 1970).
+    """Store the command `wanted` until its approvers have signed it, or until `expires_at` (Unix µs).
 
-    A transaction has one operation. Its id names the request.
+    If `wanted` is a transaction, it must have exactly one operation. `wanted.tx` is the request's id.
     """
 
     ledger: str
@@ -442,7 +455,7 @@ class RequestApprovalOnce(RequestApproval, array_like=True, frozen=True, tag="re
 
 
 class SignApproval(msgspec.Struct, array_like=True, frozen=True, tag="sign-approval"):
-    """Add a signature to a request. The last one that is needed carries it out."""
+    """Sign a pending approval request. The last required signature executes the requested command."""
 
     ledger: str
     request: bytes
@@ -451,9 +464,9 @@ class SignApproval(msgspec.Struct, array_like=True, frozen=True, tag="sign-appro
 
 
 class EndApproval(msgspec.Struct, array_like=True, frozen=True, tag="end-approval"):
-    """End a request: refused with an approver's signature, withdrawn, or removed after it expired.
+    """End an approval request: rejected with an approver's signature, withdrawn, or removed as expired.
 
-    `any_author`: `by` may withdraw requests of others too.
+    If `any_author` is true, the principal `by` may also withdraw other principals' requests.
     """
 
     ledger: str
@@ -466,7 +479,7 @@ class EndApproval(msgspec.Struct, array_like=True, frozen=True, tag="end-approva
 
 
 class Seal(msgspec.Struct, array_like=True, frozen=True, tag="seal"):
-    """Commit to the state map.
+    """Append a seal: a block that records the Merkle root of all keys' newest revisions (the state map).
 
     `id` is the ledger's, so that a new one with the same name is not sealed instead. `previous_size` and
     `previous_root` are the journal's size and Merkle root right after the last seal that the proposer has
@@ -484,9 +497,9 @@ class Seal(msgspec.Struct, array_like=True, frozen=True, tag="seal"):
 
 
 class CloseTime(msgspec.Struct, array_like=True, frozen=True, tag="close-time"):
-    """Give no later block a time at or below `at` (microseconds since the epoch).
+    """Guarantee that all future blocks have a time after `at` (microseconds since the epoch).
 
-    Needed before a reader is told what the ledger held then.
+    This must precede a read as of time `at`, so that the result cannot change later.
     """
 
     ledger: str
@@ -504,9 +517,9 @@ class CorrectTime(msgspec.Struct, array_like=True, frozen=True, tag="correct-tim
 
 
 class ForgetRequests(msgspec.Struct, array_like=True, frozen=True, tag="forget-requests"):
-    """Delete the rows of expired idempotency keys in blocks `from_seq` to `end_seq`.
+    """Delete the records of expired idempotency keys in blocks `from_seq` to `end_seq`.
 
-    Blocks before them have none, and at most `limits.FORGET_BLOCKS_MAX` are looked at.
+    Blocks before `from_seq` have no such records left. At most `limits.FORGET_BLOCKS_MAX` blocks are read.
     """
 
     ledger: str
@@ -533,10 +546,10 @@ class ImportedBlock(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Import(msgspec.Struct, array_like=True, frozen=True, tag="import"):
-    """Append blocks of another cluster unchanged. The first one creates the ledger.
+    """Append blocks of another cluster unchanged. The first block creates the ledger.
 
-    With `finish`, the ledger takes other writes from then on, and gets an id as a copy from `copy_nonce`.
-    With `index`, indexes are built from now on, and not only at the end.
+    With `finish`, the ledger accepts other writes from then on. It gets a new `copy_id`, derived from
+    `copy_nonce`, which tells it apart from the original. With `index`, index builds start before the end.
     """
 
     ledger: str
@@ -548,7 +561,7 @@ class Import(msgspec.Struct, array_like=True, frozen=True, tag="import"):
 
 
 class SeparateCopies(msgspec.Struct, array_like=True, frozen=True, tag="separate-copies"):
-    """Give all ledgers new ids as copies, after a recovery.
+    """After a recovery, give each ledger a new `copy_id`, to tell it apart from the former cluster's copy.
 
     Signatures that were given to the former cluster are then invalid, and its requests for approvals end.
     """
@@ -571,7 +584,7 @@ class RequireVersion(msgspec.Struct, array_like=True, frozen=True, tag="require-
 class ReplayedTransaction(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """A transaction that another database has committed.
 
-    `at` is microseconds since the epoch, and `information` the canonical JSON that the block's header names.
+    `at` is microseconds since the epoch. `information` is the block's metadata, as canonical JSON.
     """
 
     tx: bytes
@@ -644,7 +657,7 @@ class Group(msgspec.Struct, array_like=True, frozen=True):
 
 
 class UndatedGroup(Group, array_like=True, frozen=True):
-    """An entry of store formats 5 and 6: commands alone. `at` is the latest of their own times."""
+    """A Raft entry of store formats 5 and 6, which has no timestamp. `at` is its commands' latest time."""
 
 
 _UndatedCommand = CreateLedger | SetLedger | DropLedger | CreateTable | DropTable | Transact | Erase | Seal
@@ -661,7 +674,7 @@ def encode_group(commands: Sequence[Command], at: int) -> bytes:
 
 
 def encode_command(command: Command) -> bytes:
-    """One command alone; `join_group` makes a payload of several without encoding them again."""
+    """Encode one command. `join_group` combines such results into a Raft entry without re-encoding."""
     return _encoder.encode(command)
 
 

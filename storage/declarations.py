@@ -13,9 +13,9 @@ from stele.rules.revision_types import revision_declaration
 
 _WIDER = {"int2": "int4", "varchar": "text"}
 _ONCE_OTHER = {"text", "time", "timetz", "cidr", "macaddr", "varbit", "int4range", "int8range", "daterange"}
-"""PostgreSQL types that a source of version 0.4.0 declares as `other`.
+"""Column types that the PostgreSQL source of Stele 0.4.0 declares with the catch-all type `other`.
 
-That version also declares `name` as `other`, which is now `text`.
+`text` is listed because columns of type `name` are `other` in that version, and `text` in later versions.
 """
 
 
@@ -37,13 +37,13 @@ class Declarations(NamedTuple):
         return self.declared[place - 1] if place else None
 
     def of_revision(self, seq: int, today_seq: int) -> Declaration | None:
-        """The types of a revision in block `seq`, in a history that is read as of `today_seq`."""
+        """The schema for reading a revision written in block `seq`, in a query as of block `today_seq`."""
         return revision_declaration(self.at(seq), self.at(today_seq))
 
     def of_revisions(self, seqs: Sequence[int], today_seq: int) -> tuple[list[Declaration | None], list[int]]:
-        """The declarations for revisions in the blocks `seqs`, as `of_revision` gives them.
+        """The schemas for reading revisions written in the blocks `seqs`, in a query as of block `today_seq`.
 
-        Also returns each revision's index in that list, or no indexes if one declaration covers all.
+        Returns (schemas, each revision's index into schemas). The indexes are empty if one schema covers all.
         """
         if seqs and bisect_right(self.seqs, min(seqs)) == bisect_right(self.seqs, max(seqs)):
             return [self.of_revision(seqs[0], today_seq)], []

@@ -68,10 +68,10 @@ _FILE_OF_ROCKSDB = re.compile(
 )
 
 TAG = "LOCK.synced"
-"""The name of an empty file that shows that a database has had a sync mark (sync_mark.py).
+"""An empty file in a database's folder that shows that its syncs were tracked (sync_mark.py).
 
-Copies of the folder have the file. Backups and snapshots, which earlier releases put in place without
-resetting the mark, do not.
+Plain copies of the folder include this file. Backups and snapshots lack it, so an outdated `synced` file,
+which earlier releases leave behind when they install a backup or snapshot, does not apply to them.
 """
 
 COPIES = (CHECKPOINT, BACKUP, RECEIVED, COMPLETING, NEXT, FORMER)
@@ -251,9 +251,9 @@ def prepare(path: Path, step: Step = nothing) -> Path:
 
 
 def set_aside(path: Path, prefix: str) -> Path:
-    """Renames the database of a locked data directory to `prefix` and the time; returns its path.
+    """Renames the database in a locked data directory to `<prefix><timestamp>`; returns the new path.
 
-    Everything else in the directory stays, above all the keys. Raises NotAStore and OSError.
+    The directory's other contents, in particular the key files, stay in place. Raises NotAStore and OSError.
     """
     if not (path / STORE).is_dir():
         raise NotAStore(f"{path} holds no store")
@@ -332,9 +332,10 @@ def _has_contents(path: Path) -> bool:
 
 
 def complete(path: Path, step: Step = nothing, database: Path | None = None) -> None:
-    """Syncs `database`, or completing/, and renames it to next/, which the next start opens. Raises OSError.
+    """Syncs a replacement database and renames its folder to next/, which the next start opens.
 
-    Its database must be closed, and adapted to this node.
+    `database` defaults to the folder completing/. It must be closed, and already have this node's local rows,
+    such as its Raft state. Raises OSError.
     """
     database = database or path / COMPLETING
     (database / TAG).unlink(missing_ok=True)  # The next start would take it for an operator's copy.

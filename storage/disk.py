@@ -16,7 +16,7 @@ class Batch(Protocol):
 
     @property
     def raw(self) -> Any:
-        """The batch in the form of the disk that made it."""
+        """The storage backend's native batch object, such as a RocksDB write batch."""
         ...
 
     def put(self, key: bytes, value: bytes, /) -> None: ...
@@ -47,7 +47,7 @@ class Rows(Protocol):
 
 
 class FrozenRows(Protocol):
-    """The rows as they were at one time. Reading other rows ends a scan."""
+    """A point-in-time view of the rows. Any new read invalidates a scan that is in progress."""
 
     def scan(self, start: bytes, end: bytes, /) -> Iterator[tuple[bytes, bytes]]:
         """Rows with start <= key < end, in key order."""

@@ -51,7 +51,7 @@ from storage.sync_mark import LOG_ROWS, LogEnd, Position, SyncMark
 RAFT_FAMILY = "raft"
 _FILES_POLL_S = 0.02
 _UNUSED_KEY = b"M"
-"""No row has this key. It lies next to the applied index, so its tombstone widens no file's range of keys."""
+"""An unused key for dummy deletes. It sorts next to `APPLIED_INDEX`, so no file's key range grows."""
 _NO_ROW = b"\0\0no row"
 """A suffix that no row's key has, to write tombstones that delete nothing."""
 _FIRST_MANIFEST = "MANIFEST-000001"
@@ -129,7 +129,7 @@ def _open_files_max() -> int:
 
 
 def _file_size_bytes(path: Path) -> int:
-    """The size of new files. Their number needs a bound, because each change rewrites the list of all."""
+    """The target size of new SST files. It limits their number, since each change rewrites the MANIFEST."""
     size_bytes = sum(_status_of(file).size_bytes for file in path.glob("*.sst"))
     return max(limits.FILE_SIZE_BYTES, size_bytes // limits.FILES_WANTED_MAX)
 
@@ -308,9 +308,9 @@ class Engine:
 
         Ranges are start <= key < end. Waits until the files that held such rows are gone, the write-ahead
         log's too. May take minutes, and may run on a thread of its own beside other reads and writes. A
-        checkpoint made meanwhile may hold the old files: look for one afterwards. Raises `StorageFailed`, and
-        `FilesRemain`: at once while a copy (hard links) exists, when a file stays, and after
-        `stop_rewriting`.
+        RocksDB checkpoint made meanwhile may keep the old files, so the caller must look for checkpoints
+        afterwards. Raises `StorageFailed`. Raises `FilesRemain` if a hard-linked copy exists at the start,
+        if an old file does not disappear, or after `stop_rewriting`.
         """
         if any(_status_of(path).links > 1 for path in self._files(".log", ".sst")):
             raise RewriteDeferred(
@@ -351,10 +351,10 @@ class Engine:
         return [path for path in files if _status_of(path).size_bytes]
 
     def _mark(self, ranges: Sequence[tuple[bytes, bytes]]) -> None:
-        """Puts a tombstone without effect into each range, which takes its compaction through all levels.
+        """Writes a dummy tombstone into each range, so that compacting the range passes through all levels.
 
-        RocksDB skips the upper files that span a range but have no key in it. `_check_rewritten` could not
-        tell that from a failure.
+        Otherwise RocksDB skips upper-level files that span a range but have no key in it, and
+        `_check_rewritten` would mistake the skipped files for a failure.
         """
         batch = Batch()
         for start, _ in ranges:
@@ -376,8 +376,8 @@ class Engine:
     def stop_rewriting(self, *, at_once: bool = False) -> None:
         """Makes `rewrite` fail with `FilesRemain`: before its next compaction, or `at_once`.
 
-        RocksDB may remove files only after another write, and none comes once the store is about to be
-        closed. After `at_once` nothing can be flushed any more, and only `close` may follow.
+        Otherwise `rewrite` could wait in vain at shutdown, because RocksDB may delete old files only after
+        another write. After `at_once` nothing can be flushed any more, and only `close` may follow.
         """
         self._is_closing.set()
         if at_once:
@@ -604,7 +604,7 @@ class Cursor:
 
 
 class FrozenRows:
-    """The rows of one database as they were at one time. Reading other rows ends a scan.
+    """A point-in-time view of a database's rows. Any new read invalidates a scan that is in progress.
 
     This is an open iterator, because snapshots of rocksdict 0.3.29 show later writes, too.
     """

@@ -1,8 +1,9 @@
-"""How many erased contents a table lacks as of any block, without reading its revisions.
+"""Counts a table's erased documents as of any block, without reading its revisions.
 
-An erased put was current from its own block until that of the document's next revision. Rows of kind `e`
-count where these spans begin and end: level 0 by block, each further level by 64 rows of the level below,
-and one row for the whole table. They follow from the revisions alone, and are not hashed.
+A revision is current from its own block until the block of the document's next revision. For puts whose
+content was erased, rows of kind `e` count where these spans begin and end. The rows form a tree: a row of
+level 0 covers one block, a higher row sums 64 rows of the level below, and the top row covers the whole
+table. The counts follow from the revisions alone, and are not hashed.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ _ROW = struct.Struct(">3Q")
 
 
 class _Spans(NamedTuple):
-    """How many erased puts became current, and ceased to be, in a range of blocks.
+    """How many now-erased document versions were written (`begun`) and superseded (`ended`) in some blocks.
 
     `last_seq` is the last block of the range in which either happened.
     """
@@ -51,7 +52,7 @@ def erased_count(disk: Rows, ledger: int, table: int, since_seq: int, until_seq:
 
 
 def erased_sides(disk: Rows, ledger: int, table: int, first_seq: int, last_seq: int) -> int:
-    """Count the erased puts that a range of blocks wrote, plus those it replaced or deleted."""
+    """Count the erased contents among the before and after images of the changes in a range of blocks."""
     if disk.get(keys.erased_counts(ledger, table, _LEVELS, 0)) is None or first_seq > last_seq:
         return 0
     before, after = (_up_to(disk, ledger, table, seq) for seq in (first_seq - 1, last_seq))
@@ -82,7 +83,7 @@ class ErasedTally:
         return len(self._added)
 
     def begin(self, table: int, seq: int) -> None:
-        """Count an erased put that became its document's current revision in block `seq`."""
+        """Count a document version that was written in block `seq` and whose content is now erased."""
         self._add(table, _Spans(1, 0, seq))
 
     def end(self, table: int, seq: int) -> None:

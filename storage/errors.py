@@ -107,7 +107,7 @@ class ClockBehind(StorageError):
 
 
 class BlockBackdated(StorageError):
-    """A new block is far older than an entry before it, whose time this node's clock has confirmed."""
+    """A new block is dated long before an earlier Raft entry, whose time has passed on this node's clock."""
 
     def __init__(self, ledger: str, seq: int, at: str) -> None:
         super().__init__(

@@ -1,8 +1,8 @@
-"""Where the search for expired contents stands in the journal (storage/expiry_search.py).
+"""Saved progress of the search for expired documents in the journal (storage/expiry_search.py).
 
-A cursor states a fact about the journal: each document of its table that has contents has its newest revision
-in one of the cursor's stretches. That depends neither on the table's rules nor on a clock. Every node keeps
-its own cursors, and an outdated one only costs a longer search.
+A table's cursor lists the journal ranges (`Stretch`) that remain to be searched. Every document with unerased
+contents has its newest revision in one of these ranges, whatever the table's rules or the clock say. Every
+node keeps its own cursors, and an outdated cursor only costs a longer search.
 """
 
 from __future__ import annotations
@@ -21,8 +21,9 @@ _ENDLESS_SEQ = 1 << 62
 class Wait(NamedTuple):
     """Why the erasure of the documents in a journal range must wait, besides their expiry date.
 
-    `value` is the id of a "hold", or the "age" in microseconds at which a retention ends. Documents whose
-    erasure was "refused" wait for the next run of expiry, and are then "retried".
+    "new": not searched yet. "hold": a legal hold with the id `value` applies. "age": the documents are
+    retained until they are `value` microseconds old. "refused": their erasure was refused; the next run of
+    expiry changes this kind to "retried".
     """
 
     kind: Literal["new", "hold", "age", "refused", "retried"]
@@ -37,7 +38,8 @@ _RETRIED: Final = Wait("retried")
 class Place(NamedTuple):
     """A position of the expiry search in the journal: a block, and a revision in it.
 
-    `older` is a row key suffix at which to resume in that document's history; newer revisions are erased.
+    If the search paused within that document's history, `older` is the row key suffix at which to resume.
+    The revisions newer than that point are already known to be erased.
     """
 
     seq: int
@@ -56,7 +58,7 @@ class Stretch(msgspec.Struct, array_like=True):
 class ExpiryCursor(msgspec.Struct, array_like=True):
     """The journal ranges that remain to be searched for one table's expired documents.
 
-    There is at most one range for each reason to wait (`Wait`).
+    There is at most one range for each cause of postponed erasure (`Wait`), such as a particular legal hold.
     """
 
     ledger_id: bytes

@@ -1,7 +1,7 @@
 """Finds documents whose contents have expired, in the order in which they were written.
 
-The search moves a cursor (storage/expiry_cursor.py) only past documents that it has seen erased, or has noted
-in another stretch. So it needs no outcome of an erasure, and runs on followers, too.
+The cursor (storage/expiry_cursor.py) moves past a document only once the document is erased, or scheduled
+for a later visit. So the search need not know the outcomes of erasures, and runs on followers, too.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _ROW_SIZE_BYTES = 4_096
 
 
 class Expired(NamedTuple):
-    """A document and its newest version."""
+    """The key and the newest version of a document that has expired and is due for erasure."""
 
     key: str
     version: int
@@ -41,8 +41,8 @@ class Expired(NamedTuple):
 class Found(NamedTuple):
     """The expired documents that one bounded step of the search has found.
 
-    `oldest_due_us` is when the first of the expired documents that the cursor knows became erasable, if there
-    is any. Unless the step `is_complete`, it has ended at its bound, and there may be more.
+    `oldest_due_us` is the earliest time at which a known expired document became erasable, or None.
+    If `is_complete` is false, the step stopped at its limit, and there may be more documents.
     """
 
     documents: list[Expired]
@@ -51,9 +51,9 @@ class Found(NamedTuple):
 
 
 class SearchStep:
-    """One step of the search in a table, of about `limits.EXPIRY_ROWS_MAX` rows. Use it between entries.
+    """Searches about `limits.EXPIRY_ROWS_MAX` rows for a table's expired documents.
 
-    Documents expire `age_us` after their last change.
+    Documents expire `age_us` after their last change. Do not use it while a Raft entry is being applied.
     """
 
     def __init__(
@@ -102,9 +102,9 @@ class SearchStep:
         return any(hold.id == stretch.wait.value for table in holding for hold in table.entry.holds)
 
     def _expired(self, stretch: Stretch, refused: Container[Expired]) -> Iterator[tuple[Expired, int]]:
-        """Yield the expired documents in a journal range, each with the time it became erasable.
+        """Yield (expired document, time at which it became erasable) for the journal range `stretch`.
 
-        Advances the start of `stretch` to the first of them.
+        Advances the range's start to the first document yielded. Documents in `refused` are postponed.
         """
         age_us = max(self._age_us, stretch.wait.value if stretch.wait.kind == "age" else 0)
         end_seq, is_moving = min(stretch.last_seq + 1, self._state.size), True
@@ -141,7 +141,10 @@ class SearchStep:
             stretch.start = max(stretch.start, Place(end_seq))
 
     def _leaves(self, start: Place, end_seq: int) -> Iterator[tuple[Place, bytes, int]]:
-        """The table's leaves, with the times of their blocks. A block without any gives an empty leaf."""
+        """Yield (position, encoded Merkle leaf, block time in µs) for each of the table's revisions.
+
+        A block without revisions of the table yields (position, b"", 0).
+        """
         named, number = self._state.tables[table_name(self._cursor.table_id)], self._state.number
         end_seq = min(end_seq, (named.last_seq if named.number == self._number else named.number) + 1)
         if start.seq >= end_seq:
@@ -166,9 +169,9 @@ class SearchStep:
         return min(at_us, next(later, at_us))
 
     def _has_contents(self, key: str, place: Place) -> bool | Place:
-        """Whether a document has its newest revision here, and is not wholly erased.
+        """Whether a document's newest revision is at `place`, and any of its revisions is not erased.
 
-        Returns where to continue if the step ends before that is known.
+        Returns a position to resume from if the budget of rows runs out before the answer is known.
         """
         self._rows_left -= 1
         ledger, name = self._state.number, key.encode()
@@ -191,9 +194,9 @@ class SearchStep:
         return False
 
     def _kept(self, leaf: Leaf, at_us: int) -> Hold | int:
-        """A hold that keeps a document, or else the time until which retentions do.
+        """The legal hold that prevents a document's erasure, or else the time (µs) when its retention ends.
 
-        This only schedules the erasure. Apply enforces the rules (storage/apply/retention_checks.py).
+        The result only decides when to try the erasure. storage/apply/retention_checks.py enforces the rules.
         """
         facts = self._facts
         kept = [(facts.protection(leaf.table), leaf.key, at_us if leaf.op == "put" else None)]

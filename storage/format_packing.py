@@ -24,7 +24,7 @@ Rows before `_RESUME_AT` are converted. No other version opens such a store.
 UNPACKED_FORMATS = FORMAT_5, FORMAT_6, HALF_PACKED_FORMAT
 
 BATCH_SIZE_BYTES = 2 << 20
-"""Old rows that one write replaces."""
+"""The total size of the old-format rows that are converted in one write batch."""
 
 _RESUME_AT = b"Mconverted"
 _LEDGER_PREFIX_SIZE_BYTES = len(keys.of_ledger(b"I", 0))
@@ -107,7 +107,7 @@ def _current(_engine: Engine, key: bytes, row: bytes) -> _Changes:
 
 
 def _erasure(engine: Engine, key: bytes, row: bytes) -> _Changes:
-    """Mark the current row of an erased document, and count the erasure as a change of its table."""
+    """Flag a document as erased if its newest revision is, and count the erasure as a change of its table."""
     number, erasure = keys.ledger_of(key), rows.decode_erasure(row)
     document = erasure.key.encode()
     current_key = keys.current_of_table(number, erasure.table) + document
@@ -170,4 +170,7 @@ _CONVERSIONS: dict[bytes, Callable[[Engine, bytes, bytes], _Changes]] = {
     b"N": _line_run,
     b"R": _refusal,
 }
-"""By kind of row. They run in this order, and `_erasure` and `_refusal` write to kinds that are done."""
+"""The conversion function for each kind of row (the first byte of its key).
+
+They run in this order, because `_erasure` and `_refusal` write rows of kinds that must be converted already.
+"""

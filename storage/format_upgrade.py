@@ -37,7 +37,7 @@ UNTALLIED_FORMATS = (
 """The store formats that lack the counts of erased contents."""
 
 PREVIOUS_FORMATS = (*UNTALLIED_FORMATS, b"stele-store-14")
-"""Store formats that `upgrade` converts. The newest lacks only optional fields and kinds of rows."""
+"""Store formats that `upgrade` converts. Format 14 only lacks some optional fields and kinds of rows."""
 
 Progress = Callable[[int, int], None]
 """Called with the number of rows that were read, and an estimate of how many there are at most."""
@@ -51,7 +51,7 @@ ROWS_REPORTED = 10_000
 """Rows between two calls of Progress."""
 
 COUNTS_AT_ONCE = 100_000
-"""Rows with counts of erased contents in one write."""
+"""How many counter rows (storage/erased_counts.py) an upgrade collects before it writes them in one batch."""
 
 
 def why_unreadable(engine: Engine) -> str | None:
@@ -124,7 +124,7 @@ def upgrade_closed(path: Path) -> None:
 
 
 def _count(reader: _Reader, batch: Batch) -> None:
-    """Add what each ledger and table holds to their rows."""
+    """Compute the usage statistics (sizes and counts) of every ledger and table, and put them in `batch`."""
     for _, row in reader.engine.scan(keys.LEDGERS, keys.end_of(keys.LEDGERS)):
         number = rows.decode_ledger(row).number
         _count_blocks(reader, batch, number)
@@ -154,7 +154,7 @@ class _Reader:
 
 
 def _count_blocks(reader: _Reader, batch: Batch, number: int) -> None:
-    """Add the size of all blocks to the row of the journal's end."""
+    """Compute the total size of a ledger's blocks, and store it in the ledger's `JournalEnd` record."""
     size_bytes = sum(len(row) for _, row in reader.rows(keys.of_ledger(b"B", number)))
     row = rows.checked_journal_end(reader.engine.get(keys.journal_end(number)) or b"")
     fields = msgspec.msgpack.decode(row, type=list[Any])
@@ -163,7 +163,7 @@ def _count_blocks(reader: _Reader, batch: Batch, number: int) -> None:
 
 
 def _count_revisions(reader: _Reader, batch: Batch, number: int) -> None:
-    """Add what each table holds to the row that names its newest block."""
+    """Count each table's documents, revisions and content bytes, and store them in the table's usage row."""
     prefix = keys.of_ledger(b"U", number)
     for key, row in reader.rows(prefix):
         table = rows.U64.unpack(key[len(prefix) :])[0]
@@ -178,7 +178,7 @@ def _count_revisions(reader: _Reader, batch: Batch, number: int) -> None:
 
 
 def _count_erased(reader: _Reader, ledger: rows.LedgerRow) -> None:
-    """Write the counts of erased contents, in place of those of an interrupted conversion."""
+    """Rebuild a ledger's counts of erased revisions, discarding counts left by an interrupted upgrade."""
     engine, tally = reader.engine, ErasedTally(ledger.number)
     batch, counts = Batch(), keys.of_ledger(b"e", ledger.number)
     batch.delete_range(counts, keys.end_of(counts))

@@ -1,4 +1,4 @@
-"""Opens concealed holds with the blocks that placed them (stele.rules.holds)."""
+"""Reads the details of concealed legal holds, for which the catalogue has only a hash (stele.rules.holds)."""
 
 from __future__ import annotations
 
@@ -13,11 +13,14 @@ from storage.rows import StoredBlock
 
 _OPENED_MAX = 4_096
 _open_hold = lru_cache(_OPENED_MAX)(open_hold)
-"""A cached `open_hold`, because each erasure opens all concealed holds of its table."""
+"""A cached `open_hold`: each erasure needs the details of all its table's holds that are stored as hashes."""
 
 
 def opened_holds(holds: Iterable[Hold], block: Callable[[int], StoredBlock]) -> dict[Hold, str | None]:
-    """These holds of the catalogue with their terms, in order, each with its salt if it is concealed."""
+    """Map each legal hold, in order and with its full details, to its salt, or to None if not concealed.
+
+    The catalogue has only a salted hash of a concealed hold. The details are in the block that placed it.
+    """
     try:
         return dict(
             _open_hold(each, block(each.id).information) if is_concealed(each) else (each, None)

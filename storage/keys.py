@@ -71,7 +71,7 @@ _erased_counts = struct.Struct(">cIQBQ").pack
 _state_page = struct.Struct(">cIQBI")
 _revision_place = struct.Struct(">QI")
 INDEX_PREFIX_SIZE_BYTES = struct.calcsize(">cIQQ")
-"""Size of the prefix `index_entries`, with which all keys of kinds P, p, H and O begin."""
+"""Size of the key prefix of all index-related rows: kind byte, ledger, table, and index or block number."""
 _KEY_ID_SIZE_BYTES = 4
 _REQUEST_HASH_SIZE_BYTES = 16
 _SIZE_AT = 5
@@ -83,12 +83,12 @@ def ledger_row(name: str) -> bytes:
 
 
 def of_ledger(kind: bytes, number: int) -> bytes:
-    """The prefix of all rows of one kind of one ledger; the whole key of the journal's end."""
+    """The key prefix of one ledger's rows of one kind. For kind J, a single row, it is the whole key."""
     return _ledger(kind, number)
 
 
 def ledger_of(key: bytes) -> int:
-    """The ledger's number in a key of a kind that has one."""
+    """Extract the ledger's number from the key of a per-ledger row."""
     return int.from_bytes(key[1:_SIZE_AT], "big")
 
 
@@ -115,7 +115,7 @@ def table_use(number: int, table: int) -> bytes:
 
 
 def current_of_table(number: int, table: int) -> bytes:
-    """Prefix of a table's current rows; a document's row is this and its key."""
+    """Key prefix of the rows that point to a table's newest revisions. The document's key follows it."""
     return _ledger_u64(b"C", number, table)
 
 
@@ -166,7 +166,7 @@ def line_run(number: int, key_hash: bytes, first_line: int) -> bytes:
 
 
 def first_line_of(key: bytes) -> int:
-    """The first line number in the row key of a run of committed bulk load lines."""
+    """Extract the first line number from a key that records a range of a bulk load's committed lines."""
     return int.from_bytes(key[-8:], "big")
 
 
@@ -231,7 +231,7 @@ def state_bucket(number: int, bucket: int) -> bytes:
 
 
 def state_buckets(number: int, buckets: Iterable[int]) -> list[bytes]:
-    """The `state_bucket` of several buckets."""
+    """The row keys of the given state map buckets of ledger `number`."""
     return [_ledger_u32(b"S", number, each) for each in buckets]
 
 
@@ -240,7 +240,7 @@ def state_written(number: int) -> bytes:
 
 
 def saved_tree(number: int, size: int) -> bytes:
-    """Prefix of the state map's tree as saved for the seal of `size` blocks."""
+    """Key prefix of the state map's Merkle tree, as saved for a journal length of `size` blocks."""
     return _ledger_u64(b"W", number, size)
 
 
@@ -249,7 +249,7 @@ def saved_tree_page(number: int, size: int, level: int, page: int) -> bytes:
 
 
 def page_of(key: bytes) -> tuple[int, int]:
-    """(level, page) in a `saved_tree_page`."""
+    """Extract (tree level, page number) from the row key of a page of the saved state map tree."""
     return _state_page.unpack(key)[3:]
 
 
@@ -286,7 +286,7 @@ def index_changes(number: int, table: int, seq: int) -> bytes:
 
 
 def index_progress_of_table(number: int, table: int) -> bytes:
-    """Prefix of the progress of a table's indexes."""
+    """Key prefix of the rows that record the build progress of a table's indexes."""
     return _ledger_u64(b"O", number, table)
 
 
@@ -304,5 +304,5 @@ def index_of(key: bytes) -> tuple[int, int, int]:
 
 
 def shown(key: bytes) -> str:
-    """A key for messages, in hex. It omits the values of indexes, which an erasure could not remove there."""
+    """Format a row key in hex for messages. Omits indexed values, which could not be erased from logs."""
     return (key[:INDEX_PREFIX_SIZE_BYTES] if key.startswith((b"P", b"p")) else key).hex()

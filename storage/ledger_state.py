@@ -141,19 +141,19 @@ class TableState:
 
 @dataclass(slots=True)
 class LedgerState:
-    """A ledger as of the newest applied command.
+    """The in-memory state of a ledger as of the newest applied command.
 
-    `map` is the state map as of the newest seal, `sealed`. `unsealed` has the `rows.state_entry` of every key
-    that blocks from `unsealed_from` on have revised and that is not staged in `map` for the next seal; it is
-    found under the bytes whose SHA-256 is the key hash. Blocks between the newest seal and `unsealed_from`
-    are read again when they are sealed, for example after a start.
+    `map` is the state map, a Merkle tree of each key's newest revision. It is as of `sealed`, the newest seal
+    (a block that records the map's root). `unsealed` has the `rows.state_entry` of every key that was written
+    from block `unsealed_from` on and is not yet staged in `map`, keyed by the input of the key hash. Blocks
+    between the newest seal and `unsealed_from` are read again at the next seal, for example after a restart.
 
-    `last_at` is the newest block's time, and `closed_at` the newest time up to which a reader had the ledger
-    closed. `corrections` are the blocks that set the time back, each with its time, both ascending. One is
-    left out if a later correction set the time back further.
+    `last_at` is the newest block's time. New blocks must be dated after `closed_at`, because readers rely on
+    the state at that time. `corrections` has (block, time) of the blocks that set the time back, both
+    ascending. A correction is left out if a later correction set the time back further.
 
-    `blocks_size_bytes` is the size of all blocks' rows, and `content_size_bytes` that of the contents of all
-    tables, even of dropped ones whose names other tables have now.
+    `blocks_size_bytes` is the stored size of all blocks. `content_size_bytes` is the size of all tables'
+    contents, including dropped tables whose names were reused.
     """
 
     name: str
@@ -178,11 +178,11 @@ class LedgerState:
     unsealed_from: int = 0
     tables: dict[str, TableState] = field(default_factory=dict)
     replaced: dict[str, TableState] = field(default_factory=dict)
-    """Dropped tables, by id, whose contents expire and whose names are reused."""
+    """By id: dropped tables that lost their name to a newer table, but still have an expiry rule to run."""
     erasures: Uncleared = field(default_factory=Uncleared)
     """Erasures that this node has not completed."""
     erased_seq: int = -1
-    """The newest erasure since this node started: revisions that were read before it may be erased now."""
+    """The newest erasure's block since startup, or -1. Data read before it may since have been erased."""
     approval_requests: dict[bytes, Pending] = field(default_factory=dict)
     """Requests that wait for approvals, by transaction id."""
     indexed: dict[str, TableState] = field(default_factory=dict)
@@ -194,7 +194,10 @@ class LedgerState:
     deleted: bool = False
     """Whether the ledger was deleted. Readers that still hold this state find no rows."""
     last_transaction_key: bytes = field(default=keys.BEHIND_ALL, compare=False)
-    """No transaction's row has a greater key. Ids begin with their time, so most are known to be new."""
+    """An upper bound of the stored transactions' row keys.
+
+    Transaction ids begin with their time, so most new ids exceed it and need no lookup for duplicates.
+    """
     number: int = field(init=False)
     transactions_prefix: bytes = field(init=False)
     _references: References | None = field(default=None, init=False, compare=False)
@@ -228,7 +231,7 @@ class LedgerState:
 
     @property
     def has_rules(self) -> bool:
-        """Whether a table has holds or approval rules, or one ever had to keep its contents."""
+        """Whether any table has legal holds or approval rules, or any table ever had a retention period."""
         return bool(self.row.keep_days) or any(each.entry.is_protected for each in self.tables.values())
 
     @property
@@ -272,7 +275,7 @@ class LedgerState:
 
     @property
     def has_all_tables(self) -> bool:
-        """Whether no table with a new name can be created. The catalogue does not count."""
+        """Whether the ledger has reached its limit of table names. The catalogue does not count."""
         return len(self.tables) > limits.TABLES_PER_LEDGER_MAX
 
     def take_entry(self, seq: int, entry: TableEntry) -> TableState:
@@ -304,20 +307,20 @@ class LedgerState:
             raise LedgerUnknown(self.name)
 
     def next_at(self, proposed_at: int) -> int:
-        """The time of the next block, in an entry proposed at `proposed_at`.
+        """The time of the next block, in a Raft entry proposed at `proposed_at`.
 
         Later than every block and than every time that a reader asked about, so that what a ledger held at a
-        time never changes once it was reported. While transactions with earlier times are replayed, their
-        times count.
+        time never changes once it was reported. During an import it is 1 µs after the last block instead,
+        so that replayed transactions can keep their original times.
         """
         if self.row.importing:
             return self.last_at + 1
         return max(proposed_at, self.last_at + 1, self.closed_at + 1)
 
     def next_copy_id(self, nonce: bytes, index: int) -> str:
-        """A new `LedgerRow.copy_id`, made in the Raft entry at `index`.
+        """Derive a new id for this copy of the ledger, in the Raft entry at `index`.
 
-        A dishonest leader chooses the nonce, and could otherwise repeat the id of another copy.
+        The nonce alone would not do: a dishonest leader could choose it to repeat the id of another copy.
         """
         former = (self.row.copy_id or "").encode()
         return hashlib.sha256(former + self.head + nonce + index.to_bytes(8)).hexdigest()[:_COPY_ID_LENGTH]
@@ -379,13 +382,13 @@ def _decoded(number: int, seq: int, row: bytes) -> rows.StoredBlock:
 
 
 def idempotency_key_of(information: bytes) -> str | None:
-    """The idempotency key of a transaction's information, if it had one."""
+    """Extract the idempotency key from a block's JSON metadata; None if the transaction had no key."""
     found: str | None = _decode_information(information).idempotency_key
     return found
 
 
 def first_outcome(block: rows.StoredBlock) -> Committed:
-    """The answer to a repeated request whose first one, a write or an erasure, made this block.
+    """Rebuild the outcome of the write or erasure that made `block`, to answer a retry of that request.
 
     Raises `InvariantBroken` when the block is unreadable.
     """
@@ -402,7 +405,7 @@ def first_outcome(block: rows.StoredBlock) -> Committed:
 
 
 def catalogue_table(disk: Disk, ledger: rows.LedgerRow, name: str, current: rows.Current) -> TableState:
-    """The table described by the catalogue's revision at `current`. No index is built yet."""
+    """Load a table from the catalogue revision that `current` points to. Its indexes start as not built."""
     entry, prev_seq = _catalogue_entry(disk, ledger.number, name, current.seq, current.leaf_index)
     created_seq = entry.number(current.seq, prev_seq)
     if created_seq is None:
@@ -440,10 +443,10 @@ def declarations_of(disk: Disk, state: LedgerState, table: TableState) -> Declar
 
 
 def last_change(disk: Disk, stem: bytes, number: int) -> bytes | None:
-    """The key of the last stored change of the table that block `number` created, if it is stored.
+    """The row key of the newest catalogue revision of the table that block `number` created, or None.
 
-    `stem` begins the keys of all changes of tables with its name. Those of later tables are newer, and there
-    may be thousands, so this is a binary search.
+    `stem` is the key prefix of the catalogue revisions for the table's name. Later tables with the same name
+    may have added thousands of newer revisions, so this is a binary search.
     """
     cursor = disk.cursor(keys.end_of(stem))
     row = cursor.seek(stem)

@@ -54,7 +54,7 @@ _SHORT_NONCE_PREFIX_LENGTH = 12
 
 
 class Legacy:
-    """The old behaviour that remains while the log requires `version`. Today, every flag is False."""
+    """Flags for the old behaviours of protocol `version`. At the latest version, every flag is False."""
 
     def __init__(self, version: int) -> None:
         self.version = version
@@ -62,7 +62,7 @@ class Legacy:
         self.accepts_any_signer_name = version < STRICT_VERSION
         self.reserves_no_holds = version < STRICT_VERSION
         self.shifts_signatures = version < STRICT_VERSION
-        """After a delete that a bulk load leaves out, lines get the signatures of earlier ones."""
+        """Whether a skipped delete in a bulk load misaligns the following lines with their signatures."""
         self.imports_missing_contents = version < STRICT_VERSION
         self.reuses_ledger_ids = version < STRICT_VERSION
         self.writes_before_unique_rebuild = version < STRICT_VERSION
@@ -80,13 +80,14 @@ class Legacy:
         self.erases_kept_contexts = version < WHOLE_RECORD_VERSION
         self.reserves_no_names = version < WHOLE_RECORD_VERSION
         self.reuses_erased_keys = version < TAKEN_KEY_VERSION
-        """A put under the condition "absent" may take an erased key of a referenced table."""
+        """Whether an insert may reuse an erased document's key in a table that foreign keys refer to."""
         self.keeps_ledgers_after_any_block = version < LAST_WRITE_VERSION
-        """Erasures and seals postpone the deletion of a ledger with a retention, too."""
+        """Whether a ledger's retention counts from its last block of any kind, not from its last write."""
         self.position_keeps_context = version < SOURCE_CONTEXT_VERSION
         """Whether a PostgreSQL source's saved replication position counts as a transaction's content.
 
-        If so, the position keeps the transaction's context from being erased with the other contents.
+        A transaction's context (application metadata) is erased along with its last content. With this flag,
+        the position is still left, so the context stays.
         """
         self.waived_in_imports = Waiver.UNRECORDED_RELEASE
         for waiver, refused_from in _IMPORTED_BEFORE.items():
@@ -127,7 +128,8 @@ legacy_at = cache(Legacy)
 def legacy_of_missed(received_version: int, own_version: int = 0) -> Legacy:
     """The protocol behaviour against which to check the new blocks of a received snapshot.
 
-    They may have been imported before SHARED_RULES_VERSION, unless `own_version` has reached that version.
+    The blocks may come from an import under an older protocol. So the checks of SHARED_RULES_VERSION and
+    later versions apply only if this node's `own_version` already requires them.
     """
     return legacy_at(max(own_version, min(received_version, SHARED_RULES_VERSION - 1)))
 
@@ -145,7 +147,7 @@ def waived_for(command: Command) -> Waiver:
 
 
 def prolonged_days(keep_days: int, last_at_us: int, at_us: int) -> int:
-    """The retention of a ledger after a correction has set its time from `last_at_us` to `at_us`."""
+    """Extend a ledger's retention by the days that its time was set back, from `last_at_us` to `at_us`."""
     return keep_days + max(0, -(-(last_at_us - at_us) // DAY_US)) if keep_days else 0
 
 

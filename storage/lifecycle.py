@@ -45,7 +45,7 @@ PERMITTED: dict[Phase, set[type]] = {
 }
 """The command types that a ledger accepts in each phase.
 
-`Import` and `Replay` can be repeated in any phase, so the table lists what they append.
+`Import` and `Replay` may be retried in any phase, so their items (blocks, transactions) are listed instead.
 """
 
 MOVE_STEPS = {("live", "paused"), ("paused", "live"), ("paused", "committed"), ("committed", "moved")}

@@ -13,68 +13,72 @@ CONDITIONS_PER_ENTRY_MAX = 4_096
 """Conditions of all transactions in one Raft entry. Transactions beyond that must be repeated."""
 
 CONDITION_CHANGES_MAX = 4_096
-"""Blocks and revisions that the range conditions of one Raft entry examine, all together."""
+"""The most blocks and revisions that one Raft entry examines to check key ranges for conflicting writes."""
 
 CONDITION_SCAN_ROWS_MAX = 4_096
-"""If more has changed since a transaction's reads, its range conditions read documents instead: this many for
-all of one Raft entry. Beyond that, the transaction is refused."""
+"""The most documents that one Raft entry scans to check key ranges for conflicts, when the recent changes
+exceed CONDITION_CHANGES_MAX. Beyond this limit, the transaction is refused.
+"""
 
 HOLDS_PER_TABLE_MAX = 100
 HOLDS_RESERVED = 50
-"""Further holds of a table that cover all of it, so that no single account can use up all holds."""
+"""Extra slots beyond HOLDS_PER_TABLE_MAX for whole-table holds, so that no account can use up all holds."""
 HOLDS_RESERVED_PER_PRINCIPAL_MAX = 5
-"""A principal with so many holds on whole tables gets no reserved one."""
+"""A principal with this many whole-table holds on a table cannot use its extra slots (HOLDS_RESERVED)."""
 HOLD_SIZE_BYTES_MAX = 4_096
-"""A hold as canonical JSON. So a table's document has room for all holds, indexes and approval rules."""
+"""The largest hold as canonical JSON, so that a table's catalogue entry fits all holds, indexes and rules."""
 
 APPROVAL_REQUESTS_PER_LEDGER_MAX = 100
-"""Pending requests, each with a document."""
+"""The most pending approval requests in a ledger. Each request can store a whole document."""
 APPROVAL_REQUESTS_PER_PRINCIPAL_MAX = 25
-"""Pending requests of one principal in a ledger, so that it cannot keep others from theirs."""
+"""The most pending approval requests of one principal, so that it cannot use up the ledger's limit."""
 
 SIGNATURES_PER_ENTRY_MAX = 1_024
-"""Signatures of authors and approvers that one Raft entry checks: about 0.1 s."""
+"""The most signatures of authors and approvers in one Raft entry. Checking so many takes about 0.1 s."""
 
 ERASURE_REVISIONS_MAX = 1_000
 """Revisions that one erasure may take; their rows are written again in one batch."""
 
 ERASURE_WALK_ROWS_MAX = 2_000
-"""Revisions that the erasures of one Raft entry read, each from its newest to its oldest one."""
+"""The most revisions that one Raft entry's erasures read, as they walk back through document histories."""
 
 ERASURE_READ_SIZE_BYTES_MAX = 16 << 20
-"""What the erasures of one Raft entry read: revisions with their content, and their blocks."""
+"""The most bytes that the erasures of one Raft entry read: revisions with their content, and their blocks."""
 
 ERASURE_ROWS_EACH = 20
-"""Rows that every erasure counts as, besides those that it reads."""
+"""The fixed cost that each erasure charges against ERASURE_WALK_ROWS_MAX, besides the rows that it reads."""
 
 ERASURE_ANSWERS_APART_MAX = 16
-"""Rows of idempotency keys that are rewritten one by one after an erasure; if there are more, all of the
-ledger's are rewritten at once."""
+"""The most idempotency records that are compacted individually after an erasure. If there are more, the
+ledger's whole range of idempotency records is compacted.
+"""
 
 ERASURES_APART_MAX = 1_024
 """Pending erasures of a ledger that a node keeps one by one, before it replaces them by a summary."""
 
 ERASED_VALUES_SIZE_BYTES_MAX = 2 << 20
-"""Memory for the places of a ledger's pending erasures in indexes. Beyond it, whole indexes are cleared."""
+"""Memory limit per ledger for tracking index entries to purge. Beyond it, whole indexes are compacted."""
 
 ERASURE_FILES_TIMEOUT_S = 60.0
 """How long files that RocksDB no longer needs may take to disappear after a compaction."""
 
 REFUSALS_KEPT_PER_LEDGER = 100_000
-"""Refused transactions leave no block; the newest of them stay answerable in a ring of this length."""
+"""How many refused transactions a ring buffer keeps for status lookups, since refusals leave no block."""
 
 FORGET_BLOCKS_MAX = 256
-"""Blocks whose idempotency keys one command looks at: a few milliseconds."""
+"""The most blocks that one command searches for expired idempotency keys. That takes a few milliseconds."""
 
 LEDGERS_MAX = 1_000
 
 TABLES_PER_LEDGER_MAX = 10_000
-"""Tables of a ledger, dropped ones included, unless another one has their name. Each takes 1 KiB of memory on
-every node, and some queries look at all."""
+"""The most tables in a ledger. A dropped table counts until its name is reused. Each table takes 1 KiB of
+memory on every node, and some queries look at all tables.
+"""
 
 TIME_AHEAD_US = 60_000_000
-"""A ledger whose time is further ahead of the leader's clock than this was written with a wrong clock, and
-can be corrected. A smaller difference passes by waiting."""
+"""How far a ledger's time must be ahead of the leader's clock to count as wrong, so that it can be set back.
+With a smaller difference, the clock is left to catch up.
+"""
 
 TIME_CORRECTIONS_MAX = 32
 """How often a ledger's time can be set back after a wrong clock had put it ahead.
@@ -96,10 +100,10 @@ SCAN_ROWS_MAX = 2_000
 """Rows that one call of a view reads, including deleted documents and those newer than the view."""
 
 EXPIRY_ROWS_MAX = 500
-"""Rows that one search for expired contents reads: about 5 ms if all documents are deleted."""
+"""The most rows that one expiry search step reads. Takes about 5 ms in a table of deleted documents."""
 
 SCAN_SIZE_BYTES_MAX = 8 << 20
-"""Content that one call of a view may return, if it is of more than one revision."""
+"""The most content that one read call may return. A single revision is returned whatever its size."""
 
 INDEXES_PER_TABLE_MAX = 16
 INDEX_FIELDS_MAX = 8
@@ -107,11 +111,11 @@ INDEX_FIELD_LENGTH_MAX = index_layout.INDEX_FIELD_LENGTH_MAX
 """Characters of the path to a field."""
 
 INDEX_VALUES_SIZE_BYTES_MAX = 1_024
-"""Size of a document's values in one index, as a key: a text of about as many letters."""
+"""The largest encoded size of a document's values in one index: roughly this many ASCII characters."""
 
 INDEX_BUILD_DOCUMENTS = 256
 INDEX_BUILD_SIZE_BYTES = 1 << 20
-"""Documents, or their content, that one command adds to an index that is being built: a few milliseconds."""
+"""Limits on the count and total size of the documents in one index build step, which takes milliseconds."""
 
 INDEXES_CACHED = index_layout.INDEXES_CACHED
 """Definitions of indexes whose parsed fields are cached."""
@@ -129,14 +133,15 @@ Beyond that, queries read the documents.
 """
 
 INDEX_CHANGES_KEPT = 32_768
-"""Changes of documents, at least, for which a table's indexes can show the past. At most twice as many are
-kept. The first read of an old view examines them all, which takes 0.2 s."""
+"""How many recent document changes a table's index change log keeps at least, for reads of past states.
+It keeps at most twice as many. The first read of an old view examines them all, which takes 0.2 s.
+"""
 
 INDEX_CONDITION_CHANGES_MAX = 16_384
-"""Changes of documents that the index conditions of one Raft entry examine, all together: 50 ms."""
+"""The most document changes that one Raft entry examines to check index ranges for conflicts. Takes 50 ms."""
 
 BLOCK_SIZE_BYTES = 8 << 10
-"""RocksDB reads and decompresses a whole block for one row (docs/internals/storage.md)."""
+"""RocksDB's data block size. Reading one row decompresses a whole block (docs/internals/storage.md)."""
 READ_TOGETHER_ROWS_MAX = 512
 """Rows in one multi-get, which keeps a block of each in memory."""
 WRITE_BUFFER_SIZE_BYTES = 32 << 20
@@ -144,29 +149,32 @@ WRITE_BUFFERS_MAX = 3
 WRITE_BUFFER_FILTER_SHARE = 0.02
 """The size of a memtable's Bloom filter, as a share of the memtable."""
 ZSTD_LEVEL = 1
-"""Most rows are short texts beside hashes. The default level 3 takes longer, and saves no space."""
+"""The zstd compression level. On short texts and hashes, the default of 3 is slower and saves no space."""
 LEVEL_ZERO_FILES = 12
 """Level-0 files at which RocksDB compacts them into the next level. With its default of four, at 16 MiB each,
 some hundred MB were rewritten for every 64 MiB of new data. Each waiting file costs a lookup about 0.2 us."""
 LEVEL_ZERO_FILES_SLOW = 40
 LEVEL_ZERO_FILES_MAX = 48
-"""Level-0 files at which RocksDB sleeps in writes, and blocks them. A node stops writing earlier
-(node/ledger/pacing.py)."""
+"""The numbers of level-0 files at which RocksDB slows down writes (_SLOW) and stops writes (_MAX). A node
+stops writing earlier (node/ledger/pacing.py).
+"""
 RAFT_LEVEL_ZERO_FILES_MAX = 4_096
 """Level-0 files of the Raft log at which RocksDB slows down and blocks writes.
 
 The log must take entries while nothing is applied. It is read in order, so many files cost little.
 """
 BASE_LEVEL_SIZE_BYTES = 96 << 20
-"""The level below level 0. Each erasure rewrites it whole, because a flushed file spans all kinds of rows.
-A smaller one makes loads write more."""
+"""The target size of RocksDB's first level below level 0. Each erasure rewrites that whole level, because a
+flushed file spans all kinds of rows. A smaller size raises the write amplification of bulk loads.
+"""
 FILE_SIZE_BYTES = 4 << 20
-"""Files below level 0. An erasure rewrites whole files."""
+"""The target size of SST files below level 0. It is small because an erasure rewrites whole files."""
 FILES_WANTED_MAX = 2_048
 """A database that would need more files than this gets larger ones from its next start on."""
 COMPACTION_FILES_MAX = 4
-"""Input of one compaction below level 0, in files of full size. RocksDB cuts a file short if it would overlap
-more of the next level, so this bounds what one erased row costs in each level."""
+"""The largest input of a compaction below level 0, in full-size files. RocksDB ends a file early if it would
+overlap more of the next level, so this limits the data rewritten in each level to purge one erased row.
+"""
 RANGES_AT_ONCE_MAX = 8
 """Ranges whose compaction an erasure requests together. RocksDB's own compactions may wait behind them."""
 RAFT_WRITE_BUFFER_SIZE_BYTES = 16 << 20
@@ -177,7 +185,7 @@ OPEN_FILES_SHARE = 1 / 16
 OPEN_FILES_MAX = 4_096
 
 WRITERS_CACHED = 256
-"""Writers whose encoded transaction information is cached."""
+"""The number of principals for which the encoded transaction metadata, which names the writer, is cached."""
 
 SNAPSHOT_TABLE_SIZE_BYTES_MAX = 4 << 20
 """The table of a snapshot's files: enough for about 150,000 of them."""
@@ -192,34 +200,36 @@ START_DISK_FREE_SIZE_BYTES_MIN = 32 << 20
 """With less free space, a node does not start: it would flush its memtables, join, and then fail."""
 
 SEAL_KEYS = 4_096
-"""Revised keys at which the leader proposes a seal, whatever its interval."""
+"""The number of changed keys at which the leader proposes a seal block without waiting for the interval."""
 
 SEAL_SLICE_KEYS = 96
-"""Once this many keys have changed, their state map update is prepared ahead of the next seal.
+"""Once this many keys have changed, they are hashed into the state map ahead of its next root computation.
 
-The number is below the smaller chunks of a bulk load, so that this work does not pile up.
+The number is less than the size of a small bulk load chunk, so that this work does not pile up.
 """
 
 SEAL_STAGED_ROWS_MAX = 4 * SEAL_KEYS
-"""Staged rows beyond which nothing more is staged, because no seal seems to come."""
+"""The most state map updates to prepare for the next seal block. More suggest that sealing has stalled."""
 
 STATE_REDO_MAX = 131_072
-"""Rows and blocks that a start may have to redo for buckets that were not written back: a few seconds."""
+"""The most rows plus blocks to replay at startup for unflushed state map changes. Takes a few seconds."""
 
 STATE_WRITE_BACK_MIN = 64
 STATE_WRITE_BACK_SHARE = 8
-"""With each entry, STATE_WRITE_BACK_MIN buckets are written back, and one in STATE_WRITE_BACK_SHARE of those
-that are too many or too old."""
+"""The flush rate of dirty state map buckets while some exceed the memory or age limit. Each Raft entry
+flushes STATE_WRITE_BACK_MIN + excess // STATE_WRITE_BACK_SHARE buckets.
+"""
 
 STATE_WRITE_BACK_BATCH = 1_024
-"""Buckets in one batch when all are written back."""
+"""The number of state map buckets per write batch when the whole cache is flushed."""
 
 ENTRY_ROWS_KEPT_MAX = 32_768
-"""Stored rows that one Raft entry keeps after reading them: about 200 bytes each."""
+"""The most rows kept in the read cache while one Raft entry is applied. Each takes about 200 bytes."""
 
 UNSEALED_KEYS_KEPT_MAX = 65_536
-"""Unsealed keys kept in memory. Beyond that, the next seal reads revisions from the journal again. It is
-never reached while seals are made."""
+"""The most changed keys that wait in memory for the next state map update (a seal). Beyond that, the seal
+rereads the revisions from the journal. The limit is reached only if sealing has stalled.
+"""
 
 UPDATED_SIZE_BYTES_MAX = 4 << 20
 """Total size of the documents that one transaction updates, before the update."""

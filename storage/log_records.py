@@ -20,7 +20,7 @@ _HEADER = struct.Struct("<IHB")
 """Masked CRC-32C of type and payload, length of the payload, type."""
 _RECYCLED_TYPES = (5, 6, 7, 8, 11)
 _FIRST_TYPES, _LAST_TYPES = (1, 2), (1, 4)
-"""A whole record, and the first or the last fragment of one."""
+"""RocksDB's fragment types that begin and end a log record: 1 is FULL, 2 is FIRST, and 4 is LAST."""
 _BATCH = struct.Struct("<QI")
 """The start of a record of a write-ahead log: its first sequence number, and its number of rows."""
 _NUMBER_FIELD = re.compile(rb"([\x02\x03\x04\x09\x0a]|\xcb\x01)([\x80-\xff]{0,9}[\x00-\x7f])")
@@ -34,7 +34,7 @@ _ALL_BITS = 0xFFFFFFFF
 def check_log_records(file: Path) -> None:
     """Raises StoreDamaged for a record with a damaged type or length, and OSError.
 
-    Also raises StoreDamaged for a MANIFEST that CURRENT should name.
+    Also raises StoreDamaged if `file` is the newest MANIFEST, but CURRENT points to one that lacks writes.
     """
     # Another process that has the database open may delete the file; opening it then fails.
     with suppress(FileNotFoundError), file.open("rb") as opened:

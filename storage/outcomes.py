@@ -66,7 +66,7 @@ class Missing(msgspec.Struct, array_like=True, frozen=True):
     seq: int | None = None
 
     def refused(self, table: str, key: str) -> Refused:
-        """The refusal of a transaction with this delete."""
+        """Build the refusal for a transaction that deletes a missing or already deleted document."""
         if self.seq is None:
             return Refused("document-missing", f"there is no document {key!r} in table {table!r}")
         detail = f"document {key!r} was already deleted in block {self.seq}"
@@ -79,9 +79,9 @@ class Committed(msgspec.Struct, array_like=True, frozen=True, tag="committed"):
     `versions` has one version per operation, in order; for an erasure, the erased versions, ascending.
     `repeated`: this repeats the first outcome for an idempotency key, or nothing was written.
 
-    Operations of a bulk stream may be left out, and `versions` has those of the others. `duplicates` were
-    committed before; for `overtaken`, a later line has written the document; `missing` are deletes of
-    documents that do not exist; `forbidden` are not allowed by an index or a rule of the table.
+    A bulk load may skip operations, which then have no item in `versions`. They are listed by cause:
+    `duplicates` (committed before), `overtaken` (a later line has written the document), `missing` (deletes
+    of documents that do not exist), and `forbidden` (by an index or a rule of the table).
     """
 
     seq: int
@@ -96,9 +96,9 @@ class Committed(msgspec.Struct, array_like=True, frozen=True, tag="committed"):
 
 
 class Updated(Committed, array_like=True, frozen=True, tag="updated"):
-    """A transaction with updates was committed. `documents` has the new one of each operation.
+    """A transaction with updates was committed. `documents` has the resulting document of each operation.
 
-    It is never stored, because contents must not outlive their erasure.
+    This outcome is never stored, because contents must not outlive their erasure.
     """
 
     documents: tuple[bytes, ...] = ()
@@ -136,7 +136,7 @@ class Violated(Refused, array_like=True, frozen=True, tag="violated"):
 
 
 class LedgerChanged(msgspec.Struct, array_like=True, frozen=True, tag="ledger"):
-    """A command other than a transaction succeeded. `created`: it created what it names."""
+    """A command other than a transaction succeeded. `created`: it made a new object, such as a ledger."""
 
     created: bool
 

@@ -1,4 +1,4 @@
-"""The rules of a table as readers get them, and the retention of a whole ledger."""
+"""A read-only record of a table's retention, holds and approval rules, and when a ledger may be deleted."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ class TableRules(NamedTuple):
     approvals: Approvals | None = None
     copy_id: str | None = None
     salts: Mapping[Hold, str | None] = {}
-    """The salt of each concealed hold."""
+    """The salt of each hold that the catalogue stores only as a salted hash; None for other holds."""
 
 
 def writes_contents(state: LedgerState, block: StoredBlock) -> bool:
-    """Whether a block has revisions, other than roots of provable indexes, which each erasure changes."""
+    """Whether a block writes documents. Index root hashes do not count, since erasures change them too."""
     if (roots := state.roots_table) is None:
         return bool(block.leaf_ends)
     member = table_member(roots.id)
@@ -39,7 +39,7 @@ def writes_contents(state: LedgerState, block: StoredBlock) -> bool:
 
 
 def find_written_at_us(disk: Disk, state: LedgerState) -> int:
-    """Find `LedgerState.written_at` in the journal. Reads all later blocks."""
+    """The time of the newest block that wrote documents, or 0. Scans the journal backwards to that block."""
     blocks = (stored_block(disk, state.number, seq) for seq in reversed(range(state.size)))
     return next((each.commit().at for each in blocks if writes_contents(state, each)), 0)
 
@@ -52,7 +52,7 @@ def deletable_at_us(state: LedgerState, legacy: Legacy) -> int:
 
 
 def ledger_kept_until_us(row: LedgerRow, last_at_us: int) -> int:
-    """Until when a ledger cannot be deleted, if its retention counts from this time; 0: it is not kept."""
+    """When a ledger becomes deletable, counting its retention from `last_at_us`; 0 if it has no retention."""
     if not row.keep_days:
         return 0
     if row.has_moved and row.shared_end is not None:

@@ -32,8 +32,9 @@ REVISION_HEAD_SIZE_BYTES = _REVISION.size
 OPS = ("put", "delete")
 OP_NUMBERS = {"put": 0, "delete": 1}
 _ERASED = 0x80
-"""Set in the operation's byte of an erased revision: there is no payload, and the salt's field has the
-erasure's block."""
+"""The flag in a revision's operation byte that marks it as erased. The row then has no payload, and stores
+the number of the erasing block in place of the salt.
+"""
 _SIGNED = 0x40
 """Set in the operation's byte when the revision's leaf has signatures."""
 _OPERATION_BITS = ~(_ERASED | _SIGNED)
@@ -75,7 +76,7 @@ def decode_current(row: bytes) -> Current:
 
 
 class RevisionRow(NamedTuple):
-    """A revision as stored; `prev_seq` is None for version 0 (stored as 0, others plus one).
+    """A stored revision. `prev_seq` is the previous version's block, encoded as `prev_seq + 1`, or 0 if None.
 
     `erased_by` is the block that erased `salt` and `payload`, which are then empty.
     """
@@ -93,14 +94,15 @@ class RevisionRow(NamedTuple):
 
     @property
     def current_op(self) -> int:
-        """The operation in the document's current row while this is its newest revision."""
+        """The code for a `Current` pointer to this revision: `op`, or CURRENT_ERASED for an erased put."""
         erased = self.erased_by is not None and self.op == OP_NUMBERS["put"]
         return CURRENT_ERASED if erased else self.op
 
 
 revision_head = _REVISION.pack
-"""Encodes a revision's row before its payload, given the fields of a `RevisionRow` in order, `prev_seq` as
-stored."""
+"""Packs the fixed-size header of a revision's row from the `RevisionRow` fields `version` to `salt`.
+Pass `prev_seq + 1` for `prev_seq`, or 0 for None.
+"""
 
 
 def encode_revision(
@@ -181,26 +183,27 @@ def decode_table_use(row: bytes) -> TableUse:
 
 
 class SharedEnd(msgspec.Struct, array_like=True, frozen=True):
-    """The `size` at which a ledger has moved, and the time of its last block then."""
+    """A ledger's number of blocks, and the time of its last block, when it moved to another cluster."""
 
     size: int
     at_us: int
 
 
 class LedgerRow(msgspec.Struct, array_like=True, frozen=True):
-    """A ledger's identity and settings.
+    """A ledger's identity and settings. Times are in microseconds since the epoch.
 
-    While it is `importing`, only imports add blocks. `awaits` is the newest block that erased contents which
-    were imported without them. `quota_size_bytes` limits its contents and blocks; 0 means no limit.
+    While it is `importing`, only imports add blocks; with `indexes_ahead`, they also maintain the indexes.
+    Erased revisions are imported without contents, before the blocks that erased them. `awaited` counts the
+    revisions whose erasing block has not arrived yet, and `awaits` is the highest number of such a block.
+    `quota_size_bytes` limits the ledger's contents and blocks; 0 means no limit.
     The ledger cannot be deleted for `keep_days` after its latest write: the longest retention that one of its
-    tables ever had. `corrected_from` is the latest time that a correction has set back, in microseconds since
-    the epoch. Corrections before protocol version 9 have prolonged `keep_days` instead.
-    The expired idempotency keys of its first `forgotten_size` blocks have no rows any more. The last of them
-    expired at `forgotten_until`, in microseconds since the epoch.
+    tables ever had. `corrected_from` is the latest time from which a clock correction has set the ledger
+    back. Corrections before protocol version 9 have prolonged `keep_days` instead.
+    The expired idempotency keys of the first `forgotten_size` blocks are deleted. The last of these keys
+    expired at `forgotten_until`.
     `copy_id` distinguishes a ledger that was imported or recovered from others with its id.
-    `awaited` counts the revisions that were imported without contents, and whose erasure has not come yet.
-    With `indexes_ahead`, an unfinished import maintains its indexes. A `move` makes the ledger read-only.
-    `shared_end` is set before a moved ledger appends a block that its target lacks.
+    A `move` to another cluster makes the ledger read-only. `shared_end` is set before a moved ledger appends
+    a block that the other cluster lacks.
     """
 
     number: int
@@ -231,9 +234,9 @@ class LedgerRow(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Sealed(msgspec.Struct, array_like=True, frozen=True):
-    """A seal: the journal's `size` right after it, and the `root` at that size.
+    """Describes a seal: a block that records `state_root`, the Merkle root of the state before that block.
 
-    `state_root` is what it commits to: the state after the block before it.
+    `size` and `root` are the journal's length and Merkle root, including the seal block.
     """
 
     size: int
@@ -242,18 +245,19 @@ class Sealed(msgspec.Struct, array_like=True, frozen=True):
 
     @property
     def seal_seq(self) -> int:
-        """The seal's own block."""
+        """The number of the block that records `state_root`."""
         return self.size - 1
 
 
 class JournalEnd(msgspec.Struct, array_like=True, frozen=True):
-    """The end of a ledger's journal.
+    """The stored summary of a ledger's journal as of its last block.
 
-    `head` is the leaf hash of the last header. The ring has the refusals from `refusals_from` to
-    `refusals_to` (exclusive). `sealed` is the newest seal. No later block gets a time at or below `closed_at`
-    (microseconds since the epoch). `blocks_size_bytes` is the size of all blocks' rows. Quotas count it, so
-    another encoding of blocks needs a protocol version. `corrections`, `replayed` and `written_at` as in
-    `LedgerState`. Store formats before 15 lack `written_at`.
+    `head` is the leaf hash of the last header. The ring buffer of refused transactions has the numbers from
+    `refusals_from` to `refusals_to` (exclusive). `sealed` is the newest seal. Later blocks are dated after
+    `closed_at` (microseconds since the epoch). `blocks_size_bytes` is the size of all blocks' rows. Quotas
+    count it, so another encoding of blocks needs a protocol version. `corrections` has (block, time) of
+    clock corrections. `replayed` is the number of the next transaction to import from another database.
+    `written_at` is the time of the last write of contents; store formats before 15 lack it.
     """
 
     size: int
@@ -278,12 +282,12 @@ class Commit(NamedTuple):
 
 
 class StoredBlock(msgspec.Struct, array_like=True, frozen=True, dict=True):
-    """A block. `header`, `information` and `leaves` are the canonical JSON that is hashed.
+    """A block in its compact stored form. `header`, `information` and `leaves` are the JSON that is hashed.
 
     Payloads and salts are stored only in the revisions' rows. Hexadecimal values of the JSON are stored as
-    bytes, and values that follow from the rest of the block are not stored. `head` is the packed header of a
-    transaction (`transaction_block`), or the header itself of any other block. `commitments` has 32 bytes for
-    each leaf, and `leaf_ends` the rest of it.
+    bytes, and values that follow from the rest of the block are not stored. `head` stores the header: in
+    binary for a transaction (`transaction_block`), and as JSON otherwise. Each leaf is split in two: its
+    32-byte content hash is in `commitments`, and the JSON text after that hash is in `leaf_ends`.
     """
 
     head: bytes
@@ -293,7 +297,7 @@ class StoredBlock(msgspec.Struct, array_like=True, frozen=True, dict=True):
 
     @cached_property
     def leaves(self) -> tuple[bytes, ...]:
-        """The revision leaves."""
+        """The Merkle leaves as canonical JSON, one for each revision in the block."""
         digits, size = self.commitments.hex().encode(), 2 * HASH_SIZE_BYTES
         return tuple(
             [
@@ -391,12 +395,12 @@ class _BlockStart(msgspec.Struct, array_like=True, frozen=True):
 
 
 def table_member(table_id: str) -> bytes:
-    """The bytes by which the leaves of a table are found without decoding them, also in a block's row."""
+    """The JSON fragment `"table":"<id>"`, for finding a table's revisions in encoded leaves or blocks."""
     return b'"table":"%b"' % table_id.encode()
 
 
 def information_of(row: bytes) -> bytes:
-    """The information of a block, without decoding its leaves. Raises msgspec.ValidationError."""
+    """A stored block's JSON metadata, read without decoding its leaves. Raises msgspec.ValidationError."""
     return _decode_block_start(row).information
 
 
@@ -415,9 +419,9 @@ class ErasureRow(msgspec.Struct, array_like=True, frozen=True):
 
 
 class DeletionRow(msgspec.Struct, array_like=True, frozen=True):
-    """A deleted ledger whose content this node has not cleared from its Raft log and its files.
+    """A deleted ledger whose content this node has not purged from its Raft log and its files.
 
-    `raft_index` is the Raft entry that deleted it. The row is this node's own, and deleted once it is done.
+    `raft_index` is the Raft entry that deleted the ledger. Each node removes this row after its own purge.
     """
 
     raft_index: int
@@ -425,12 +429,13 @@ class DeletionRow(msgspec.Struct, array_like=True, frozen=True):
 
 
 class FirstAnswer(msgspec.Struct, array_like=True, frozen=True):
-    """The first request with an idempotency key: the one that made block `seq`, or a bulk stream.
+    """The record stored for an idempotency key: the original request's digest, and the block that it made.
 
     Refusals are not stored: they wrote nothing, and the same request may succeed later. `request_digest` is
-    empty once the requested content is erased, because a digest without salt would confirm a guess. For a
-    stream, `seq` is None, `stream_tx` the id of the part that was applied last, and `table_ids` are those of
-    the tables that it has written to.
+    empty once the requested content is erased, because a digest without salt would confirm a guess.
+
+    For a bulk load, `seq` is None, `stream_tx` is the transaction id of the part that was applied last, and
+    `table_ids` lists the tables that the load has written to.
     """
 
     request_digest: bytes
@@ -445,9 +450,9 @@ def legacy_load(request_digest: bytes, last_line: int) -> FirstAnswer:
 
 
 def legacy_refusal(tx: bytes) -> FirstAnswer:
-    """A refused request of store format 5, which refused its repetitions too.
+    """The idempotency record of a refused request in store format 5, where retries were refused too.
 
-    It is stored under the whole hash of its key, where only apply/undated.py looks.
+    It is stored under the untruncated hash of the idempotency key, where only apply/undated.py looks.
     """
     return FirstAnswer(b"", None, tx)
 
@@ -468,7 +473,7 @@ _LINE_RUN = struct.Struct(">IQI")
 
 
 def encode_line_run(run: LineRun) -> bytes:
-    """Encodes a run without its first line, which is in the key."""
+    """Encodes a range of a bulk load's committed lines. The first line's number is in the row key instead."""
     return _LINE_RUN.pack(run.line_count, run.seq, run.leaf_index)
 
 

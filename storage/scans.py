@@ -18,10 +18,10 @@ LEAF_MAX = (1 << LEAF_BITS) - 1
 
 _STEPS_MAX = 8
 _STEPPED_SIZE_BYTES_MAX = 16 << 10
-"""Up to this count and estimated size, reading older revisions is cheaper than a seek."""
+"""Stepping over older revisions is cheaper than a seek, up to this estimated size and `_STEPS_MAX` rows."""
 
 _BACKWARD_COST_ROWS = 4
-"""Rows of a scan that cost as much as the two seeks of one step backwards."""
+"""The cost of one step backwards, which needs two seeks, measured in rows of a forward scan."""
 
 _SUFFIX = keys.REVISION_SUFFIX_SIZE_BYTES
 _HEAD = rows.REVISION_HEAD_SIZE_BYTES
@@ -218,9 +218,10 @@ def revisions_between(
 def _oldest_first(
     disk: Disk, first: bytes, end: bytes, behind: bytes | None, since: int, newest_place: bytes
 ) -> Iterator[_Row]:
-    """The rows of each document from the one that was current in block `since`, after the row `behind`.
+    """Yield each document's revision rows, oldest first, from the revision current at block `since`.
 
-    A document's rows end with the first one that is later than `newest_place`.
+    Covers the row keys from `first` to `end`, or resumes after the row key `behind`. A document's rows may
+    stop at its first revision that is newer than the journal position `newest_place`, a row key suffix.
     """
     since_place = keys.revision_suffix(since, LEAF_MAX)
     start: bytes | None = first
@@ -247,7 +248,10 @@ def _oldest_first(
 
 
 def _newer(disk: Disk, place: bytes, newest_place: bytes) -> Iterator[_Row]:
-    """The rows of a document after the row `place`, up to the first one that is later than `newest_place`."""
+    """Yield a document's revisions that are newer than the row with the key `place`, oldest first.
+
+    Stops after the first revision beyond the journal position `newest_place`, a row key suffix.
+    """
     stem, stored = place[:-_SUFFIX], disk.frozen()
     while place >= stem + newest_place and (row := stored.last(stem, place)) is not None:
         yield row
@@ -255,7 +259,7 @@ def _newer(disk: Disk, place: bytes, newest_place: bytes) -> Iterator[_Row]:
 
 
 def _few_older(walk: Iterator[_Row], place: bytes, newest: bytes) -> list[_Row] | None:
-    """Take the older rows of a document from `walk`. After None, the caller must seek past them."""
+    """Read the revisions before a document's `newest` from `walk`. None: too many or too large, so seek."""
     count = rows.version_of(newest)
     if count > _STEPS_MAX or count * len(newest) > _STEPPED_SIZE_BYTES_MAX:
         return None
@@ -264,9 +268,9 @@ def _few_older(walk: Iterator[_Row], place: bytes, newest: bytes) -> list[_Row] 
 
 
 def _behind(key: str) -> bytes:
-    """Where the rows of documents after `key` begin.
+    """The row key suffix at which the documents after `key` begin.
 
-    "key 01" sorts after every revision of `key` and before any later key, because keys have no control
-    characters. If `key` has one, no document has that key; it is cut off there.
+    `key` plus the byte 1 sorts after every revision of `key` and before any later key, because document keys
+    have no control characters. A `key` argument that has any is truncated at its first control character.
     """
     return (_CONTROL.split(key, maxsplit=1)[0].encode() + b"\1") if key else b""

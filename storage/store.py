@@ -88,7 +88,7 @@ class ExpiringTable(NamedTuple):
 
 @dataclass(frozen=True)
 class LedgerUsage:
-    """What a ledger holds now: contents of all revisions, and rows of blocks.
+    """A ledger's current storage use: the size of all revisions' contents, and of its stored blocks.
 
     `tables` are sorted by name and include dropped ones, unless another table has their name now.
     """
@@ -141,8 +141,8 @@ class Store:
         format. Raises `OSError`, `OwnedByOther`, `StoreInUse`, `StorageFailed`, `DiskSpaceShort`,
         `FormatUnknown`, or `InvariantBroken` when what is stored contradicts itself.
 
-        A database that is behind its mark raises `StoreDamaged`, and stays as it is. With `ignore_mark`, the
-        mark is neither checked nor written.
+        A database that lacks writes which the file `synced` records as durable raises `StoreDamaged`, and
+        stays as it is. With `ignore_mark`, that file is neither checked nor written.
         """
         lock = directory.DirectoryLock(path)
         try:
@@ -207,7 +207,7 @@ class Store:
     def members_version(self) -> int:
         """The protocol version that all members were last known to speak; 0 if unknown.
 
-        The row is this node's own, and need not survive a power cut.
+        The value is not replicated, and need not survive a power cut.
         """
         return self._own_number(keys.MEMBERS_VERSION)
 
@@ -217,9 +217,9 @@ class Store:
 
     @property
     def passed_time_us(self) -> int:
-        """An entry's time that this node's clock has confirmed, in microseconds since the epoch; or 0.
+        """A recent Raft entry's time (Unix microseconds) that has also passed on this node's clock; or 0.
 
-        The row is this node's own, and need not survive a power cut.
+        It serves to detect backdated blocks. The value is not replicated, and need not survive a power cut.
         """
         return self._own_number(keys.PASSED_TIME)
 
@@ -236,7 +236,7 @@ class Store:
         self.engine.write(batch)
 
     def has_all_tables(self, ledger: str) -> bool:
-        """Whether the ledger exists, and can have no table with a new name."""
+        """Whether the ledger exists and has reached its limit of table names."""
         state = self.machine.ledgers.get(ledger)
         return state is not None and state.has_all_tables
 
@@ -295,10 +295,10 @@ class Store:
         )
 
     def table_rules(self, ledger: str, table: str) -> TableRules:
-        """The rules of a table, even of a dropped one. Raises LedgerUnknown, TableUnknown.
+        """A table's retention, legal holds and approval rules, even if the table was dropped.
 
-        `table` is a name, and the holds include those on former tables that had it. Or it is an id, also of
-        such a former table, and the holds are its own.
+        If `table` is a name, the result includes holds on former tables of that name. If it is the id of a
+        current or former table, only that table's holds are included. Raises LedgerUnknown, TableUnknown.
         """
         state = self._state(ledger)
         name, number = split_table_id(table)
@@ -339,7 +339,7 @@ class Store:
         return next((each.indexes for each in entries if each.state == "active"), ())
 
     def dropped_seq(self, ledger: str, table: str) -> int:
-        """The block that has dropped the newest table with this name, which must be dropped."""
+        """The block that dropped the newest table with this name. Call only for a dropped table."""
         view = self.view(ledger)
         change = view.get(CATALOGUE_TABLE, table)
         while change is not None:
@@ -350,7 +350,10 @@ class Store:
         raise InvariantBroken(f"table {table!r} of ledger {ledger!r} was never dropped")
 
     def name_refusal(self, command: CreateTable | UndropTable, at_us: int) -> Refused | None:
-        """The refusal of a table that would hide a protected one from reads. Raises LedgerUnknown."""
+        """Refuse a table name that would shadow a table protected by rules, such as a retention.
+
+        Returns None if the name is allowed. Raises LedgerUnknown.
+        """
         found = self.protected_tables(command.ledger, command.table)
         present = self._state(command.ledger).tables.get(command.table)
         if isinstance(command, UndropTable):
@@ -381,9 +384,10 @@ class Store:
         return found
 
     def last_signed_rules(self, ledger: str, ledger_id: bytes) -> tuple[bytes, int] | None:
-        """The ledger's id, and the last block that left a table with approval rules or a signed hold.
+        """Return (ledger id, newest block with a table definition that requires signatures).
 
-        None if there is no such block, or no ledger with this name and, unless it is empty, this id.
+        Such a definition has approval rules, or a hold whose release must be signed. Returns None if there is
+        no such block or ledger, or if a non-empty `ledger_id` does not match.
         """
         state = self.machine.ledgers.get(ledger)
         if state is None or ledger_id not in (b"", state.row.id):
@@ -460,7 +464,7 @@ class Store:
         return Journal(self.engine, self._state(ledger))
 
     def forgotten_size(self, ledger: str) -> int:
-        """How many blocks have no rows of expired idempotency keys any more. Raises LedgerUnknown."""
+        """How many leading blocks have had their expired idempotency keys deleted. Raises LedgerUnknown."""
         return self._state(ledger).row.forgotten_size
 
     def has_expired_key(self, ledger: str, seqs: range, at: int) -> bool:

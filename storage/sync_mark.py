@@ -20,7 +20,7 @@ from storage.failures import failure
 from storage.system import sync_data
 
 _BODY = struct.Struct(">qQQ16sQQQI")
-"""The time of the database's file IDENTITY, and a `Position`. Its CRC-32 follows."""
+"""Layout of the file `synced`: the mtime of RocksDB's IDENTITY file and the write position, then a CRC."""
 _CHECKSUM_SIZE_BYTES = 4
 
 # Rows of the Raft log, and their fields (consensus/log/rows.py).
@@ -56,8 +56,8 @@ class LogEnd(NamedTuple):
 class Position(NamedTuple):
     """How far a database is written.
 
-    `sequence` is RocksDB's count of written rows. It does not suffice: the MANIFEST has a copy, which
-    survives the loss of the write-ahead log or of one column family's newest file.
+    `sequence` is RocksDB's count of written rows. It cannot reveal every loss, because RocksDB restores it
+    from the MANIFEST even if the write-ahead log or one column family's newest file is gone.
     """
 
     sequence: int
@@ -115,12 +115,12 @@ def _checksum(body: bytes) -> bytes:
 
 
 class SyncMark:
-    """Keeps the mark of an open database. Its methods raise StorageFailed."""
+    """Maintains the file `synced`, which records how far a database is durable. Raises StorageFailed."""
 
     def __init__(self, data_dir: Path, synced: Position) -> None:
-        """Replaces any former mark durably. Also raises OSError."""
+        """Durably overwrites the file `synced` with the given position. Raises StorageFailed and OSError."""
         self.log = synced.log
-        """The end of the Raft log as written, which its writer keeps up to date."""
+        """The end of the Raft log, synced or not. The code that writes the log must update this attribute."""
         self._path = data_dir / directory.SYNCED
         self._database = data_dir / directory.STORE
         self._created_ns = _created_ns(self._database)
@@ -141,7 +141,7 @@ class SyncMark:
             raise
 
     def record(self, synced: Position) -> None:
-        """Writes a position that is on disk. Syncs the mark only after a vote or a new term."""
+        """Records in the file how far the database is durable. Fsyncs only after a Raft vote or new term."""
         body = _BODY.pack(self._created_ns, synced.sequence, synced.applied_index, *synced.log)
         with self._recording:
             before = self._recorded
@@ -156,7 +156,7 @@ class SyncMark:
             self._sync()
 
     def sync(self) -> None:
-        """Syncs the mark if it has changed. May run on a thread of its own."""
+        """Fsyncs the file `synced` if it has changed. May run on a thread of its own."""
         if self._is_dirty:
             self._sync()
 

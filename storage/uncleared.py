@@ -1,6 +1,6 @@
-"""The erasures of a ledger that this node has not cleared from its files, in bounded memory.
+"""Tracks, in bounded memory, a ledger's erasures that this node has not yet purged from its files.
 
-Only their rows survive a restart. What their documents had in indexes is content, and is never stored.
+Only the erasure records survive a restart. The documents' indexed values are erased data, so are never saved.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from storage import limits, rows
 from storage.index.definition import Index
 
 _RANGE_SIZE_BYTES = 200
-"""Memory for a range of keys, without the values in it."""
+"""Estimated memory overhead of one key range to be purged, excluding the bytes of the key itself."""
 
 
 class ErasedValues(NamedTuple):
-    """The values of an index's fields in an erased revision, before a declaration types them."""
+    """An erased revision's raw JSON values for an index's fields, not converted to the schema's types."""
 
     index_number: int
     values: list[Any]
@@ -31,16 +31,19 @@ class Summary(NamedTuple):
     last_seq: int
     raft_index: int
     keys: dict[int, tuple[str, str]]
-    """By table number: the lowest and the highest key of the documents."""
+    """By table number: the lowest and the highest key of the erased documents."""
 
 
 class Uncleared(Mapping[int, rows.ErasureRow]):
-    """The newest pending erasures, by their blocks. Older ones are in `summaries`, and are cleared first."""
+    """Maps block numbers to the newest erasures that are not yet purged from this node's files.
+
+    To limit memory, older erasures are merged into key ranges (`summaries`), which are purged first.
+    """
 
     def __init__(self) -> None:
         self.summaries: list[Summary] = []
         self._requested_seq = -1
-        """The newest erasure that is not known to be an expiry."""
+        """The block of the newest erasure that may come from a client rather than automatic expiry, or -1."""
         self._rows: dict[int, rows.ErasureRow] = {}
         self._values: dict[int, tuple[list[ErasedValues], int]] = {}
         """By erasure block: the erased index values, and their estimated memory in bytes."""
@@ -57,12 +60,12 @@ class Uncleared(Mapping[int, rows.ErasureRow]):
 
     @property
     def is_awaited(self) -> bool:
-        """Whether a pending erasure was requested, so that a client may wait for it."""
+        """Whether a pending erasure may come from a waiting client, rather than from automatic expiry."""
         oldest = self.summaries[0].first_seq if self.summaries else next(iter(self._rows), None)
         return oldest is not None and oldest <= self._requested_seq
 
     def add(self, seq: int, row: rows.ErasureRow, *, is_expiry: bool = False) -> None:
-        """Take an erasure that is newer than all others."""
+        """Add the pending erasure of block `seq`, which must be newer than all erasures added before."""
         if len(self._rows) >= limits.ERASURES_APART_MAX:
             self._summarize()
         self._rows[seq] = row
@@ -70,7 +73,7 @@ class Uncleared(Mapping[int, rows.ErasureRow]):
             self._requested_seq = seq
 
     def note_values(self, seq: int, indexes: Collection[Index], revisions: Sequence[bytes]) -> None:
-        """Remember what the revisions that block `seq` erases have in these indexes, if there is room."""
+        """Remember the indexed values of the `revisions` erased by block `seq`, within the memory limit."""
         row = self._rows[seq]
         if self.summaries and row.table in self.summaries[-1].keys:
             return  # The table's indexes will be cleared whole.

@@ -104,7 +104,8 @@ class TableInfo(NamedTuple):
 class SchemaStamp(NamedTuple):
     """A value that tells whether a cached schema is still valid for a view.
 
-    Two views with the same `catalogue` and equal `marks` have the same tables, indexes and surveys.
+    `marks` has the catalogue's last block, and each index's readiness and value statistics. Two views with
+    the same `catalogue` and equal `marks` have the same tables, indexes and statistics.
     """
 
     catalogue: TableState
@@ -213,7 +214,7 @@ class View:
         return now is not None and now.number == created_seq and now.last_seq <= self.seq
 
     def schema_stamp(self) -> SchemaStamp | None:
-        """A stamp for caching what tables and indexes it has; None if the catalogue has changed since."""
+        """A cache validator for the view's schema; None if the catalogue changed after the view's block."""
         self._state.check_not_deleted()
         catalogue, seq = self._state.tables[CATALOGUE_TABLE], self.seq
         if catalogue.last_seq > seq:
@@ -296,9 +297,10 @@ class View:
         return RevisionPage(*found)
 
     def erased(self, table: str, since: int | None = None) -> int:
-        """The number of documents that `scan` omits because they are erased, also by a later block.
+        """Count the documents that `scan` omits as erased, even if they were erased after the view's block.
 
-        With `since`, the number of erased puts among `revisions`. `table` as there. Raises `TableUnknown`.
+        With `since`, counts the erased puts that were current at any time from that block to the view's.
+        `table` is a name or an id. Raises `TableUnknown`.
         """
         since_seq = self.seq if since is None else since
         return erased_count(self._disk, self._state.number, self._of_id(table).number, since_seq, self.seq)
@@ -375,9 +377,9 @@ class View:
     def hold_former_index(self, later: View, table: str, index: str, cost_max: int) -> int | bool:
         """Load more of an index's history, so that this older view can read the index.
 
-        The newer view `later` must have pinned (held) the index. Returns True once it is held, and False if
-        it cannot show the block. Otherwise returns the cost of this call, about `cost_max` documents of a
-        scan, and the caller may call again. Raises as `get`.
+        The newer view `later` must have pinned the index. Returns True once this view can read the index, and
+        False if the index cannot be read as of this view's block. Otherwise returns this call's cost, about
+        `cost_max` (1 = scanning one document), and the caller may call again. Raises as `get`.
         """
         now, wanted = self._indexed(table), later._index(table, index)
         known = None if now is None else now.indexes.get(index)
@@ -404,9 +406,9 @@ class View:
         return self._index(table, index).layout
 
     def index_survey(self, table: str, index: str, documents: int = 0) -> Survey | None:
-        """Which kinds of values occur in an index's fields, after scanning up to `documents` more.
+        """Statistics on the kinds of values in an index's fields; None if the view is too old for them.
 
-        None if this survey cannot cover the view's block. Raises as `index_range`.
+        If they are incomplete, first scans up to `documents` further documents. Raises as `index_range`.
         """
         as_of = self._index(table, index)
         survey = as_of.survey
@@ -446,9 +448,9 @@ class View:
         return [*islice(self._index(table, index).places(wanted), limits.SCAN_LIMIT_MAX)]
 
     def index_total(self, table: str, index: str, low: bytes, high: bytes) -> tuple[int, int] | None:
-        """Count, and sum in units, of a range of a provable index. Raises as `get`.
+        """The (count, sum) of a provable index's range. The sum is in the field's smallest unit, e.g. cents.
 
-        None if the documents must be read instead: the view is too old, or the index is gone.
+        None if the documents must be read instead: the view is too old or the index is gone. Raises as `get`.
         """
         now, kept = self._indexed(table), self.held_indexes.get((table, index))
         known = None if now is None else now.indexes.get(index)
@@ -510,7 +512,7 @@ class View:
         return now if now is not None and now.active and now.number == table.number else None
 
     def _table_state(self, name: str) -> TableState | None:
-        """The table that had a name at the view's block. Its entry may be newer."""
+        """The table called `name` at the view's block. Its definition (`entry`) may be from a later block."""
         self._state.check_not_deleted()
         tables = self._state.tables
         now = tables.get(name)
@@ -562,7 +564,7 @@ class View:
         return table
 
     def _place(self, stem: bytes, seq: int) -> tuple[int, int] | None:
-        """(seq, leaf index) of the newest revision at or below `seq`, under a `… key 00` stem."""
+        """(block, leaf index) of a document's newest revision up to `seq`. `stem` is its row key prefix."""
         row = self._disk.cursor(keys.end_of(stem)).seek(stem + keys.revision_suffix(seq, LEAF_MAX))
         return None if row is None else keys.place_of(row[0][len(stem) :])
 
@@ -604,10 +606,10 @@ def _stem(table: TableState, key: str) -> bytes:
 
 
 def newest_up_to(cursor: Cursor, stem: bytes, version: int, seq: int) -> tuple[bytes, bytes] | None:
-    """The row of the newest revision up to `version`, in block `seq` at the latest.
+    """The row (key, value) of a document's newest revision up to both `version` and block `seq`, or None.
 
-    Versions rise with the places of revisions, so a binary search finds it: a seek for each bit of the number
-    of blocks and, in a block with several revisions of the document, for each bit of their number.
+    `stem` is the document's row key prefix. Versions rise along the journal, so this is a binary search with
+    about log2(blocks) seeks, plus log2(n) in a block that has n revisions of the document.
     """
     low, high = -1, seq << LEAF_BITS | LEAF_MAX
     row = cursor.seek(stem + keys.revision_suffix(seq, LEAF_MAX))

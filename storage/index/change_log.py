@@ -25,9 +25,9 @@ class DocumentChange(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 
 class Bounds(msgspec.Struct, array_like=True, frozen=True, forbid_unknown_fields=True, gc=False):
-    """What a table's log covers: all changes from block `first_seq` on.
+    """The extent of a table's index change log, which has all changes from block `first_seq` on.
 
-    The current generation began with block `turn_seq`. `changes_total` counts all changes ever logged.
+    The next truncation keeps the blocks from `turn_seq` on. `changes_total` counts all changes ever logged.
     """
 
     changes_total: int = 0
@@ -35,7 +35,7 @@ class Bounds(msgspec.Struct, array_like=True, frozen=True, forbid_unknown_fields
     turn_seq: int = 0
 
     def after(self, seq: int, changes: int) -> Bounds:
-        """The bounds once block `seq` has made `changes` changes."""
+        """The change log's new extent after block `seq` has added the given number of changes."""
         total, first_seq, turn_seq = self.changes_total + changes, self.first_seq, self.turn_seq
         if self.changes_total // limits.INDEX_CHANGES_KEPT < total // limits.INDEX_CHANGES_KEPT:
             first_seq, turn_seq = turn_seq, seq
@@ -47,10 +47,10 @@ NO_LOG: Final = Bounds()
 
 
 class BlockChanges(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """A row of the log.
+    """One block's changes to a table's indexes: a row of the index change log.
 
     `indexes` has the numbers of the indexes to which the entries in `documents` belong, in order. `bounds` is
-    what the log covers with this row.
+    the extent of the log after this row was added.
     """
 
     bounds: Bounds

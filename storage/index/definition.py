@@ -29,8 +29,9 @@ class IndexValueTooLarge(Exception):
 class Progress(msgspec.Struct, array_like=True, frozen=True):
     """Build progress of an index: how many documents are in it, up to the key `after`.
 
-    A view of block `ready_seq` or a later one can use it. `detail` says why building failed, or is that of
-    RESTORING or REKEYING. If a provable index has failed, `ready_seq` is the newest block of that time.
+    Reads as of block `ready_seq` or later can use the index. `detail` says why the build failed, or why the
+    index is being rebuilt (RESTORING, REKEYING). For a failed provable index, `ready_seq` is the ledger's
+    newest block at the time of the failure.
     """
 
     state: State = "building"
@@ -42,7 +43,7 @@ class Progress(msgspec.Struct, array_like=True, frozen=True):
 
 BEGUN: Final = Progress()
 RESTORING: Final = Progress(detail="it is rebuilt after an import, and writes to its table wait")
-"""The first progress of an imported unique index, whose constraint must hold from the first write on."""
+"""The initial build state of an imported unique index. Writes wait for the build, to preserve uniqueness."""
 REKEYING: Final = Progress(detail="it is rebuilt after ALTER TABLE, and writes to its table wait")
 """The initial build progress of a unique index whose keys a new declaration has changed.
 
@@ -50,9 +51,9 @@ This text and that of RESTORING are stored as markers, so their wording is fixed
 """
 
 _PLAIN: Final = Document(b"{}")
-"""A placeholder that `Survey.note_columns` gets for documents that `Layout.columns` reads in bulk.
+"""An empty document that represents a bulk-decoded batch when the kinds of indexed values are recorded.
 
-Those documents have no field names in another letter case, and no Ion types.
+Like this document, such a batch has no field names in another letter case, and no Amazon Ion types.
 """
 
 encode_progress = msgspec.msgpack.Encoder().encode

@@ -1,7 +1,7 @@
-"""Cache of the nodes that provable indexes have written last, because their next changes read them again.
+"""Cache of recently written Merkle tree nodes of provable indexes, which the next changes read again.
 
-It is write-through: it has only the present rows of the disk, and so nothing that was erased. A cache ends
-with its tree. All caches of a store share one bound.
+The cache is write-through: it matches the disk, and so holds no erased data. Each tree has its own cache,
+which is freed with the tree. All caches of a store share one memory limit.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from storage import limits
 from storage.disk import Disk
 
 _OVERHEAD_SIZE_BYTES = 200
-"""What Python adds to a path and its row."""
+"""Estimated memory overhead of the Python objects for one cache entry."""
 
 _caches_by_store: WeakKeyDictionary[Disk, WeakKeyDictionary[NodeCache, None]] = WeakKeyDictionary()
 """The node caches of each store, least recently written first."""
 
 
 class NodeCache:
-    """The rows of one tree by their paths."""
+    """Caches the encoded nodes of one index's Merkle tree, keyed by each node's path from the root."""
 
     def __init__(self, disk: Disk) -> None:
         self._caches = _caches_by_store.setdefault(disk, WeakKeyDictionary())
@@ -31,7 +31,7 @@ class NodeCache:
         self.size_bytes = 0
 
     def written(self, nodes: Mapping[str, bytes | None]) -> None:
-        """Take rows that the disk has now, or has deleted, and evict the oldest ones."""
+        """Cache nodes just written to disk (None: deleted), and evict the oldest nodes beyond the limit."""
         rows, size_bytes = self._rows, self.size_bytes
         for path, row in nodes.items():
             if old := rows.pop(path, None):

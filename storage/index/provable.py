@@ -1,8 +1,8 @@
-"""The stored tree of a provable index.
+"""The stored Merkle tree of a provable index.
 
-Proofs need the tree as of the newest seal. So once its root is in the journal, changes are staged in a row
-for each block, and reach the nodes with the next seal. Before, during a build or an import, they reach the
-nodes at once.
+Proofs need the tree as of the newest seal (a block that records the state's root hash). So once the tree's
+root is in the journal, each block's changes are staged in a separate row, and the stored nodes are updated at
+the next seal. Until the root is first recorded, during a build or an import, nodes are updated immediately.
 """
 
 from __future__ import annotations
@@ -23,13 +23,14 @@ from storage.errors import InvariantBroken
 from storage.index.node_cache import NodeCache
 
 HEAD, NODES, STAGED = b"h", b"n", b"s"
-"""The kinds of rows after `keys.index_tree`. A node's path follows, or the block of staged changes."""
+"""Key suffixes of an index tree's rows: HEAD alone, NODES + a node's path, or STAGED + a block number."""
 
 
 class Head(msgspec.Struct, array_like=True, frozen=True):
     """The header row of a stored index tree.
 
-    `erased` is `RootDocument.erased` for the stored nodes. `is_published`: the newest seal has their root.
+    `erased` counts the documents whose newest revision is erased, as of the stored nodes. `is_published`
+    says whether the journal's newest seal block covers the stored tree's root hash.
     """
 
     erased: int = 0
@@ -37,7 +38,11 @@ class Head(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Staged(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """What one block changes. Amounts are text, because they can exceed 64 bits."""
+    """One block's changes to an index tree, stored until they are applied to the tree's nodes.
+
+    `entries` maps a key to (amount to sum, hash), or None for a removal. Amounts are text, because they can
+    exceed 64 bits. `erased` is the change in the number of erased documents.
+    """
 
     erased: int
     entries: dict[bytes, tuple[str, bytes] | None]
@@ -82,7 +87,7 @@ class StoredTree:
 
     @property
     def is_sealed(self) -> bool:
-        """Whether the newest seal has the present root."""
+        """Whether the tree is unchanged since its root hash was last recorded in the journal."""
         return self.is_published and not self._staged_rows
 
     def change(self, batch: Batch, seq: int, changes: Changes, erased: int) -> None:
@@ -119,7 +124,7 @@ class StoredTree:
             return tree.total(low, high)
 
     def work_ahead(self) -> None:
-        """Hash the staged changes now, which makes the next seal quicker."""
+        """Hash the pending changes now, so that less work remains when the root hash is next needed."""
         with self._hashed():
             pass
 
@@ -163,7 +168,7 @@ def node_key(prefix: bytes, path: str) -> bytes:
 
 
 class Leaves:
-    """Finds the leaves of a table's live revisions. Only signed ones need their blocks."""
+    """Gets the Merkle leaves of a table's unerased puts: recomputed, or read from the block if signed."""
 
     def __init__(self, table_id: str, block: Callable[[int], rows.StoredBlock]) -> None:
         self._table_id = table_id
@@ -179,5 +184,5 @@ class Leaves:
         return self._last[1].leaf(revision.leaf_index)
 
     def tag(self, key: str, seq: int, revision: rows.RevisionRow, created_seq: int) -> bytes:
-        """The salted hash that binds a revision to its entry in the index of block `created_seq`."""
+        """The salted hash that binds a revision to its index entry. Block `created_seq` created the index."""
         return tag_of(revision.salt, leaf_hash(self.leaf(key, seq, revision)), created_seq)

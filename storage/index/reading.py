@@ -1,7 +1,7 @@
 """Reading a range of an index as of a block.
 
-Stored entries are as of now. For documents that changed since the block, the log has the former ones.
-Beyond the log, `departures` finds them in the journal.
+The stored entries show the current state. For documents that changed after the block, the index change log
+has the former entries. If that log does not reach back far enough, `RemovedEntries` reads the journal.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ Place = tuple[bytes, str]
 
 
 class IndexInfo(NamedTuple):
-    """An index as a view can use it. `state` is "past" when it is ready but cannot show a block so long ago.
+    """An index's definition and status for a read. `state` "past": ready, but the read's block is too old.
 
     `documents_done` of the table's `documents_total` are in it; `detail` says why building failed.
     `stele.rules.index_layout.key_of` gives a document's key in an index.
@@ -47,8 +47,8 @@ class IndexInfo(NamedTuple):
 class IndexRange(NamedTuple):
     """A range of an index: low <= values < high (empty: no bound), in the order of the index.
 
-    Documents with equal values are sorted by key; `descending` reverses the whole order. `after` is that of
-    the previous page.
+    Documents with equal values are sorted by key; `descending` reverses the whole order. `after` is the
+    pagination cursor that the previous page returned.
     """
 
     low: bytes = b""
@@ -84,13 +84,13 @@ def described(table: TableState, index: Index, seq: int) -> IndexInfo:
 
 
 def reaches(table: TableState, index: Index, seq: int) -> bool:
-    """Whether a ready index and its log can show block `seq`."""
+    """Whether an index was ready at block `seq`, and its change log goes back far enough to read it then."""
     is_logged = table.last_seq <= seq or table.index_log.first_seq <= seq + 1
     return is_logged and index.progress.ready_seq <= seq
 
 
 class HeldIndex(NamedTuple):
-    """An index pinned for a read, with its layout and survey, which a rebuild would replace."""
+    """An index pinned for a read, with the key layout and value statistics that a rebuild would replace."""
 
     table: TableState
     source: Index
@@ -103,7 +103,7 @@ def held(table: TableState, index: Index) -> HeldIndex:
 
 
 class IndexAsOf:
-    """An index as of one block, read from rows that stay as they are, even if the index is dropped."""
+    """Reads an index as of one block, from a storage snapshot that stays valid if the index is dropped."""
 
     def __init__(
         self, rows: FrozenRows, index: HeldIndex, seq: int, departures: RemovedEntries | None = None
@@ -120,12 +120,12 @@ class IndexAsOf:
         self._seq = seq
         self._is_current = table.last_seq <= seq or departures is not None
         self._changed: dict[str, bytes | None] = {}
-        """Former entries of documents that changed since the block, by their keys."""
+        """By key of a document changed after block `_seq`: its former index entry, or None if erased."""
         self._places: list[Place] = []
-        """The places of these entries, in order."""
+        """The former entries in `_changed` as (index key, document key), in index order."""
 
     def places(self, wanted: IndexRange) -> Iterator[Place]:
-        """The entries in a range. Some may be of documents that did not exist yet."""
+        """Yield (index key, document key) in a range. May include documents newer than the read's block."""
         if not self._is_current:
             self._read_changes()
         low, high, after, descending = wanted
@@ -169,7 +169,7 @@ class IndexAsOf:
         return place, place[values_size_bytes(row) :].decode()
 
     def _read_changes(self) -> None:
-        """Reads the changes that were logged after the block."""
+        """Loads the former entries of documents that changed after block `_seq` from the change log."""
         prefix = keys.index_changes_of_table(self._index.ledger, self._index.table)
         start = keys.index_changes(self._index.ledger, self._index.table, self._seq + 1)
         for _, stored in self._rows.scan(start, keys.end_of(prefix)):

@@ -57,7 +57,7 @@ class RemovedEntries:
         self.erased_seq = erased_seq
         self.size_bytes = 0
         self._seqs: dict[str, list[int]] = {}
-        """By document: the blocks in which its entries left, ascending."""
+        """By document key: the blocks that removed an index entry of the document, ascending."""
         self._places: list[tuple[bytes, str, int]] = []
         """(encoded values + document key, document key, block of removal), sorted."""
 
@@ -70,12 +70,12 @@ class RemovedEntries:
         return self.first_seq <= seq and table.last_seq <= self.last_seq
 
     def next_seq(self, key: str, seq: int) -> int | None:
-        """The first block after `seq` in which an entry of the document left."""
+        """The first block after `seq` that removed an index entry of the document `key`, or None."""
         seqs = self._seqs.get(key)
         return None if seqs is None or seqs[-1] <= seq else seqs[bisect_left(seqs, seq + 1)]
 
     def places(self, low: bytes, high: bytes, seq: int, *, descending: bool) -> Iterator[tuple[bytes, str]]:
-        """For each document, the first entry that left after block `seq`, if it is in the range."""
+        """Yield (index key, document key) of each document's first entry removed after `seq`, if in range."""
         behind = bisect_left(self._places, (high,)) if high else len(self._places)
         within = range(bisect_left(self._places, (low,)), behind)
         for at in reversed(within) if descending else within:
@@ -84,10 +84,10 @@ class RemovedEntries:
                 yield place, key
 
     def extend(self, disk: Disk, table: TableState, index: Index, seq: int, cost_max: int) -> int:
-        """Load the entries removed after block `seq` from the journal. Returns the cost.
+        """Load the index entries removed after block `seq` from the journal.
 
-        Stops early once the cache is full or `cost_max` is spent. The index's survey notes the replaced
-        documents, so that it covers the same blocks.
+        Returns the cost, where 1 is the time to scan one document. Stops once the cache is full or `cost_max`
+        is spent. Adds the replaced documents to the index's value statistics, so both cover the same blocks.
         """
         cursor, cost = disk.cursor(keys.end_of(table.revisions_prefix)), 0
         while cost < cost_max and not self.is_full and not self.covers(table, seq):
@@ -101,7 +101,7 @@ class RemovedEntries:
         return cost
 
     def _read(self, disk: Disk, cursor: Cursor, table: TableState, index: Index, seq: int) -> int:
-        """Load the entries that block `seq` removed from the index. Returns the cost."""
+        """Load the index entries that block `seq` removed. Returns the cost (1 = scanning one document)."""
         ends = stored_block(disk, table.ledger.number, seq).leaf_ends
         own = b',"table":"%b","version":' % table.id.encode()
         later = [each for each in ends if not each.endswith(b":0}") and own in each]
@@ -136,7 +136,7 @@ The weak key is the index's survey, which is discarded when the index is dropped
 
 
 def departures_of(state: LedgerState, table: TableState, index: Index, seq: int) -> RemovedEntries:
-    """An index's cached or new `RemovedEntries`, to `extend` for a read as of block `seq`."""
+    """Get or create an index's cache of removed entries. Call its `extend` before reading as of `seq`."""
     write_once_seq = table.entry.write_once_seq
     is_appended = table.revisions == table.documents or (write_once_seq is not None and write_once_seq <= seq)
     if is_appended or table.last_seq <= seq:

@@ -14,7 +14,10 @@ from storage.ledger_state import LedgerState, TableState
 
 
 class SealedIndex:
-    """A published tree and its documents, unaffected by later writes. It delays the clearing of erasures."""
+    """A snapshot of an index's Merkle tree and documents, as of the root last recorded in the journal.
+
+    While it is open, erased contents cannot be purged from the database's files.
+    """
 
     def __init__(self, frozen: FrozenRows, table: TableState, index: Index, seal_seq: int) -> None:
         self.definition = index.definition
@@ -25,7 +28,7 @@ class SealedIndex:
         self._leaves = Leaves(table.id, partial(_block, frozen, index.ledger))
 
     def read(self, path: str) -> bytes | None:
-        """The row of a node."""
+        """The encoded Merkle tree node at `path`, or None if there is no such node."""
         return _get(self._frozen, node_key(self._prefix, path))
 
     def document(self, tree_key: bytes) -> tuple[bytes, bytes, bytes]:
@@ -40,7 +43,7 @@ class SealedIndex:
 
 
 def sealed_index(disk: Disk, state: LedgerState, table: str, name: str) -> SealedIndex | None:
-    """An index as of the newest seal; None if that has no root of it, or it was dropped since."""
+    """Open an index as of the newest seal block. None if that block does not cover it, or it was dropped."""
     found = state.tables.get(table)
     index = None if found is None else found.indexes.get(name)
     if not (found and index and index.tree and index.tree.is_published and state.sealed):

@@ -1,4 +1,4 @@
-"""The indexes in one step of the state machine: writes, which its commands can read back."""
+"""Buffers the index writes of one state machine step, so that the step's later commands can read them."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _number_of = attrgetter("number")
 
 
 def entry_row(values: bytes) -> bytes:
-    """The row of an entry: how many bytes of its key, before the document's key, are values."""
+    """Encode the stored value of an index entry: the length of `values`, where its document key begins."""
     return len(values).to_bytes(_SIZE_OF_VALUES_SIZE_BYTES, "big")
 
 
@@ -28,7 +28,7 @@ def values_size_bytes(row: bytes) -> int:
 
 
 class _Log:
-    """The log of one table, read as far back as needed, with the rows that this step wrote."""
+    """A table's index change log, loaded as far back as needed, including rows not yet written to disk."""
 
     def __init__(self, disk: Disk, ledger: int, table: int) -> None:
         self._disk = disk
@@ -37,7 +37,7 @@ class _Log:
         self._seqs: list[int] = []
         self._rows: dict[int, BlockChanges] = {}
         self._read_from: int | None = None
-        """All rows from this block on are in `_seqs`."""
+        """The block from which on the log is loaded, or None. `_seqs` lists the loaded rows' blocks."""
 
     def get(self, seq: int) -> BlockChanges | None:
         row = self._rows.get(seq)
@@ -59,9 +59,9 @@ class _Log:
         self._rows[seq] = row
 
     def read(self, seq: int, changes_total: int, changes_max: int) -> bool:
-        """Reads the rows of all blocks after `seq`, unless they have more than `changes_max` changes.
+        """Loads the log's rows after block `seq`. Returns False if they exceed `changes_max` changes.
 
-        `changes_total` is that of the newest `Bounds`. Returns whether it has them.
+        `changes_total` is the number of changes ever logged for the table.
         """
         if self._read_from is not None and self._read_from <= seq + 1:
             return True
@@ -173,7 +173,7 @@ class IndexStep:
                     self.add(index, values, each.key)
 
     def begin_log(self, table: TableState, seq: int) -> None:
-        """Begins to log the changes after block `seq`."""
+        """Starts the table's index change log at block `seq`, for past reads and conflict checks."""
         table.index_log = change_log.Bounds(0, seq, seq)
         self.log(table, (), (), seq)
 
@@ -190,17 +190,17 @@ class IndexStep:
             self._batch.delete_range(log.key(first_seq), log.key(bounds.first_seq))
 
     def logged(self, table: TableState, seq: int) -> BlockChanges | None:
-        """What block `seq` has changed, if the log has it."""
+        """The changes of block `seq` to the table's indexes; None if they are not in the change log."""
         return None if seq < table.index_log.first_seq else self._log(table).get(seq)
 
     def log_again(self, table: TableState, seq: int, row: BlockChanges) -> None:
-        """Replaces a row of the log."""
+        """Overwrites the row of block `seq` in the table's index change log."""
         log = self._log(table)
         log.replace(seq, row)
         self._batch.put(log.key(seq), change_log.encode(row))
 
     def forget(self, index: Index, progress: Progress) -> None:
-        """Deletes all entries of an index that has ended or begins again, as `progress` says."""
+        """Deletes all entries of an index that is given up or to be rebuilt, and stores `progress`."""
         self._emptied.add(index.prefix)
         self._holders = {at: key for at, key in self._holders.items() if not at.startswith(index.prefix)}
         self._batch.delete_range(index.prefix, keys.end_of(index.prefix))
@@ -210,7 +210,7 @@ class IndexStep:
         self.set_progress(index, progress)
 
     def forget_log(self, table: TableState) -> None:
-        """Drops the log of a table that has no index any more."""
+        """Deletes the index change log of a table that has no index any more."""
         prefix = keys.index_changes_of_table(table.ledger.number, table.number)
         self._batch.delete_range(prefix, keys.end_of(prefix))
         self._logs.pop((table.ledger.number, table.number), None)

@@ -18,16 +18,17 @@ from storage.store import Store
 from storage.view import View
 
 Addend = tuple[bytes, int, int]
-"""The encoded values of a group, and a part of its count and of its sum in units."""
+"""A partial total of one group: (encoded group key, count, sum in the field's smallest unit, e.g. cents)."""
 
 _DOCUMENTS_PER_CHANGE = 16
-"""With more than one change per this many documents, a table scan is about as quick."""
+"""Above one recent write per this many documents, a table scan is as quick as correcting index totals."""
 
 
 class Opened(NamedTuple):
     """A node of the index tree that was read to compute the totals of groups.
 
-    `whole` maps a child's hex digit to its group, if the child lies wholly within the range and one group.
+    `whole` lists the child subtrees whose stored totals suffice, because all their entries are in the queried
+    range and in one group. It maps the last hex digit of the child's path to the group's key.
     """
 
     path: str
@@ -88,7 +89,7 @@ class Subtotals:
         self._changes_total = held.table.index_log.changes_total
         self._is_changed = held.table.last_seq > min(view.seq, self._at_seal.seq)
         self._changes: list[Addend] | None = None
-        """The view's differences from the sealed tree, as (key, count, sum); None if unknown."""
+        """Deltas (key, count, sum) from the stored index tree to the queried block; None if unknown."""
         self._is_compared = False
 
     @classmethod
@@ -129,7 +130,7 @@ class Subtotals:
                 yield [(key[: scalars_size_bytes(key, fields)], count, units)]
 
     def _compared(self) -> Generator[list[Addend], None, list[Addend] | None]:
-        """Compute `_changes`, the view's differences from the sealed tree, and return them.
+        """Return the deltas (key, count, sum) from the stored index tree to the queried block, or None.
 
         Yields empty lists, so that the caller can pause.
         """
@@ -154,7 +155,7 @@ class Subtotals:
         return sorted(changes)
 
     def _logged(self) -> Iterator[change_log.BlockChanges]:
-        """The rows of the log after the seal or the view, whichever is older."""
+        """Yield the index changes after the stored tree's block or the queried block, whichever is older."""
         index = self._held.source
         start = keys.index_changes(index.ledger, index.table, min(self._view.seq, self._at_seal.seq) + 1)
         end = keys.end_of(keys.index_changes_of_table(index.ledger, index.table))
@@ -169,7 +170,7 @@ def _seal_seq(store: Store, view: View) -> int:
 
 
 def _addends_of(opened: Opened, wanted: Range, fields: int) -> list[Addend]:
-    """One addend for each group that has entries or whole children in the node."""
+    """A tree node's partial totals as (group key, count, sum), without children that are read separately."""
     node = opened.node
     if isinstance(node, Bucket):
         within = node.within(*wanted)

@@ -1,7 +1,8 @@
-"""Tracks indexed values that index keys do not compare by value, such as times in strings.
+"""Tracks indexed values whose key order differs from their order in queries, such as times in strings.
 
-A survey is only in this node's memory, and has no effect on apply. It sees every document that writes add or
-replace. After a start, queries show it the stored ones. It never forgets a kind of value, and keeps no value.
+These statistics (a `Survey`) are only in this node's memory, and do not affect the replicated state. Writes
+record every document that they add or replace. After a restart, queries scan the stored documents to refill
+the statistics. Only the kinds of values are recorded, never the values, and no kind is ever removed.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ _NANOSECONDS = "." + "0" * 9
 
 
 class SurveyedDocument(Protocol):
-    """What a survey asks of a document: the spelling of field names, and Ion numbers."""
+    """A document that can report the letter case of field names, and possible Amazon Ion number types."""
 
     has_other_case: bool
 
@@ -44,7 +45,7 @@ class Survey:
         self.after: str | None = ""
         """The key up to which stored documents were surveyed; None once all were."""
         self.since_seq = 0
-        """The oldest block covered. Earlier views may have documents that were not surveyed."""
+        """The oldest block for which these statistics hold. Earlier blocks may have other kinds of values."""
         self._shapes: set[tuple[int, str]] = set()
         """The formats of time strings seen so far, as (position of the field, format)."""
 
@@ -124,7 +125,7 @@ class Survey:
 
 
 def _is_valid(text: str) -> bool:
-    """A quick test for a text in the shape of a time. It refuses some rare shapes."""
+    """Whether `text` is a valid ISO 8601 time. Fast, but returns False for some rare valid formats."""
     try:
         datetime.fromisoformat(text)
     except ValueError:

@@ -20,7 +20,7 @@ PayloadAt = Callable[[str, int], bytes]
 def total_as_of(
     disk: Rows, table: TableState, index: Index, wanted: Range, seq: int, payload_at: PayloadAt
 ) -> tuple[int, int] | None:
-    """The present totals, with the changes after block `seq` reverted. None if that is not possible."""
+    """The (count, sum) of an index range as of block `seq`; None if later changes cannot be reverted."""
     if index.tree is None or index.provable is None or described(table, index, seq).state != "ready":
         return None
     changed = set[str]() if table.last_seq <= seq else _changed(disk, table, index, wanted, seq)

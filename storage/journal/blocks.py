@@ -121,8 +121,8 @@ class Journal:
     def encoded(self, block: rows.StoredBlock, shows: Callable[[bytes], bool], later: range) -> bytes:
         """A block as JSON, built from its stored bytes, with the contents for which `shows(leaf)` is true.
 
-        Erasures by the blocks `later` are not named: an export that a checkpoint proves cannot name an
-        erasure after its end.
+        An erased revision omits the number of the erasing block if that number is in `later`, because an
+        export that a checkpoint proves cannot refer to blocks after its end.
         """
         revisions = [_encoded_revision(leaf, row, shows, later) for leaf, row in self.revisions(block)]
         return b'{"header":%b,"info":%b,"revisions":[%b]}' % (
@@ -169,7 +169,7 @@ class Journal:
         return None if row is None else keys.place_of(row[0][len(stem) :])[0]
 
     def erased_sides(self, table_id: str, first_seq: int, last_seq: int) -> int:
-        """Count a table's erased puts that a range of blocks wrote, plus those it replaced or deleted."""
+        """Count the erased contents among the before and after images of a table's changes in some blocks."""
         return erased_sides(self._disk, self._state.number, table_number(table_id), first_seq, last_seq)
 
     def _stored_revision(self, leaf: Leaf, seq: int, index: int) -> rows.RevisionRow:
@@ -189,7 +189,7 @@ class Journal:
 
     @property
     def shared_size(self) -> int:
-        """The size without the blocks that were appended after a move, which its target lacks."""
+        """The number of blocks, excluding those appended here after the ledger moved to another cluster."""
         size, end = self.size, self._state.row.shared_end
         return size if end is None else end.size
 
@@ -259,7 +259,7 @@ class Journal:
         return reached < self.size and parse_header(self.header(reached)).at_us <= latest
 
     def is_ahead(self, latest: int) -> bool:
-        """Whether a wrong clock has put the ledger's time past `latest`."""
+        """Whether a wrong clock has put the ledger's time past `latest`, the latest plausible time (µs)."""
         return max(self._state.last_at, self._state.closed_at) > latest
 
     def _check_size(self, size: int) -> None:

@@ -15,7 +15,7 @@ from storage.disk import Disk
 
 
 class Cosignature(NamedTuple):
-    """One key's signature line on a checkpoint, with the ledger's number and the size."""
+    """One key's signature line on the checkpoint of ledger `number` at a journal length of `size` blocks."""
 
     number: int
     size: int
@@ -25,7 +25,7 @@ class Cosignature(NamedTuple):
 
 
 class Contradiction(NamedTuple):
-    """A valid cosignature over a root of `size` that is not the journal's own: evidence, kept for ever."""
+    """A valid cosignature whose root hash for `size` blocks differs from ours. Kept for ever as evidence."""
 
     number: int
     size: int
@@ -113,7 +113,7 @@ class CheckpointRows:
         return self._disk.get(keys.cosignature(number, size, key_id, name)) is not None
 
     def keep_contradiction(self, found: Contradiction) -> None:
-        """Stores and syncs a contradiction, one per size and key."""
+        """Durably stores a cosignature on a conflicting root hash; one per journal size and signing key."""
         batch = self._disk.batch()
         key = keys.contradiction(found.number, found.size, found.key_id, found.name)
         batch.put(key, found.root + found.line.encode())
@@ -132,7 +132,7 @@ class CheckpointRows:
         return found
 
     def name_was_used(self, ledger: str) -> bool:
-        """Whether a ledger of this name was deleted: a new one needs an origin of its own."""
+        """Whether a ledger of this name was deleted, so a new ledger's checkpoints need another log name."""
         return self._disk.get(keys.dropped_ledger(ledger)) is not None
 
     def cosigner_keys(self) -> str | None:

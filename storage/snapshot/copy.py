@@ -1,4 +1,4 @@
-"""A copy of an open database for a backup: files that never change, by name, size and time."""
+"""A copy of an open database for a backup: immutable files, identified by name, size and mtime."""
 
 from __future__ import annotations
 
@@ -15,10 +15,7 @@ from storage.snapshot.sequence import FILE_NAME
 
 
 class CopiedFile(NamedTuple):
-    """A file of the copy.
-
-    `modified_us` is when it was written. No two files of one database agree in all three fields.
-    """
+    """A file in a database's backup copy. Name, size and mtime identify it uniquely within that database."""
 
     name: str
     size_bytes: int

@@ -43,7 +43,10 @@ class ReceivedSnapshot:
     """
 
     def __init__(self, data_dir: Path, has_data: Callable[[], bool] = lambda: False) -> None:
-        """`has_data`: whether this node has ledgers, and so needs room to copy the missed rows."""
+        """Prepare to receive a snapshot in `data_dir`, or to resume a partial download.
+
+        `has_data` tells whether this node has ledgers, and so needs extra space to copy in the rows it lacks.
+        """
         self._has_data = has_data
         self._data_dir = data_dir
         self._path = data_dir / directory.RECEIVED
@@ -88,7 +91,7 @@ class ReceivedSnapshot:
         return self._offset
 
     def _missed_size_bytes(self, size_bytes: int) -> int:
-        """About how much `complete` adds to this node's database, for a snapshot of this size."""
+        """Estimate how much this node's database grows when it installs a snapshot of this size."""
         if not self._has_data():
             return 0
         own_size_bytes = 0
@@ -210,10 +213,10 @@ class ReceivedSnapshot:
     ) -> None:
         """Makes the checked snapshot the database that the next start opens.
 
-        `own` gets the snapshot's Raft rows, and those of the new database, which it replaces by this node's.
-        `store` is this node's current store. It must not contradict the snapshot, which takes over its keys,
-        signed checkpoints and cosignatures, and must not be written to any more. Raises StorageError and
-        OSError, and what `own` raises.
+        The callback `own(snapshot_rows, new_rows)` must write this node's Raft state to `new_rows`. `store`
+        is this node's current store, which must not contradict the snapshot or be written to any more. The
+        new database keeps the keys, signed checkpoints and cosignatures of `store`. Raises StorageError,
+        OSError, and any error of `own`.
         """
         step("take")
         self._close()

@@ -1,7 +1,7 @@
-"""Append the blocks that this node has missed, and the rows that they imply, to its own ledger.
+"""Append a snapshot's new blocks, and related rows such as their revisions, to this node's ledger.
 
-Only the rows that a block names are read from the snapshot, so the snapshot cannot alter any other row of
-these kinds. received_journal.py then verifies the blocks and the rows that were taken.
+Only rows that a new block refers to are read from the snapshot, so the snapshot cannot alter other blocks or
+revisions. received_journal.py then verifies the copied blocks and rows.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from storage.snapshot.received_rows import RowWriter, unfounded
 from storage.view import newest_up_to
 
 IMPLIED_KINDS = (b"B", b"T", b"Z", b"X", b"D", b"C", b"E", b"e")
-"""The kinds of rows that `MissedBlocks` writes."""
+"""Key prefixes of the rows that follow from the journal, such as blocks, revisions and erasures."""
 
 _PUT = rows.OP_NUMBERS["put"]
 _COUNTS_IN_MEMORY_MAX = 10_000

@@ -28,20 +28,21 @@ from storage.store import Store
 _DROPPED_INDEX = encode_progress(IndexProgress("dropped"))
 _PROGRESS_EVERY_ROWS = 4_096
 _OWN_KINDS = (b"K", b"Q", b"V", b"S", b"W")
-"""Checkpoints, cosignatures and contradictions, which storage cannot verify, and the state maps.
+"""Key prefixes of the rows that are not copied from a snapshot.
 
-This node signs the newest checkpoints itself, and asks its peers for their cosignatures.
+They hold the state maps, and the checkpoints and cosignatures (conflicting ones too), which storage cannot
+verify. This node signs the newest checkpoints itself, and asks its peers for their cosignatures.
 """
 
 
 def write_changes(store: Store, sent: Engine, copy: Engine, progress: Progress) -> dict[str, CheckedJournal]:
     """Update `copy`, a copy of this node's database, with the rows of the snapshot `sent`.
 
-    Returns the ledgers that continue this node's own, each with the results that its check begins with.
+    Returns, for each local ledger that the snapshot extends, the initial state for verifying its new blocks.
 
-    The files of `copy` keep the bytes of ledgers and indexes that were deleted meanwhile. It gets the rows
-    that make this node clear them (storage/clearing.py), even if the sender has finished that. Raises
-    RulesViolated, DiskSpaceShort, StorageFailed and OSError.
+    The files of `copy` still have the bytes of ledgers and indexes that were deleted meanwhile. So `copy`
+    gets markers that make this node purge them (storage/clearing.py), even if the sender has finished its own
+    purge. Raises RulesViolated, DiskSpaceShort, StorageFailed and OSError.
     """
     changes, continued = _Changes(store.engine, sent, copy, progress), {}
     changes.take(keys.LEDGERS)
@@ -69,7 +70,7 @@ def write_changes(store: Store, sent: Engine, copy: Engine, progress: Progress) 
 class _Changes:
     """Copies the changed rows of a received snapshot into a copy of this node's database.
 
-    Writes each range of keys once, because crafted files could answer a second read differently.
+    No key range is copied twice, because a malicious snapshot could return other rows the second time.
     """
 
     def __init__(self, own: Engine, sent: Engine, copy: Engine, progress: Progress) -> None:

@@ -26,11 +26,11 @@ from storage.store import Store
 
 
 def check_received(path: Path, applied_index: int) -> None:
-    """Checks the closed database in `path`.
+    """Runs quick consistency checks on the received, closed database in `path`.
 
-    It must be a store as of `applied_index`; each ledger's journal must end as its tree does, which loading
-    it checks, and its newest signed checkpoint must be one of that tree. A store of the previous format is
-    converted first. `carry_own_rows` loads and checks the rest, before the store replaces this node's.
+    The database must be as of Raft entry `applied_index`. Each ledger's last block and newest signed
+    checkpoint must match its journal's Merkle tree. A store of the previous format is converted first.
+    `carry_own_rows` loads and checks the rest, before the store replaces this node's.
 
     `steled fsck` recomputes everything; this is what can be done while a cluster waits. Raises FormatUnknown,
     StorageFailed and InvariantBroken.
@@ -61,11 +61,11 @@ def check_received(path: Path, applied_index: int) -> None:
 def carry_own_rows(
     store: Store, received: Engine, continued: Mapping[str, CheckedJournal], progress: Progress
 ) -> None:
-    """Checks `received`, and gives it this node's keys instead of its sender's keys.
+    """Checks a received snapshot, and replaces the sender's node-local rows in it by this node's.
 
     `continued` is from `write_changes`, or empty on a new node. This node's newest checkpoint of each ledger
-    must be one of the received journal's tree: otherwise this node has signed another history. Raises
-    InvariantBroken and StorageFailed, and as `check_rules_kept`.
+    must match the received journal's Merkle tree: otherwise this node has signed another history. Raises
+    InvariantBroken, StorageFailed, and the errors of `check_rules_kept`.
     """
     _copy_own_values(store.engine, received)
     write_back = WriteBack()
@@ -146,9 +146,9 @@ def _copy_own_values(source: Engine, received: Engine) -> None:
 
 
 def _carry_erasures(store: Store, received: Engine, state: LedgerState, first_seq: int) -> None:
-    """Record which of the erasures from block `first_seq` on this node must still clear.
+    """Record which erasures from block `first_seq` on this node must still purge from its files.
 
-    A completion describes files. A node with data keeps its own files, and a new node has only the sender's.
+    A node with data keeps its files, and so its own purge status. A new node takes both from the sender.
     """
     applied_index = int.from_bytes(received.get(keys.APPLIED_INDEX) or b"", "big")
     writer, end = RowWriter(received), keys.end_of(keys.of_ledger(b"E", state.number))

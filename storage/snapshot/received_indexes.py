@@ -1,4 +1,4 @@
-"""Update this node's own indexes with the documents that the missed blocks have changed."""
+"""Update this node's indexes with the documents that a received snapshot's new blocks have changed."""
 
 from __future__ import annotations
 
@@ -50,9 +50,10 @@ def continued_indexes(own: LedgerState, received: Engine) -> Iterator[tuple[Tabl
 def update_indexes(
     disk: Engine, own: LedgerState, received: Engine, found: LedgerState, progress: Progress
 ) -> dict[bytes, KnownNodes | None]:
-    """Write the entries and nodes of the `continued_indexes`. The missed blocks must be verified.
+    """Apply a snapshot's new blocks, which must be verified, to the local indexes that are still valid.
 
-    Returns the prefixes of these indexes, as `check_indexes` takes them. Raises `DAMAGE`, and as `RowWriter`.
+    Maps each updated index's key prefix to a description of its Merkle tree, or None if it has no tree, for
+    `check_indexes`. Raises `DAMAGE`, and the errors of `RowWriter`.
     """
     writer, known = RowWriter(received), dict[bytes, KnownNodes | None]()
     indexes: dict[int, list[Index]] = {}
@@ -86,7 +87,7 @@ def update_indexes(
 def _changed_documents(
     received: Engine, found: LedgerState, first_seq: int, tables: set[int], progress: Progress
 ) -> Iterator[tuple[int, str, int]]:
-    """Each document, once, whose newest revision a block from `first_seq` on has written or erased.
+    """Yield each document once if its newest revision was written or erased in block `first_seq` or later.
 
     Yields the table's number, the key, and the block of that revision.
     """
@@ -135,7 +136,7 @@ def _write_nodes(trees: list[_Nodes]) -> None:
 
 
 class _Nodes:
-    """Advances the nodes of a provable index from this node's newest seal to that of the snapshot."""
+    """Updates an index's stored Merkle tree from this replica's last recorded root to the snapshot's."""
 
     def __init__(
         self, disk: Engine, received: Engine, writer: RowWriter, table: TableState, index: Index

@@ -1,8 +1,8 @@
-"""Check that a received ledger is this node's ledger, continued by the blocks that it has missed.
+"""Check that a ledger in a received snapshot is this node's ledger plus valid new blocks.
 
-The checks of rules read rows, and clients rely on seals. A compromised leader could forge both, and so get
-this node's cosignature for a state that no journal leads to. This is `steled fsck`, started at this node's
-last block.
+Rule enforcement trusts the stored rows, and clients trust the state roots in seal blocks. A compromised
+leader could forge both, and so get this node's cosignature for a state that no journal leads to. This is
+`steled fsck`, started at this node's last block.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ from storage.statemap.state_map import StateMap
 
 
 def check_shared_rows(received: Engine, ledgers: Container[str]) -> None:
-    """Check the rows that belong to none of these ledgers. Raises RulesViolated and StorageFailed.
+    """Run fsck on a snapshot's rows outside the given ledgers. Raises RulesViolated and StorageFailed.
 
-    A new ledger with the number of another one would take its rows, and delete them when it is deleted.
+    Ledger numbers must stay unique: two ledgers with one number would share, and delete, each other's rows.
     """
     check_store(received, Refusal(), no_progress, unchecked=ledgers)
 
@@ -44,10 +44,10 @@ def check_index_roots(received: Engine, found: LedgerState, progress: Progress) 
 
 
 def check_whole(received: Engine, found: LedgerState, progress: Progress) -> int:
-    """Check a ledger that this node lacks, and compute its state map.
+    """Check a snapshot's ledger that this node lacks, and compute its state map.
 
-    Returns how many revisions of an unfinished import lack contents that no block has erased yet. Raises
-    RulesViolated, InvariantBroken and StorageFailed.
+    Returns how many revisions an unfinished import has without contents, and still without the block that
+    erased them. Raises RulesViolated, InvariantBroken and StorageFailed.
     """
     batch, report = received.batch(), Refusal()
     for prefix in (keys.of_ledger(b"S", found.number), keys.state_written(found.number)):
@@ -68,8 +68,9 @@ def check_continued(
 ) -> int:
     """Verify a snapshot's new blocks of a ledger, and update its state map and indexes.
 
-    `own` is the ledger in this node's `disk`, and `found` the same ledger in `received`. `known` is from
-    `write_changes`. Returns and raises as `check_whole`.
+    `own` is the ledger in this node's `disk`, and `found` the same ledger in `received`. `known` is the
+    check's initial state, from `write_changes`. Returns how many revisions lack contents without a block that
+    erased them. Raises RulesViolated, InvariantBroken and StorageFailed.
     """
     report, name = Refusal(), found.name
     state = _ContinuedState(received, found, report)
@@ -86,9 +87,9 @@ def check_continued(
 
 
 class _ContinuedState:
-    """This node's state map, continued seal by seal.
+    """Computes the state map of the snapshot's ledger `found` by replaying new blocks onto this node's map.
 
-    It becomes the map of `found`. It writes changed buckets to `received`, which bounds its memory.
+    Changed buckets are written to the database `received`, which limits memory use.
     """
 
     def __init__(self, received: Engine, found: LedgerState, report: FsckReport) -> None:
@@ -101,7 +102,7 @@ class _ContinuedState:
         self._map = StateMap(received, found.number, self._write_back)
 
     def continue_after(self, disk: Engine, own: LedgerState) -> None:
-        """Start from the state map and the unsealed revisions of this node's ledger `own`.
+        """Initialize from `own`, the local ledger: load its state map and the revisions not yet in the map.
 
         All buckets of that map must be on the disk.
         """

@@ -1,4 +1,4 @@
-"""Report that an installation is alive for as long as it reads rows."""
+"""Report progress while a snapshot's installation reads rows, to show that it has not stalled."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Check that a received store keeps what the rules of this node's ledgers protect.
+"""Check that a received snapshot respects the retentions, holds and approval rules of this node's ledgers.
 
-Commands are checked when they are applied, but a snapshot replaces their result. A compromised leader could
-otherwise send one without contents under retention or hold, or without the approval rules of a table.
+Commands are checked when they are applied, but a snapshot bypasses those checks. A compromised leader could
+otherwise send a snapshot that omits protected contents, or a table's approval rules.
 """
 
 from __future__ import annotations
@@ -73,9 +73,9 @@ def check_rules_kept(
 ) -> None:
     """Check that a snapshot respects the retentions, holds and approval rules of this node's ledgers.
 
-    `store` is this node's, and `ledgers` are those of the snapshot `received`. `continued` is from
-    `write_changes`. Raises RulesViolated, BlockBackdated, and what `LedgerMachine.check_time` raises if only
-    the time could permit a loss.
+    `store` is this node's, and `ledgers` are those of the snapshot `received`. `continued` has the check's
+    initial state for each local ledger that the snapshot extends. Raises RulesViolated and BlockBackdated.
+    `LedgerMachine.check_time` raises if data was removed too early by this node's clock.
     """
     required = _required_version(received)
     if required < store.required_version:
@@ -104,7 +104,7 @@ def check_rules_kept(
 
 
 def _check_next_ledger(store: Store, received: Engine, living: int) -> None:
-    """Check that the snapshot's ledger counter rose by at most its live and deleted ledgers.
+    """Check that the next ledger number rose by at most the snapshot's count of live and deleted ledgers.
 
     A forged counter at its maximum would stop every node.
     """
@@ -121,7 +121,7 @@ def _required_version(received: Engine) -> int:
 
 
 def _check_well_formed(received: Engine, found: LedgerState) -> None:
-    """Check that a ledger is not the result of commands that storage/apply/well_formed.py refuses."""
+    """Check that a snapshot's ledger has valid names, times and approval requests, as commands must have."""
     try:
         check_ledger_name(found.name)
         for name in found.tables.keys() - {CATALOGUE_TABLE}:
@@ -157,7 +157,7 @@ def _check_ledger(
     continued: Mapping[str, CheckedJournal],
     progress: Progress,
 ) -> None:
-    """Check what has happened to a ledger since `own`, this node's ledger with its name."""
+    """Check a snapshot's ledger `found` against `own`, the local ledger of the same name, if any."""
     if own is not None and own.row.id != found.row.id:
         own = None
     if own is not None:
@@ -199,9 +199,10 @@ def _check_ledger(
 
 
 def _count_missing(store: Store, received: Engine, found: LedgerState, missing: int) -> None:
-    """Check `LedgerRow.awaited`, which keeps an import from being finished without `missing` contents.
+    """Check that the ledger's `awaited` counter covers all `missing` revisions, which lack their contents.
 
-    Corrects it while the sender may be of a version that does not count.
+    The counter keeps an incomplete import from finishing. Under old protocol versions, whose nodes may not
+    maintain the counter, it is corrected instead.
     """
     if missing <= found.row.awaited:
         return
@@ -214,7 +215,10 @@ def _count_missing(store: Store, received: Engine, found: LedgerState, missing: 
 
 
 def _check_times(received: Engine, first_seq: int, found: LedgerState, earliest_at_us: int) -> None:
-    """Raise BlockBackdated for a missed block before that time. Only a correction sets the time back."""
+    """Raise BlockBackdated if a block from `first_seq` on is dated before `earliest_at_us`.
+
+    Only clock corrections set the time back, so checking those and the first block suffices.
+    """
     for seq in (first_seq, *(seq for seq, _ in found.corrections)):
         if first_seq <= seq < found.size:
             header = parse_header(stored_block(received, found.number, seq).header)
@@ -244,7 +248,7 @@ def _lacking(code: SnapshotFault, what: str, ledger: LedgerState) -> RulesViolat
 
 
 def _catalogue_entries(received: Engine, found: LedgerState) -> Iterator[TableEntry]:
-    """All changes of tables, also those that no current row leads to."""
+    """Yield every stored version of every table's definition, including superseded and orphaned versions."""
     prefix = keys.revisions_of_table(found.number, CATALOGUE_NUMBER)
     for _, row in received.scan(prefix, keys.end_of(prefix)):
         yield decode_entry(rows.decode_revision(row).payload)
@@ -253,7 +257,7 @@ def _catalogue_entries(received: Engine, found: LedgerState) -> Iterator[TableEn
 def _check_ledger_retention(
     store: Store, received: Engine, own: LedgerState | None, found: LedgerState, *, is_foreign: bool
 ) -> None:
-    """Check the values that prevent the ledger's deletion against the journal."""
+    """Check that the snapshot's ledger cannot be deleted sooner than the retentions in its journal allow."""
     row = msgspec.structs.replace(found.row, keep_days=0, corrected_from=0) if own is None else own.row
     last_at, since_seq = (0, 0) if own is None else (own.last_at, own.size)
     kept_us, corrected_from = ledger_kept_until_us(row, last_at), row.corrected_from
@@ -283,7 +287,7 @@ def _check_ledger_retention(
 
 
 def _change(received: Engine, found: LedgerState, name: str, seq: int) -> rows.RevisionRow:
-    """The change of a table in block `seq`, which has no other revision."""
+    """Read the catalogue revision of table `name` in block `seq`. Such a block has only that revision."""
     stem = keys.revisions_of_table(found.number, CATALOGUE_NUMBER) + name.encode() + b"\0"
     row = received.get(stem + keys.revision_suffix(seq, 0))
     if row is None:
@@ -292,9 +296,9 @@ def _change(received: Engine, found: LedgerState, name: str, seq: int) -> rows.R
 
 
 def _check_deletable(store: Store, own: LedgerState, legacy: Legacy) -> None:
-    """Check that a ledger could be deleted since. Raises as `check_rules_kept`.
+    """Check that deleting `own`, a local ledger that the snapshot lacks, was allowed.
 
-    Holds that need no signatures may have been released before.
+    Ignores holds that could have been released without signatures. Raises as `check_rules_kept`.
     """
     if own.name in OWN_LEDGERS:
         raise _lacking("journal", "the blocks that this node has", own)
@@ -319,9 +323,9 @@ def _new_erasures(received: Engine, own: LedgerState | None, found: LedgerState)
 
 
 def _check_erasure(store: Store, received: Engine, found: LedgerState, seq: int) -> None:
-    """Check an erasure as `apply` would have: against the rules of its time, and this node's clock.
+    """Check the erasure in block `seq` against the table's rules before that block, and this node's clock.
 
-    `check_continued` has shown that each missing content belongs to such a block.
+    `check_continued` has already shown that an erasure block accounts for each missing content.
     """
     information = stored_block(received, found.number, seq).information
     erasure, signed = parse_erasure(information), signatures_of_erasure(information)

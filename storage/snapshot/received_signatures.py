@@ -35,8 +35,8 @@ def check_signatures(
 ) -> None:
     """Check the signatures in a snapshot's new blocks. Raises RulesViolated.
 
-    `found` is the snapshot's ledger, and `own` this node's. If `own` is None, all blocks are new. The log has
-    required `required_version` before them, which must be at least MARKED_REQUEST_VERSION.
+    `found` is the snapshot's ledger, and `own` this node's. If `own` is None, all blocks are new.
+    `required_version`, the protocol version before the new blocks, must be at least MARKED_REQUEST_VERSION.
     """
     signatures = _Signatures(own, found, required_version)
     # The log accepts the nonce of a waiting request.
@@ -101,7 +101,7 @@ class _Signatures:
         self._entries[table] = entry
 
     def is_of_request(self, nonce: str | None) -> bool:
-        """Whether a request in this copy of the ledger can have had the nonce."""
+        """Whether `nonce` could be of an approval request made here, not in another copy of the ledger."""
         return (nonce or "").startswith(self._prefixes) or nonce in self._waiting
 
     def _check_names(self, table: str, signers: Sequence[SignerKey]) -> None:
@@ -109,7 +109,7 @@ class _Signatures:
             check_names(self._entries[table], signers)
 
     def _check_nonce(self, signed: Signed) -> None:
-        """Check that signatures are for this copy of the ledger, or for one of its requests."""
+        """Prevent replays: the signed nonce must be this ledger's `copy_id` or an approval request's."""
         if signed.nonce != self._copy_id and not self.is_of_request(signed.nonce):
             raise InvalidSignedWrite("they are of another transaction, or of another copy of the ledger")
 

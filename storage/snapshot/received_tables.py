@@ -43,9 +43,10 @@ def changes_of(received: Engine, ledger_number: int, name: str, since_seq: int) 
 
 
 def check_table_numbers(received: Engine, found: LedgerState) -> None:
-    """Check that each change creates a table, or is about the table that had the name. Raises RulesViolated.
+    """Check that each catalogue revision creates a table, or keeps the table number that its name had.
 
-    Rules are found by a table's name, and rows by its number: a second name would escape the rules.
+    Rules are looked up by table name, and rows by table number. So a second name for the same number would
+    give access to the rows without their rules. Raises RulesViolated.
     """
     for name in found.tables:
         number = None

@@ -32,7 +32,7 @@ FILE_NAME = (
 
 
 class FileEntry(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """A file of the sequence."""
+    """The name and size of one file in a snapshot's byte stream."""
 
     name: Annotated[str, Meta(pattern=FILE_NAME)]
     size_bytes: Annotated[int, Meta(ge=0, le=1 << 50)]
@@ -42,7 +42,7 @@ _decode = msgspec.msgpack.Decoder(list[FileEntry]).decode
 
 
 class FileTable:
-    """The files of a sequence and their offsets. `header` is the encoded table, with its length."""
+    """The files in a snapshot's byte stream, with offsets. `header` is the length-prefixed, encoded list."""
 
     def __init__(self, header: bytes, files: list[FileEntry]) -> None:
         self.header = header
@@ -60,7 +60,7 @@ class FileTable:
 
     @classmethod
     def parse(cls, start: bytes) -> FileTable | None:
-        """The table that a sequence begins with; None while more of it is needed. Raises SnapshotInvalid."""
+        """Parse the file list from a snapshot's first bytes; None if incomplete. Raises SnapshotInvalid."""
         length = int.from_bytes(start[:_LENGTH_SIZE_BYTES], "big")
         if length > limits.SNAPSHOT_TABLE_SIZE_BYTES_MAX:
             raise SnapshotInvalid(f"a table of {length} bytes")
@@ -76,7 +76,7 @@ class FileTable:
         return cls(start[:end], files)
 
     def pieces(self, offset: int, size_bytes: int) -> Iterator[tuple[FileEntry | None, int, int]]:
-        """(file, offset in it, size) of each piece of the sequence; None is the header."""
+        """Split a byte range of the snapshot into (file, offset in file, size). File None is the header."""
         end = min(offset + size_bytes, self.size_bytes)
         while offset < end:
             place = bisect_right(self.offsets, offset) - 1
@@ -88,7 +88,7 @@ class FileTable:
 
 
 class SequenceReader:
-    """The sequence of the files in a directory, which must not change meanwhile. Raises OSError."""
+    """Reads a directory's files, which must not change meanwhile, as one byte stream. Raises OSError."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -122,7 +122,7 @@ class SequenceReader:
                 prefetch(self._open[1], start, size)
 
     def digest(self, cancelled: Callable[[], bool] = lambda: False) -> bytes:
-        """SHA-256 of the sequence. Takes at most half of a processor.
+        """SHA-256 of the snapshot's whole byte stream. Takes at most half of a processor.
 
         Ends early when `cancelled`, with a digest that means nothing.
         """

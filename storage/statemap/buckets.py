@@ -1,12 +1,12 @@
-"""Buckets of a state map: a write-back cache between the seals and the disk.
+"""A write-back cache for buckets, the leaf pages of the state map's Merkle tree.
 
-A seal changes thousands of buckets, and the next seals change most of them again. So a seal leaves them dirty
-in memory. They are written back when they are too many or too old; clean copies stay cached while there is
-room, because the next seals would read them. Dirty buckets that are lost with the memory are recomputed from
-the journal at the next start, from the block on that the store names (docs/internals/storage.md).
+Each seal (an update of the map's root) changes thousands of buckets, and the next seals change most of them
+again. So they stay dirty in memory, and are written back when they are too many or too old. Clean copies stay
+cached for the next seals while there is room. After a crash, lost buckets are recomputed from the journal,
+starting at a block number that the store records (docs/internals/storage.md).
 
-Stored buckets are as of different seals, but each stored row always has a place: if a stored bucket has split
-since, the buckets that hold its rows now are written together, in one batch.
+Stored buckets are as of different seals, but write-back never drops a stored row: if a stored bucket has
+split since, the buckets that now hold its rows are written together, in one batch.
 """
 
 from __future__ import annotations
@@ -44,10 +44,10 @@ _USUAL_SIZE_BYTES = 512
 
 
 class _Seal(NamedTuple):
-    """A seal, and the nodes whose buckets it made dirty.
+    """The node ids of the buckets (leaf pages) that one update of the state map's root made dirty.
 
-    The stored copies of those buckets reflect the blocks below `size`. `age` is `WriteBack.age` before the
-    seal.
+    The stored copies of those buckets reflect the blocks below `size`. `age` counts the rows and blocks that
+    all maps had applied before this update (`WriteBack.age`).
     """
 
     size: int
@@ -56,11 +56,11 @@ class _Seal(NamedTuple):
 
 
 class WriteBack:
-    """Decides when dirty buckets are written back, for all maps of a store.
+    """Decides when dirty buckets are written back, for all state maps of a store.
 
     Bounds: the memory for buckets in `cache_sizes`, and STATE_REDO_MAX rows and blocks to redo at a start.
-    Before each entry, only a share of the excess is written, so that none waits for all of it. So a large
-    seal exceeds both bounds for a few entries.
+    Only a share of the excess is written before each Raft entry, to keep the entry's latency low. So after a
+    large update of a map, both bounds are exceeded for a few entries.
     """
 
     def __init__(self, cache_sizes: CacheSizes = OF_TOOLS) -> None:
@@ -68,7 +68,7 @@ class WriteBack:
         self.size_bytes = 0
         """The memory of all buckets that are kept."""
         self.age = 0
-        """Rows and blocks that were sealed since the store was opened."""
+        """A logical clock that counts rows and blocks applied to state maps since the store was opened."""
         self._oldest: deque[StateBuckets] = deque()
         # Maps that may have clean buckets.
         self._with_clean: dict[StateBuckets, None] = {}
@@ -92,7 +92,7 @@ class WriteBack:
     def write_excess(self, disk: Disk) -> None:
         """Writes back dirty buckets until they are neither too many nor too old.
 
-        For a caller that no client waits for. Call between seals.
+        This can take long, so keep it off the path of client requests. Call between seals.
         """
         while self._too_much() > 0:
             self.write(disk)
@@ -130,13 +130,13 @@ class WriteBack:
 
 
 class StateBuckets:
-    """The buckets of ledger `number`, by their nodes; `tree` says which nodes are buckets."""
+    """The buckets (leaf pages) of ledger `number`'s state map, keyed by their node ids in `tree`."""
 
     def __init__(self, disk: Disk, number: int, tree: StateTree, write_back: WriteBack) -> None:
         self.kept: dict[int, bytes] = {}
-        """Buckets as of the newest seal: all dirty ones, and clean copies. Empty ones are only a head."""
+        """Cached buckets by node id, dirty or clean, as of the newest root. Empty ones have only a header."""
         self.clean: set[int] = set()
-        """Nodes in `kept` whose buckets are also on the disk."""
+        """The node ids of the cached buckets that need no write-back, because they match the disk."""
         self._disk = disk
         self._number = number
         self._tree = tree
@@ -152,7 +152,7 @@ class StateBuckets:
         return self._seals[0].age
 
     def at(self, node: int) -> bytes | None:
-        """The bucket of a node, as of the newest seal; None if it is neither here nor on the disk."""
+        """Read a bucket by node id from the cache or disk, without pending changes; None if absent."""
         bucket = self.kept.get(node)
         return self._disk.get(self._key(node)) if bucket is None else bucket
 
@@ -180,24 +180,24 @@ class StateBuckets:
     def divided(self, node: int, into: Iterable[int]) -> None:
         """Notes that the dirty bucket of `node` has split into the buckets `into`.
 
-        If the disk has no rows of the old bucket, the new buckets need not be written in one batch.
+        The new buckets can be flushed separately if the old bucket is empty on disk: a crash loses no rows.
         """
         if self._outdated.get(node) == EMPTY:
             del self._outdated[node]
             self._apart(into)
 
     def _apart(self, nodes: Iterable[int]) -> None:
-        """Notes buckets of which the disk has no rows, so that each can be written alone.
+        """Marks buckets as having no rows on disk, so that they need not be flushed in one atomic batch.
 
-        They are written with the oldest seal's buckets, because they may have rows of that seal.
+        They join the oldest group of dirty buckets in the flush queue, because their rows may be that old.
         """
         self._outdated |= dict.fromkeys(nodes, EMPTY)
         self._seals[0].nodes.extend(nodes)
 
     def change(self, changed: dict[int, bytes], divided: Iterable[int], size: int, rows: int) -> None:
-        """Replaces buckets by those that a seal has changed, and forgets those that have split.
+        """Caches the buckets that an update of the map has `changed`, and drops those that have split.
 
-        `size` is that of the journal with the seal; `rows` is how many rows it put into buckets.
+        `size` is the journal's length including the update's seal block. `rows` counts the updated rows.
         """
         kept = self.kept
         replaced = [*filter(None, map(kept.get, changed))]
@@ -225,9 +225,9 @@ class StateBuckets:
         return freed_bytes
 
     def write_oldest(self, batch: Batch, wanted: int) -> int:
-        """Replaces up to `wanted` stored buckets that the oldest seal has outdated.
+        """Flushes up to `wanted` buckets of the oldest group of dirty buckets into `batch`.
 
-        Returns how many buckets it has written in their place.
+        Returns how many buckets were written. That can exceed `wanted` if buckets have split.
         """
         waiting, kept, outdated, put = self._seals[0].nodes, self.kept, self._outdated, batch.put
         nodes, written = waiting[-wanted:], []
@@ -248,10 +248,10 @@ class StateBuckets:
         return len(written)
 
     def _homes(self, node: int, hashed: bytes) -> list[int]:
-        """The buckets to write together in place of one that has split, and has this hash on the disk.
+        """The node ids of the buckets that must atomically replace a stored bucket that has split.
 
-        First the one that takes its key, then those with rows that the disk would lose. The other parts are
-        new to the disk.
+        `hashed` is the stored bucket's hash. The first bucket returned overwrites its row key, and the others
+        inherit some of its rows. Buckets of the split that inherit nothing are queued for a separate flush.
         """
         stored = self._disk.get(self._key(node)) or BUCKET_PREFIX
         if not has_hash(stored, hashed):
@@ -266,9 +266,9 @@ class StateBuckets:
         return list(homes)
 
     def oldest_is_written(self, batch: Batch) -> bool:
-        """Whether all buckets that the oldest seal made dirty are written back.
+        """Whether the oldest group of dirty buckets is completely flushed.
 
-        If so, forgets that seal, and puts into `batch` the journal size up to which the map is written.
+        If so, dequeues the group, and records in `batch` the block from which crash recovery must replay.
         """
         if self._seals[0].nodes:
             return False
@@ -278,7 +278,7 @@ class StateBuckets:
         return True
 
     def stored_from(self, start: int) -> tuple[int, bytes] | None:
-        """The first bucket from number `start` on that the disk must have: its node and hash."""
+        """(node id, hash) of the first bucket expected on disk at or after the 20-bit hash prefix `start`."""
         while start < NUMBERS_END:
             node = self._outdated_at(start) or self._tree.bucket_over(start)
             hashed = self._outdated.get(node) or self._tree.hash_of(node)
@@ -288,7 +288,7 @@ class StateBuckets:
         return None
 
     def _outdated_at(self, number: int) -> int | None:
-        """The node over `number` whose stored bucket is outdated, if there is one."""
+        """The node id of the stale on-disk bucket that covers the 20-bit hash prefix `number`, or None."""
         bucket = self._tree.bucket_over(number)
         while bucket > 1 and bucket not in self._outdated:
             bucket >>= BITS_PER_LEVEL
@@ -343,7 +343,7 @@ def has_hash(bucket: bytes, hashed: bytes) -> bool:
 
 
 def hash_of_stored(bucket: bytes) -> bytes:
-    """The hash of a stored bucket's node. One with too many rows, at depth 20, is a subtree."""
+    """The Merkle hash of a stored bucket. An overfull bucket at the depth limit is hashed as a subtree."""
     size_bytes = len(bucket)
     if size_bytes == BUCKET_HEAD_SIZE_BYTES:
         return EMPTY

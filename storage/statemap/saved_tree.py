@@ -1,8 +1,8 @@
-"""The tree of a state map on the disk, from a clean stop to the next start.
+"""Saves a state map's Merkle tree on disk, from a clean stop to the next start.
 
-Rebuilding a tree means to read and hash every bucket. A saved tree is as of one seal, whose size is in the
-keys. The next start uses it only for that seal, checks every hash up to the seal's root, and then erases it,
-because the next seal changes the tree.
+Rebuilding a tree would read and hash every bucket. A saved tree belongs to one seal (a block that records the
+map's root), and its row keys include the journal's length at that seal. The next start uses the tree only for
+that seal, checks every hash up to the root, and then deletes the saved copy, which the next seal outdates.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def read(disk: Rows, number: int, sealed: Sealed) -> StateTree | None:
 
 
 def erase(disk: Disk, numbers: Iterable[int]) -> None:
-    """Erases the saved trees of these ledgers, also those of older seals."""
+    """Deletes all state map trees that were saved at shutdown for these ledgers, outdated ones included."""
     for number in numbers:
         batch, written = disk.batch(), keys.state_written(number)
         found = [key for key, _ in disk.scan(written + b"\0", keys.end_of(written))]

@@ -1,9 +1,10 @@
-"""The state map of one ledger: its buckets, and the tree above them in memory.
+"""The state map of one ledger: a Merkle tree of each key's newest revision.
 
-The map is as of the newest seal: later revisions wait in `LedgerState.unsealed`, or are staged here, so that
-a proof always matches the newest seal's root. A bucket is one row of the store, in the form that is hashed,
-under the first number of depth 20 that it covers. Buckets below depth 20 are not stored apart. The tree is
-rebuilt from the buckets when a store is opened that was not closed (`saved_tree`).
+The map is as of the newest seal, the block that records its root, so that proofs always match that root.
+Later revisions wait in `LedgerState.unsealed`, or are staged here. The tree's leaves are buckets of keys.
+Each bucket is one row of the store, in the form that is hashed, keyed by the lowest 20-bit key hash prefix
+that it covers. Buckets below depth 20 are not stored separately. The inner nodes are in memory, and are
+rebuilt from the buckets after an unclean stop (`saved_tree`).
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ _REST = ROW_SIZE_BYTES - HASH_SIZE_BYTES
 _HEADS: Final = [bucket_head(BITS_PER_LEVEL * level) for level in range(LEVEL_MAX + 1)]
 _HEAD = BUCKET_HEAD_SIZE_BYTES
 _STAGED_ROWS_MAX: Final = 4 * BUCKET_ROWS_MAX
-"""How many rows are put into a bucket one by one before it splits."""
+"""The bucket size up to which rows are inserted in place. Further rows are merged in together later."""
 _STAGED_SIZE_BYTES_MAX: Final = _HEAD + _STAGED_ROWS_MAX * ROW_SIZE_BYTES
 # The key hashes of a bucket, by its size.
 _hashes_of: Final = {
@@ -62,7 +63,7 @@ _sha256 = hashlib.sha256
 
 
 class StateMap:
-    """The map of ledger `number` as of its newest seal, and what is staged for the next one."""
+    """A ledger's Merkle map from keys to their newest revisions, and the changes staged for its next root."""
 
     def __init__(self, disk: Disk, number: int, write_back: WriteBack, tree: StateTree | None = None) -> None:
         """Opens the state map of ledger `number`. `tree` is its tree at the newest seal, if known."""
@@ -80,17 +81,17 @@ class StateMap:
         # By number of depth 20: whether this process has checked the large bucket there.
         self._checked = bytearray()
         self.staged_rows = 0
-        """Rows staged since the newest seal; several of one key count each."""
+        """The number of updates waiting for the next root. Repeated updates of a key count separately."""
 
     @property
     def root(self) -> bytes:
         return self.tree.root
 
     def load(self) -> int:
-        """Rebuilds the tree from the stored buckets, unless it is known.
+        """Rebuilds the tree from the stored buckets, unless the constructor was given a filled tree.
 
-        Returns the first block whose changes the disk may lack, from which on they must be redone. Raises
-        InvariantBroken for a damaged row.
+        Returns the block at which the caller must start to replay the journal, because the stored buckets may
+        lack its changes. Raises InvariantBroken for a damaged row.
         """
         prefix = keys.of_ledger(b"S", self._number)
         stored = self._disk.get(keys.state_written(self._number))
@@ -140,7 +141,7 @@ class StateMap:
         self.staged_rows += len(rows)
 
     def _fetch(self, nodes: list[int]) -> None:
-        """Stages the buckets of these nodes unchanged. Buckets that are not in memory are read together."""
+        """Loads these nodes' buckets into `_staged` for editing. Uncached buckets are read in one batch."""
         staged, hash_of, missing = self._staged, self.tree.hash_of, []
         wanted = set(nodes).difference(staged)
         for node, bucket in zip(wanted, map(self.buckets.kept.get, wanted), strict=True):
@@ -156,7 +157,10 @@ class StateMap:
                 staged[node] = self._empty_or_large(node, bucket)
 
     def _empty_or_large(self, node: int, bucket: bytes | None) -> bytes:
-        """Checks a stored bucket whose SHA-256 is not its node's hash. An empty bucket is not stored."""
+        """Verifies and returns a bucket that is empty (not stored) or overfull (hashed as a subtree).
+
+        A plain SHA-256 does not match the tree in either case. Raises InvariantBroken for a damaged bucket.
+        """
         head, hashed = _HEADS[level_of(node)], self.tree.hash_of(node)
         if bucket is None and hashed == EMPTY:
             return head
@@ -180,9 +184,9 @@ class StateMap:
         )
 
     def seal(self, size: int) -> dict[int, bytes]:
-        """Applies what was staged, as of a journal of `size` blocks, the seal included.
+        """Applies the staged changes and updates the root. `size` counts blocks up to the one with that root.
 
-        Returns the changed buckets by their nodes; an empty one is only a head.
+        Returns the changed buckets by node id. An empty bucket consists of only its header.
         """
         staged = self._staged
         self.buckets.outdate(staged)
@@ -205,7 +209,7 @@ class StateMap:
         return staged
 
     def _divide(self, level: int, node: int, rows: bytes) -> list[int]:
-        """Stages a node with too many rows as several buckets; returns their nodes."""
+        """Splits an overfull bucket recursively, adds the parts to `_staged`, and returns their node ids."""
         self._changes.pop(node, None)
         self.tree.set_inner(node)
         head, into = _HEADS[level + 1], []
@@ -227,7 +231,7 @@ class StateMap:
     def proof(self, key_hash: bytes) -> StateProof:
         """Proves what the map has for a key, or that it has nothing.
 
-        Raises InvariantBroken when the store has another bucket than the newest seal.
+        Raises InvariantBroken if the key's stored bucket does not match its hash in the Merkle tree.
         """
         node = self.tree.bucket_of(key_hash)
         level = level_of(node)
@@ -242,7 +246,7 @@ class StateMap:
 
 
 def _proof_below(rows: bytes, level: int, key_hash: bytes) -> StateProof:
-    """The part of a proof that lies within a stored bucket. May raise IndexError for rows of no bucket."""
+    """The part of a proof that lies within a stored bucket. May raise IndexError if `rows` is malformed."""
     depth = BITS_PER_LEVEL * level
     below: list[list[bytes]] = []
     while not is_bucket(rows):

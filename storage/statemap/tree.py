@@ -106,7 +106,7 @@ class StateTree:
         return other
 
     def _copied_hashes(self, level: int) -> mmap.mmap:
-        """The hashes in a new array that reaches down to `level`. Unused pages still take no memory."""
+        """Copy all node hashes to a new mmap with room down to `level`. Unused parts still take no memory."""
         copied = _array_for(level)
         copied[HASH_SIZE_BYTES : 2 * HASH_SIZE_BYTES] = self.root
         for parents in self._parents_of_pages():
@@ -115,7 +115,7 @@ class StateTree:
         return copied
 
     def _parents_of_pages(self) -> Iterator[range]:
-        """For each page that has hashes, the nodes whose children it holds. The root comes last."""
+        """Yield aligned ranges of up to `_PAGE_GROUPS` node ids that cover all inner nodes, the root last."""
         end = len(self._inner)
         while (node := self._inner.rfind(1, 0, end)) > 0:
             width = min(_PAGE_GROUPS, NODES[level_of(node)])
@@ -147,7 +147,7 @@ class StateTree:
     def load(self, buckets: Iterable[tuple[int, bytes]]) -> None:
         """Fill an empty tree with its buckets, in order, as (node, hash).
 
-        Raises IndexError for a bucket that no tree can have, or that lies in another one.
+        Raises IndexError if a bucket's position is invalid, or lies within another bucket.
         """
         for node, hashed in buckets:
             self._make_room(node)
@@ -156,7 +156,7 @@ class StateTree:
             self._hash_inner([node for node in parents if self._inner[node]])
 
     def _make_room(self, node: int) -> None:
-        """Make the nodes above this one inner nodes. So far, only buckets have hashes."""
+        """Mark a node's ancestors as inner nodes during `load`. Raises IndexError if one is a bucket."""
         parent = node >> BITS_PER_LEVEL
         if parent and not (parent < len(self._inner) and self._inner[parent]):
             self._make_room(parent)
