@@ -165,7 +165,7 @@ class ReplicaConfig:
 
     @property
     def bootstrap(self) -> Membership:
-        """The membership of an empty log."""
+        """The membership to use while the log is empty: `peers`, or no members if `join` is set."""
         if self.join:
             return Membership()
         members = [Member(peer.id, peer.zone, peer.host, peer.port, peer.http) for peer in self.peers]

@@ -63,7 +63,7 @@ class Driver:
 
     @property
     def is_syncing(self) -> bool:
-        """Whether a sync runs on the thread, so that messages wait."""
+        """Whether a background thread is syncing the log to disk. Incoming messages are queued meanwhile."""
         return self._syncing is not None
 
     def _set_timer(self, wake_at: float) -> None:
@@ -81,7 +81,7 @@ class Driver:
         self.schedule()
 
     def _watch_sync(self) -> None:
-        """Wakes after one tick, so that `syncs` can count how long the running sync takes."""
+        """Wakes the driver after one tick, so that it can notice a disk sync that takes too long."""
         state = self.core.state
         self._set_timer(state.clock() + state.timing.tick_s - _TIMER_RESOLUTION_S)
 

@@ -41,7 +41,7 @@ class TransferFailed(ConsensusError):
 
 
 class LeftBehind(ConsensusError):
-    """A disaster recovery made a new cluster of another member, without this one."""
+    """A disaster recovery rebuilt the cluster from another member, and excluded this member."""
 
 
 class MalformedMessage(ConsensusError):
@@ -101,4 +101,4 @@ class EntryNotApplied(ConsensusError):
 
 
 class ReplicaStopped(ConsensusError):
-    """The replica was stopped, or stopped itself; see what its `on_fatal` was given."""
+    """The replica was stopped. If an error stopped it, the `on_fatal` callback received that error."""

@@ -5,7 +5,7 @@ ENTRY_PAYLOAD_SIZE_BYTES_MAX = 8 << 20
 
 BATCH_ENTRIES_MAX = 1_024
 BATCH_SIZE_BYTES_MAX = 1 << 20
-"""Entries of one append message: as many as fit, but always at least one."""
+"""The size limit for the entries of one append message. A single larger entry is still sent."""
 
 IN_FLIGHT_BATCHES_MAX = 64
 IN_FLIGHT_SIZE_BYTES_MAX = 8 << 20
@@ -16,7 +16,7 @@ COMMIT_NOTICE_INTERVAL_S = 0.01
 
 PROPOSALS_OUTSTANDING_MAX = 8_192
 PROPOSALS_OUTSTANDING_SIZE_BYTES_MAX = 64 << 20
-"""Proposals appended by this leader and not yet applied; they hold memory until then."""
+"""The most bytes of proposals that a leader holds in memory between appending and applying them."""
 
 READS_WAITING_MAX = 65_536
 """Read barriers waiting for a confirmation round."""

@@ -283,9 +283,10 @@ def encode(membership: Membership) -> bytes:
 
 
 def encodable(membership: Membership, *, brief: bool = True) -> object:
-    """The membership without unused fields that older versions of the protocol refuse.
+    """Converts a membership to a tuple for encoding, omitting unset fields that older peers refuse.
 
-    These are `standby` (before version 13) and, if `brief`, `recovered_at` (version 3).
+    `standby`, which protocol version 13 added, is omitted when false. With `brief`, for peers on version 3,
+    `recovered_at` is omitted when 0.
     """
     members = [each if each.standby else msgspec.structs.astuple(each)[:-1] for each in membership.members]
     fields = members, membership.retired, membership.recovered_at

@@ -257,7 +257,10 @@ class Replica:
         return self._transport.versions()
 
     def on_links(self, callback: Callable[[], None]) -> None:
-        """Calls `callback()` when `versions` may have changed. It must be quick and must not raise."""
+        """Calls `callback()` when a peer's connection or its protocol version may have changed.
+
+        The callback must be quick and must not raise.
+        """
         self._link_callbacks.append(callback)
 
     def peers_with(self, revision: int) -> list[str]:

@@ -29,7 +29,7 @@ def zone_loss(members: Iterable[MemberStatus], zone: str) -> str | None:
 
 
 def zone_majorities(members: Iterable[MemberStatus]) -> tuple[str, ...]:
-    """The zones (at most one) that hold a majority of voters: without it, the cluster stops."""
+    """The zone that has a majority of voters, as a 1-tuple, or (). Losing that zone stops the cluster."""
     per_zone = Counter(each.zone for each in members if each.voter)
     quorum = per_zone.total() // 2 + 1
     return tuple(zone for zone, count in per_zone.items() if count >= quorum)

@@ -204,7 +204,7 @@ class Node:
             self._background.start("first token", giving)
 
     async def _open_store(self) -> Store:
-        """Open the store on a thread, which may take minutes, and report what it does."""
+        """Open the store on a thread, which may take minutes. Report progress to systemd and over HTTP."""
         opening, data_dir = Opening(), self.config.data_dir
         if self._runner is None:
             self._http = HttpServer(opening.answer)

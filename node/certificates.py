@@ -78,7 +78,7 @@ class Issued:
 
 
 def new_authority(cluster: str, validity: Validity) -> Issued:
-    """A self-signed authority that may certify nodes and clients, no authorities."""
+    """Create a self-signed CA that can issue node and client certificates, but no intermediate CAs."""
     key = generate_private_key(SECP256R1())
     name = _name("certificate authority", cluster)
     builder = (
@@ -249,7 +249,7 @@ def _hosts_of(certificate: x509.Certificate) -> list[str]:
 def write(files: CredentialFiles, issued: Issued) -> None:
     """Write the key, then the certificate.
 
-    A node that reads between the two keeps its current ones (consensus/wire/tls.py).
+    A node that reloads between the two writes keeps its old key and certificate (consensus/wire/tls.py).
     """
     write_together({files.key: issued.key_pem(), files.certificate: issued.certificate_pem()}, mode=0o600)
 

@@ -500,7 +500,10 @@ class Config:
 
     @property
     def erasures_accepted_until_us(self) -> int:
-        """`accept_erasures_until` in microseconds since the epoch, 0 without it."""
+        """The time up to which committed erasures are applied even if this node's clock is behind.
+
+        In microseconds since the epoch; 0 if `accept_erasures_until` is not set.
+        """
         return parse_time(self.accept_erasures_until) if self.accept_erasures_until else 0
 
     @property

@@ -77,7 +77,7 @@ COMMIT_SIZE_BYTES_MAX = 2 << 20
 
 BULK_CHUNK_SIZE_BYTES_MAX = 512 << 10
 BULK_CHUNKS_IN_FLIGHT_MAX = 6
-"""Chunks of one stream that wait for their commit. Further lines are not read until then."""
+"""The most chunks of one bulk load that may await their commit. At the limit, reading of input pauses."""
 
 BULK_LINE_SIZE_BYTES_MAX = DOCUMENT_SIZE_BYTES_MAX + (4 << 10)
 """The longest line of a bulk load: a document with its table and key."""
@@ -196,7 +196,7 @@ QUERY_TIMEOUT_MAX_S = 3_600.0
 QUERY_MEMORY_SIZE_BYTES_MAX = 1 << 30
 QUERY_ROWS_MAX = 10_000
 QUERY_READS_MAX = 1_000
-"""Documents that a query may read if its client wants a list of them, to prove each one."""
+"""The most documents that a query may read when the client asks for a list of them, to verify each."""
 
 COSIGNED_ROWS_MAX = 500_000
 COSIGNED_SIZE_BYTES_MAX = 180 << 20
@@ -209,7 +209,7 @@ COSIGNED_SEND_TIMEOUT_S = 600.0
 """How long a client may take to read a large cosigned answer."""
 
 QUERY_SIZE_BYTES_MAX = 1 << 20
-"""The largest statement. An answer has at most the size of a page."""
+"""The maximum size of a statement's text. Its response is bounded separately, by the page size limit."""
 
 STATEMENT_RUNS_MAX = 8
 """The most runs of a writing statement whose reads conflict with concurrent writes."""
@@ -237,8 +237,9 @@ CONSOLE_PREVIEW_CHARACTERS = 160
 # --- clients of Amazon QLDB -------------------------------------------------------------------
 
 QLDB_CONVERTED_AT_ONCE_SIZE_BYTES_MAX = 4 << 10
-"""Blocks and parameters up to this size are converted on the event loop, which takes milliseconds. Each
-further megabyte takes seconds."""
+"""Blocks and parameters up to this size are converted to or from QLDB's Ion format on the event loop.
+That takes milliseconds, whereas each further megabyte takes seconds.
+"""
 
 QLDB_LEDGER_EXPORTS_MAX = 2
 QLDB_LEDGER_STREAMS_MAX = 5
@@ -255,4 +256,4 @@ QLDB_PAGE_SIZE_BYTES = 1 << 20
 """A page ends with the row that reaches this size."""
 
 QLDB_UNREAD_SIZE_BYTES_MAX = 32 << 20
-"""Unfetched rows of one transaction; also the largest answer of a statement."""
+"""The most bytes of result rows that a QLDB transaction may leave unfetched, or one statement may return."""

@@ -94,16 +94,16 @@ class StandbyBehind(Struct, frozen=True, tag=11, array_like=True, forbid_unknown
 
 
 class TurnAsked(Struct, frozen=True, tag=12, array_like=True, forbid_unknown_fields=True, gc=False):
-    """Asks a voter to let the sender rewrite its files after an erasure (upkeep/erasure_turns.py).
+    """Asks a voter for permission to rewrite the sender's database files, to remove erased data.
 
-    Exists since revision 1 of the messages.
+    Voters take turns, so that a majority stays fast (upkeep/erasure_turns.py). Needs message revision 1.
     """
 
     ticket: Annotated[int, Meta(ge=1, le=2**62)]
 
 
 class TurnAnswered(Struct, frozen=True, tag=13, array_like=True, forbid_unknown_fields=True, gc=False):
-    """A voter's response to a request to rewrite files after an erasure (TurnAsked)."""
+    """Says whether a voter lets the asking node rewrite its database files now, to remove erased data."""
 
     ticket: int
     agrees: bool
@@ -135,7 +135,7 @@ def is_about_time(body: bytes) -> bool:
 
 
 def is_keys_held(body: bytes) -> bool:
-    """Whether a notice is KeysHeld, without decoding it."""
+    """Whether a peer's message announces its cosigning keys (KeysHeld), judging by the tag byte alone."""
     return body[1:2] == b"\x07"
 
 

@@ -261,7 +261,7 @@ class Problem(Exception):
         )
 
     def encoded(self, request_id: str = "") -> bytes:
-        """The JSON. In a line of a stream, it has no request id."""
+        """Encode the error as JSON. Omit `request_id` for an error inside a streamed response."""
         return msgspec.json.encode(self.document(request_id or UNSET))
 
 

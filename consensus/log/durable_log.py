@@ -251,7 +251,7 @@ class DurableLog:
         return True
 
     def sync_written(self) -> bool:
-        """Syncs what was written; False if nothing was, or the driver did it (`synced`).
+        """Syncs the log's writes to disk; returns False if there were no unsynced writes.
 
         Any exception of the store is final: after a failed sync, the state of the disk is unknown, and a
         second try may report success for pages the kernel has already dropped. So every later call raises.

@@ -96,7 +96,7 @@ def decode_hard_state(row: bytes) -> tuple[int, str | None]:
 
 
 def membership_row(entry: MembershipEntry) -> tuple[bytes, bytes]:
-    """The row of the membership as of a log's beginning, as (key, value)."""
+    """The (key, value) row that stores the membership in effect before the log's first entry."""
     return MEMBERSHIP_KEY, sealed(membership_history.encode(entry))
 
 

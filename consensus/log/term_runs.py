@@ -36,7 +36,7 @@ class TermRuns:
         self.last = index - 1
 
     def drop_before(self, index: int) -> None:
-        """Forgets everything before `index`, which must be held."""
+        """Forgets the terms of the log entries before `index`. The term of `index` must be known."""
         drop = bisect_right(self._starts, index) - 1
         del self._starts[:drop], self._terms[:drop]
         self._starts[0] = self.first = index

@@ -96,8 +96,8 @@ class Compaction:
     def _unwanted_before(self) -> int:
         """The first log index to keep after a requested compaction; 0 if none is pending.
 
-        Entries that responsive or catching-up members need are kept even after `erasure_wait_s`. Other
-        members then get a snapshot.
+        The request waits up to `erasure_wait_s` for absent members, which afterwards need a snapshot.
+        Entries that responsive or catching-up members need are kept beyond that time.
         """
         if self._unwanted_index < self._log.first_index:
             self._requests.clear()

@@ -1,4 +1,4 @@
-"""One member of a Raft group: dispatches messages and ticks to the rules."""
+"""One member of a Raft group: dispatches messages and ticks to elections, replication and reads."""
 
 from __future__ import annotations
 
@@ -279,7 +279,8 @@ class RaftCore:
     def ready(self) -> Iterator[Outgoing]:
         """Persists new state, then commits, applies and replicates; yields the messages to send.
 
-        There are two or three batches. The caller must send each before taking the next, and must take all.
+        It yields two or three lists of messages. The caller must send each list before taking the next, and
+        must exhaust the iterator.
         """
         state, log = self.state, self._log
         state.check_running()
@@ -338,7 +339,7 @@ class RaftCore:
             self.replication.excuse_silence(timing.heartbeat_s)
 
     def _advance(self) -> None:
-        """The work of every pass: commits, applies, replicates and confirms reads. Stages nothing."""
+        """Commits, applies, replicates and confirms reads, without queuing any write to the log."""
         leads = self.state.leads
         if leads:
             self.replication.advance_commit()

@@ -149,7 +149,7 @@ class Election:
         )
 
     def _has_nobody_won(self) -> bool:
-        """Whether the other voters have had time for several elections since a leader was heard."""
+        """Whether no leader has been heard from for several election timeouts."""
         since = max(self._heard_at, self._started_at + self._timing.start_wait_s)
         return self._clock() - since >= limits.LAST_RESORT_ELECTIONS * self._timing.election_s_max
 

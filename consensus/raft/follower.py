@@ -164,10 +164,10 @@ def _conflict(log: DurableLog, commit_index: int, message: Append) -> Answer | N
 
 
 def _check_same(log: DurableLog, index: int, checksum: int) -> None:
-    """Raises HistoryDiverged if the leader has another entry where the terms imply the same one.
+    """Raises HistoryDiverged if the leader's entry has the same index and term, but another checksum.
 
-    A member whose disk went back in time can lead a term twice. Either entry may have been acknowledged to
-    a client, even if this member has not learned of its commit.
+    A member whose disk was rolled back to an older state can lead a term twice. Either entry may have been
+    acknowledged to a client, even if this member has not learned of its commit.
     """
     if log.checksum_at(index) != checksum:
         raise HistoryDiverged(f"the leader contradicts entry {index}: a term was used twice")

@@ -31,7 +31,7 @@ def replace_log(received: LogStore, target: LogStore, own: LogStore, snapshot: S
 
 
 def _membership_of(snapshot: Snapshot) -> list[tuple[bytes, bytes]]:
-    """The row of the membership as of the snapshot, if there was one by then. Raises LogCorrupt."""
+    """The snapshot's membership as one (key, value) row, or no rows if it has none. Raises LogCorrupt."""
     if not snapshot.membership:
         return []
     try:

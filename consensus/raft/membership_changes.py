@@ -174,8 +174,8 @@ class MembershipChanges:
     def _return_own_vote(self) -> bool:
         """Makes this leader a voter again after an automatic demotion; returns whether the change began.
 
-        Members that did not know of the demotion have elected it. It has all committed entries (leader
-        completeness, section 3.6.3).
+        A demoted node can be elected by members that did not know of the demotion. Restoring its vote is
+        safe, because a leader has all committed entries (leader completeness, section 3.6.3).
         """
         own = self._state.membership[self._state.node_id]
         return own.incarnation == self._state.incarnation and self._return_vote(own.id)

@@ -128,7 +128,7 @@ class Progress:
         self.stream, self.recovering, self.advanced_at = SnapshotStream(), False, now
 
     def recovers(self, lag_size_bytes: int, now: float) -> None:
-        """Records the lag of a follower that is far behind. Only a lag that shrinks is progress."""
+        """Marks the follower as far behind. Repeated calls update `advanced_at` only at a new lowest lag."""
         if not self.recovering or lag_size_bytes < self.lag_size_bytes_min:
             self.recovering, self.lag_size_bytes_min, self.advanced_at = True, lag_size_bytes, now
 

@@ -50,7 +50,7 @@ class Reads:
         self._lease_until = self._round_began_at = -math.inf
 
     def give_up_lease(self) -> None:
-        """Ends the lease for this term: a leadership transfer overrides the members' promises."""
+        """Disables lease reads for this term: a leadership transfer can elect a leader during the lease."""
         self._leases = False
 
     def add(self, completion: Completion) -> None:

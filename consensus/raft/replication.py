@@ -360,7 +360,7 @@ class Replication:
             self._serve_last(peer_id)
 
     def on_snapshot_response(self, sender_id: str, message: SnapshotResponse) -> None:
-        """Handles an answer to a chunk. It says nothing about the follower's log (F1)."""
+        """Handles a follower's response to a snapshot chunk. The response acknowledges no log entries."""
         progress = self.progress.get(sender_id)
         if progress is None or message.term != self._state.term:
             return

@@ -1,8 +1,8 @@
-"""Role, term and vote of one member, by PySyncObj's automaton.
+"""Tracks one member's role, term and vote, using the state machine of the library PySyncObj.
 
 PySyncObj 0.3.17 makes every transition of thesis figure 3.3: from follower to candidate to leader and back.
-It knows a single other node, which stands for the rest of the cluster: election.py counts the votes and
-reports a majority. Its log, snapshots, links and commit rule lose writes (docs/internals/consensus.md), so
+It is given one placeholder peer for the rest of the cluster: election.py counts the real votes and reports a
+majority. PySyncObj's log, snapshots, links and commit rule lose writes (docs/internals/consensus.md), so
 they are not used.
 
 Only this file imports PySyncObj and knows its private names; a test compares them with its source.

@@ -61,9 +61,9 @@ class SnapshotIntake:
     def take(self, sender_id: str, message: InstallSnapshot) -> Kept | None:
         """Queue a snapshot chunk, or a probe that asks how many bytes are stored.
 
-        Returns None when `advance` will give the answer. While the sink is busy, a probe is answered from
-        memory, so that a slow disk does not look like a dead node. A chunk beyond the leader's window is
-        dropped, and sent again.
+        Returns an immediate response, (accepted, bytes stored), or None if `advance` will respond later.
+        During a disk write, a probe is answered from memory, so that a slow disk does not look like a dead
+        node. A chunk beyond the leader's window is dropped, and sent again.
         """
         if self._sink is None:
             return NOTHING

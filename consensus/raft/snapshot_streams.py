@@ -37,7 +37,7 @@ class SnapshotStream:
     probe_out: bool = False
 
     def restart(self) -> None:
-        """Returns to probing; chunks in flight may be lost."""
+        """Goes back to asking the follower how many bytes it has, since chunks in flight may be lost."""
         self.probing, self.probe_out = True, False
 
     def answered(self, message: SnapshotResponse) -> None:

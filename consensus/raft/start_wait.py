@@ -57,5 +57,5 @@ class StartWait:
         return not all(self._has_lost_disk(each) for each in state.membership.voter_ids - agreeing)
 
     def _has_lost_disk(self, voter_id: str) -> bool:
-        """Whether a voter is back with another disk, so that its answer would not count."""
+        """Whether a voter has reconnected with a new disk id, so that it does not count towards a quorum."""
         return voter_id in self._state.incarnations and not self._state.counts(voter_id)

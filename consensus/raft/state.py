@@ -1,6 +1,6 @@
-"""State of one member: thesis figure 3.1, and what it knows of its peers.
+"""State of one Raft member: thesis figure 3.1, and what it knows of its peers.
 
-Every rule reads it. A comment names the only module that writes a group of fields.
+All Raft modules read this state. Each group of fields is written by one module, which its comment names.
 """
 
 from __future__ import annotations
@@ -178,7 +178,9 @@ class State:
             self._contacts = message
 
     def may_have_committed(self, last_index: int) -> bool:
-        """Whether a log that ends at `last_index` reaches the newest committed membership that peers sent.
+        """Whether a log that ends at `last_index` could contain all committed entries.
+
+        It cannot if peers have reported a committed membership at a later index.
 
         A founding member with an empty disk hears of its cluster before it has the log. Without this check,
         several such members could found a second cluster.

@@ -10,7 +10,7 @@ _LENGTH_SIZE_BYTES = 4
 
 
 def frame(body: bytes) -> bytes:
-    """One frame. Messages are bounded where they are built, so the length always fits."""
+    """Prefixes `body` with its length. Messages are bounded where they are built, so the length fits."""
     return len(body).to_bytes(_LENGTH_SIZE_BYTES, "big") + body
 
 

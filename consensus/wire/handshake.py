@@ -91,9 +91,9 @@ class Hello(Struct, frozen=True, tag=1, array_like=True, gc=False):
 
 
 class Welcome(Struct, frozen=True, tag=2, array_like=True, gc=False):
-    """Accepts the connection, with this version of the protocol.
+    """The response to a peer's Hello, with the agreed protocol version.
 
-    If `cluster_id` is not that of Hello, and neither is empty, it refuses the connection instead.
+    The connection is accepted unless Hello and Welcome have different, non-empty cluster ids.
     `revision` is the newest revision of messages that the sender reads (raft/messages.py).
     """
 

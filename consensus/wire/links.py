@@ -33,7 +33,7 @@ from consensus.wire.tls import certified_uri, member_uri
 
 
 class Owner(Protocol):
-    """The transport that accepted a link."""
+    """The interface through which an inbound connection calls the transport that accepted it."""
 
     recovery_proof: RecoveryProof
     known: KnownMembership

@@ -36,7 +36,10 @@ class Presence(enum.Enum):
 
 
 def probe(member: Member, *, cluster: str, node_id: str, recovered_at: int, secured: bool) -> Presence:
-    """Connects to `member` as `node_id`, and waits for its certificate or its handshake. Blocks."""
+    """Returns whether `member` is running, unreachable, or accepts connections without identifying itself.
+
+    Connects as `node_id`, and blocks while waiting for the member's certificate or handshake.
+    """
     try:
         link = socket.create_connection((member.host, member.port), timeout=_CONNECT_TIMEOUT_S)
     except (OSError, UnicodeError):

@@ -48,7 +48,10 @@ class Receiver(Protocol):
         ...
 
     def located(self, member_id: str, location: Location | None) -> None:
-        """A peer or this node was reached at its advertised `location`; None if it was not."""
+        """Reports that a connection has confirmed the advertised address of a peer or of this node.
+
+        `location` is None if the peer was reached at an address that it does not advertise.
+        """
         ...
 
     def link_up(self, peer_id: str) -> None: ...
@@ -112,7 +115,11 @@ class TcpTransport:
         known: KnownMembership,
         given_up: frozenset[str] = frozenset(),
     ) -> None:
-        """Starts to listen, and to dial the peers as `reach` does. Raises OSError."""
+        """Starts to listen, and to connect to the peers at `addresses`. Raises OSError.
+
+        `incarnation` is this node's disk id, `known` its newest committed membership, and `given_up` the
+        members that a disaster recovery excluded.
+        """
         loop = asyncio.get_running_loop()
         self._incarnation = incarnation
         for listener in await self._listen():
@@ -157,11 +164,11 @@ class TcpTransport:
                 self._dialling[peer_id] = loop.create_task(self._keep_dialling(peer_id))
 
     def accepts(self, peer_id: str, known: KnownMembership) -> bool:
-        """Whether this server may connect: it is a peer, or knows a newer membership.
+        """Whether `peer_id` may connect: it is a known peer, or it knows a newer membership.
 
-        All peers that this member knows may have been replaced while it was down or lost its disk. It must
-        accept the new ones to hear of them (Contacts). Their certificates prove that they belong to this
-        cluster; without TLS, nothing proves it.
+        All known peers may have been replaced while this node was down or lost its disk. This node can then
+        learn the new membership only from unknown peers (Contacts). Their certificates prove that they belong
+        to this cluster; without TLS, nothing proves it.
         """
         if peer_id in self._addresses:
             return True
@@ -303,7 +310,10 @@ class TcpTransport:
             await link.welcomed
 
     async def _connect_moved(self, peer_id: str) -> bool:
-        """Dials a peer where it says that it is, if that is elsewhere."""
+        """Dials a peer's advertised address, if that differs from its known address.
+
+        Returns True after the connection has closed, or False if none was opened.
+        """
         inbound = self._inbound.get(peer_id)
         if inbound is None or inbound.location is None:
             return False
@@ -379,8 +389,8 @@ class TcpTransport:
     async def _accept(self, listener: socket.socket) -> None:
         """Accepts connections without asyncio's server.
 
-        That one does not report unfinished TLS handshakes, so that their number could not be bounded, nor
-        failures counted.
+        asyncio's server hides unfinished TLS handshakes, but this transport must limit their number and
+        count their failures.
         """
         while True:
             # Not by sock_accept: if that is cancelled, a connection that it has accepted may stay open.
@@ -421,7 +431,7 @@ class TcpTransport:
             error.__traceback__ = None
 
     def _handshake_ended(self, link: Inbound, accepted: socket.socket) -> None:
-        """Closes the socket, even if the task was cancelled before its first step."""
+        """Closes the socket unless the TLS handshake succeeded, even if the handshake task never started."""
         if not link.connected:
             self._handshakes.pop(link, None)
             accepted.close()

@@ -18,7 +18,10 @@ from storage.store import Store
 
 
 class ApproversRefused(CommitError):
-    """An approval rule or a hold was refused: one person could satisfy or block it. Nothing was written."""
+    """The signer keys of an approval rule or a hold are invalid or unsafe. Nothing was written.
+
+    For example, one person would count as two signers, or could block every approval.
+    """
 
 
 class Approvers:

@@ -21,7 +21,7 @@ _TRUE = (True, "true", "True", "1")
 """The claim values that mean true. Some providers send booleans as text."""
 
 _AUTH0_PROGRAM = re.compile(r"[A-Za-z0-9_-]+@clients")
-"""The subject that Auth0 gives to a program. It is not an address."""
+"""The subject that Auth0 gives to a program. Despite the `@`, it is not an email address."""
 
 _STEP = re.compile(r'"([^"]+)"|([^.]+)')
 

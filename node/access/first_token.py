@@ -30,7 +30,7 @@ def first_token_of(token: str) -> str:
 
 
 async def give_first_token(setting: str, registry: Registry, replica: Replica) -> None:
-    """Register the token if the cluster has never had one.
+    """Register the admin API token in `setting` (`key_id:sha256`) if the cluster has never had a token.
 
     The leader does it; other nodes wait until it is done.
     """

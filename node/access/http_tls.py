@@ -94,7 +94,10 @@ class HttpTls:
 
     @property
     def not_after_s(self) -> float:
-        """When this node's certificate, or the last authority in a file, expires; seconds since 1970."""
+        """When the first certificate file expires, in seconds since 1970.
+
+        A file with several certificates, such as a CA bundle, expires with its longest-lived certificate.
+        """
         files = self._contexts.current().periods.values()
         return min(max(each.not_after_s for each in periods) for periods in files if periods)
 

@@ -24,7 +24,7 @@ from node.trust.hardware import log_secrets
 SCHEME = "Stele-Node"
 HARDWARE_MAC = "X-Stele-Hardware-Mac"
 _VALID_S = 60
-"""How old a header may be. The clocks of nodes differ by a few seconds at most (clock_offset_max_s)."""
+"""The maximum age of a node's Authorization header. Clocks differ by seconds at most (clock_offset_max_s)."""
 
 
 class NodeRequests:

@@ -1,8 +1,9 @@
 """Verifies the tokens of the OpenID provider, and the console's sessions.
 
-A session is the ID token itself, unless UserInfo had to complete it. The provider does not sign the response
-of UserInfo, so that session is a JSON Web Token with an HMAC. Its key is derived from the log's current key,
-which every node has and no client does. It ends with the ID token, or when the ID token's key is withdrawn.
+A session is normally the ID token itself. If claims had to be fetched from the UserInfo endpoint, whose
+response is unsigned, the session is instead a JSON Web Token with an HMAC. The HMAC key is derived from the
+log's current key, which every node has and no client does. The session ends when the ID token expires, or
+when the ID token's signing key is withdrawn.
 """
 
 from __future__ import annotations

@@ -264,7 +264,10 @@ class Provider:
             self._exchanges -= 1
 
     async def console_endpoints(self) -> Endpoints:
-        """The endpoints for a browser. Raises ProviderFailed, and Problem as `fetch_again`."""
+        """The provider's endpoints, including the authorization and token URLs for sign-in by browser.
+
+        Raises ProviderFailed and Problem (provider-unreachable, overloaded).
+        """
         if self.endpoints is None:
             await self.fetch_again()
         found = self.endpoints

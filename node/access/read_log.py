@@ -21,7 +21,7 @@ from stele.rules.system import SYSTEM_TABLES, system_kind
 from storage.store import Store
 
 READ_LOG_TIMEOUT_S = 5.0
-"""How long a read waits for its lines to be written, before it is refused."""
+"""How long a read waits to be recorded in the read log's file, before the read is refused."""
 
 _log = structlog.get_logger("node.read_log")
 

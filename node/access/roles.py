@@ -94,7 +94,10 @@ class Principal:
         self.grants = grants
         self.groups = groups
         self.permitted: set[tuple[Permission, bool, tuple[str, ...]]] = set()
-        """Caches the checks of routes that have passed. A change of grants makes a new Principal."""
+        """Caches passed permission checks. A change of grants makes a new Principal.
+
+        An entry is (permission, whether a grant on only some tables suffices, ledger and table names).
+        """
 
     def may(
         self,
@@ -149,7 +152,7 @@ PRINCIPAL_RULE = (
     "1 to 128 letters, digits, '_', '.', '@', '-', a letter or digit first, and not anonymous, root or stele"
 )
 RESERVED = frozenset((ANONYMOUS.name, NODE.name, ROOT.name))
-"""Names with a special meaning in journals."""
+"""Principal names that journals reserve for anonymous clients, nodes, and commands on a node's host."""
 
 PERSON_PREFIX = "user:"
 GROUP_PREFIX = "group:"

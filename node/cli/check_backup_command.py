@@ -53,7 +53,7 @@ class _CannotCheck(Exception):
 class _Report:
     """The result of a backup check.
 
-    `data` also lists damaged files. Journals are verified only if no damage is found.
+    `data` lists damage to the database and to the backup's files. Journals are verified only without damage.
     """
 
     backup: Backup | None = None

@@ -1,4 +1,4 @@
-"""steled receipt-checker"""
+"""`steled receipt-checker`: prints an HTML page that verifies receipts offline."""
 
 from __future__ import annotations
 

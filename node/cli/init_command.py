@@ -153,7 +153,7 @@ def _write(
     config_dir: Path,
     log_key: Path | None,
 ) -> list[Path]:
-    """Create the files, and return the new ones.
+    """Write the settings, keys and certificates for the `new` nodes to `out`; return the new files.
 
     Raises ConfigInvalid, CertificatesFailed and OSError.
     """
@@ -232,7 +232,7 @@ def _key_file(log_key: Path) -> bytes:
 def _members(out: Path, cluster: str) -> list[Peer]:
     """The nodes whose settings are in the folder. Raises ConfigInvalid and OSError.
 
-    Their `peers` may name others, which were lost or removed since.
+    A node that is listed in `peers` but has no settings file is omitted: it was lost or removed.
     """
     found: dict[str, Peer] = {}
     present: set[str] = set()

@@ -77,7 +77,8 @@ def rotate_replica(
 def add_log_key(settings: Config, *, config: ConfigFile = None, uri: Uri = None) -> int:
     """Add a new log key to log_key_file, after the current one.
 
-    Then copy the file to every node. With --uri, it replaces a waiting key whose token fails.
+    Then copy the file to every node. If a key was already added but is not yet in use, and its HSM fails,
+    --uri replaces that key.
     """
 
     def work() -> str:

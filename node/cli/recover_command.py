@@ -1,4 +1,4 @@
-"""The command `steled recover`."""
+"""`steled recover`: rebuilds a cluster from one stopped node after the majority was lost."""
 
 from __future__ import annotations
 

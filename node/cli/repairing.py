@@ -20,7 +20,10 @@ from storage.check.findings import FsckReport, Progress, no_progress
 from storage.engine import RaftRows
 
 FORCED_SEARCH_S = 10.0
-"""How long a forced repair looks for damage. The result only decides what the database is renamed to."""
+"""How long a forced repair looks for damage.
+
+The database is set aside either way; the result only affects the name of the folder that it moves to.
+"""
 
 
 class Diagnosis(NamedTuple):

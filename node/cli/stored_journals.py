@@ -28,7 +28,7 @@ from storage.journal.blocks import Journal
 from storage.store import LedgerInfo, Store
 
 SIGNING_DELAY_US = 30_000_000
-"""A seal of this age is expected to have a cosigned checkpoint."""
+"""After this time, a seal (a block that records the state root) should have a cosigned checkpoint."""
 
 _CAUSES = (
     "The backup may be forged or of another cluster. It may also be from before a key rotation, or from the "
@@ -59,7 +59,7 @@ class _Trust(NamedTuple):
     logs: tuple[VerifierKey, ...] = ()
 
     def for_origin(self, origin: str) -> TrustPolicy:
-        """One ledger's trust policy, extended by the signing keys in `self.logs` that are its cluster's.
+        """The trust policy for one ledger, extended to trust its cluster's signing keys from `self.logs`.
 
         Raises as `TrustPolicy.for_origin`.
         """

@@ -1,4 +1,4 @@
-"""The command `steled token`."""
+"""`steled token`: creates an API token with all permissions."""
 
 from __future__ import annotations
 

@@ -33,7 +33,7 @@ from stele.wire.acts import Act
 from stele.wire.schema_claims import RECORDS
 
 CONSOLE_SEARCH_S = 3.0
-"""After this time, a page shows how far its search has come."""
+"""How long the activity page searches before it stops and shows the results so far."""
 
 CONSOLE_CHART_S = 0.5
 CONSOLE_CHART_CHANGES_MAX = 5_000

@@ -49,7 +49,10 @@ class Search(Generic[_Row]):
 
     @property
     def has_left_out(self) -> bool:
-        """Whether a warning says that results were omitted. A redirect to the next page would hide it."""
+        """Whether a warning says that results were omitted.
+
+        The console must then show this page: redirecting to the next page would lose the warning.
+        """
         return any(each.startswith((LEFT_OUT, FILES_UNMATCHED)) for each in self.notes)
 
     async def take(self, count: int, duration_s: float) -> list[_Row | Act]:

@@ -23,7 +23,7 @@ _SIGNATURE = Content(JSON, {"type": "object"})
 
 
 class _Demanded(msgspec.Struct):
-    """`required` of the `approvers` (verifier keys) must sign."""
+    """An approval rule: how many signatures an operation needs, and the public keys that may sign."""
 
     operation: str
     required: int
@@ -31,7 +31,7 @@ class _Demanded(msgspec.Struct):
 
 
 class _Approval(msgspec.Struct):
-    """A request as the API returns it; its contents stay JSON text."""
+    """A change that waits for approval, as the API returns it. `data` and `rules` stay JSON text."""
 
     id: str
     op: str
@@ -126,7 +126,7 @@ async def _changed_rules(
 
 
 def _by_operation(rules: msgspec.Raw) -> msgspec.Raw:
-    """A list of rules as one object, whose members are named for the operations."""
+    """Convert a JSON list of approval rules to `{operation: {"required": …, "approvers": …}}`."""
     found = msgspec.json.decode(rules, type=list[_Demanded])
     by_operation = {
         each.operation: {"required": each.required, "approvers": each.approvers} for each in found

@@ -1,4 +1,7 @@
-"""When and by whom revisions were written: as the ledger records it, and as PostgreSQL states it."""
+"""Looks up who wrote revisions, and when.
+
+For tables mirrored from PostgreSQL, this includes the time and user of the original commit.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ from stele.client.queries.changes import quoted
 
 
 class Commit(msgspec.Struct):
-    """A block's time, and the user whom a PostgreSQL application named for it, as changes() returns them."""
+    """A block's commit time, from changes(), and the end user that a PostgreSQL application reported."""
 
     block: int
     time: str
@@ -31,7 +34,10 @@ class _Author(msgspec.Struct):
 
 
 class Authors(NamedTuple):
-    """Authors by document key, PostgreSQL's commits by block, and warnings for the reader."""
+    """Who wrote the documents on a console page, with any warnings to display in `notes`.
+
+    `commits` has the original PostgreSQL commits of mirrored documents, by block number.
+    """
 
     by_key: Mapping[str, _Author] = {}
     commits: Mapping[int, Commit] = {}
@@ -39,7 +45,7 @@ class Authors(NamedTuple):
 
 
 async def authors_of(call: Call, api: OwnApi, keys: Sequence[str], selection: Selection) -> Authors:
-    """The authors of documents of the table in the path. They are read by key."""
+    """Look up who wrote the documents with these keys, in the table that the request's URL names."""
     if not keys:
         return Authors()
     source, parameters = selection.revisions(call.names[1])

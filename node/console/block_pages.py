@@ -58,7 +58,7 @@ class _SystemTables(NamedTuple):
         return leaf.table in self.ids
 
     def fill(self, block: _ListedBlock) -> bool:
-        """Whether a block is internal: a seal (a record of the state root), or only about system tables."""
+        """Whether internal data fills a block: it records the state root, or affects only system tables."""
         if not isinstance(block.info.erasure, UnsetType):
             return block.info.erasure.table in self.ids
         is_own = [self.own(each.leaf) for each in block.revisions]

@@ -40,7 +40,7 @@ class Cell(NamedTuple):
 
 
 def columns_of(declaration: Declaration | None) -> Sequence[Field]:
-    """The fields that have a column, in declared order."""
+    """The declared fields that the console shows as columns: the first CONSOLE_COLUMNS_MAX."""
     return () if declaration is None else declaration.fields[:CONSOLE_COLUMNS_MAX]
 
 

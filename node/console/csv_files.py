@@ -82,7 +82,7 @@ async def get_table_csv(call: Call, query: CsvQuery, api: OwnApi, config: Config
 
 
 async def query_csv(ledger: str, answered: bytes) -> web.Response:
-    """The file for the API's answer to a query, which has all rows. Raises Problem."""
+    """Convert the API's complete response to a query into a CSV download. Raises Problem."""
     body = await on_thread(partial(_of_rows, answered))
     return web.Response(body=body, headers={**download_headers(f"{ledger}-query.csv"), "Content-Type": CSV})
 

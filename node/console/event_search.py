@@ -30,7 +30,7 @@ _LEADING_FIELDS = (
     *("severity", "level", "priority", "user", "actor", "action", "verb", "event"),
     *("message", "msg", "body", "_raw", "_attachment"),
 )
-"""Fields that get a column, in any case of letters, if an event on the page has them."""
+"""Field names (case-insensitive) that get a column in the list of events, if a listed event has them."""
 
 _DOTS_MAX = 6
 

@@ -43,7 +43,10 @@ class _Revisions(msgspec.Struct):
 
 
 class History(NamedTuple):
-    """Revisions with their changes, which are None if there is nothing to compare."""
+    """A page of a document's revisions, each paired with its differences from the previous revision.
+
+    The differences are None if either revision's content is unavailable.
+    """
 
     revisions: list[tuple[_Revision, Changes | None]]
     read_seq: int = 0

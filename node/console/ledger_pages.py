@@ -25,7 +25,7 @@ CONSOLE_PROTECTIONS_MAX = 200
 ROUTES = Routes("console", ROOT)
 
 _PROVABLE = {"not-found": "missing", "gone": "deleted", "erased": "erased", "table-dropped": "missing"}
-"""Maps each problem of a missing document to the state that its proof must show."""
+"""Maps the API's error code for an absent document to the state that the document's proof must show."""
 
 
 class DocumentQuery(Query, kw_only=True, frozen=True):

@@ -103,7 +103,7 @@ class OwnApi:
             self._loading -= Counter([principal])  # Also removes a count of zero.
 
     async def principal(self, call: Call) -> Principal:
-        """The reader with their grants, to offer only links that they can follow. Raises Refused, Problem."""
+        """The signed-in user and their grants, for hiding forbidden links. Raises Refused, Problem."""
         found: Whoami = await self.get(call, "access", "whoami", kind=Whoami)
         grants = tuple(Grant(each.role, each.ledger, each.table) for each in found.grants)
         return Principal(found.principal, grants)
@@ -248,7 +248,7 @@ def _connector(config: Config) -> aiohttp.BaseConnector:
 
 
 def address(*path: str, **query: object) -> str:
-    """The target of a request: segments after /v1, and parameters that are not None."""
+    """Build an API URL, omitting None values: `address("ledgers", limit=5)` is `/v1/ledgers?limit=5`."""
     target = "/".join(["/v1", *(quote(each, safe="$") for each in path)])
     given = {name.rstrip("_"): value for name, value in query.items() if value is not None}
     return f"{target}?{urlencode(given)}" if given else target

@@ -112,8 +112,8 @@ class _PageTooLarge(Exception):
 def _with_visible_characters(pieces: Iterable[str], signed: bool) -> str:
     """Join a page's HTML, showing invisible and reordering characters as their codes.
 
-    The page's scripts still read the original characters. Raises _PageTooLarge before the memory is used: the
-    markup of a code has about 50 characters.
+    The page's scripts still read the original characters. Each such character grows to about 50 characters of
+    markup, so the size is checked while the page is built. Raises _PageTooLarge.
     """
     left = CONSOLE_PAGE_CHARACTERS_MAX
 

@@ -22,7 +22,10 @@ _DECODER: msgspec.json.Decoder[Progress | None] = msgspec.json.Decoder(Progress 
 
 
 def progress_of(before: msgspec.Raw, after: msgspec.Raw) -> Progress | None:
-    """Decode the progress record `after`; None unless it is one `stele schema apply` step past `before`."""
+    """Decode the progress record that `stele schema apply` wrote as the revision `after`.
+
+    Returns None unless that record is a valid direct successor of the previous revision, `before`.
+    """
     try:
         old, new = _DECODER.decode(before), _DECODER.decode(after)
     except msgspec.ValidationError:

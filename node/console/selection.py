@@ -104,7 +104,7 @@ class Selection(NamedTuple):
         return await ask(call, api, Selected, text, parameters, as_of_seq=self.seq)
 
     async def total(self, call: Call, api: OwnApi) -> Total:
-        """The exact total over all pages. Raises Refused, Problem."""
+        """Count all matching documents, and sum their chosen field exactly. Raises Refused, Problem."""
         source, parameters = self._matching(call.names[1])
         number = f"CAST({_path(self.query.total)} AS DECIMAL)"
         sums = f"COUNT(*) AS matching, COUNT({number}) AS numbers, CAST(SUM({number}) AS STRING) AS amount"

@@ -78,7 +78,7 @@ class _Keeping(NamedTuple):
 
 
 def series_named_by(ledger: str) -> str | None:
-    """The series of which a ledger is a period, judging by its name."""
+    """A ledger's name without its date suffix (`audit-2027-02` gives `audit`); None if it has none."""
     return ledger[: date.start()] if (date := _DATE_SUFFIX.search(ledger)) else None
 
 

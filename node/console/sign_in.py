@@ -78,7 +78,7 @@ async def sign_in(call: Call, api: OwnApi, bodies: Bodies, config: Config) -> we
 async def begin_company_sign_in(
     call: Call, bodies: Bodies, config: Config, provider: Provider
 ) -> web.Response:
-    """Send the browser to the provider."""
+    """Begin single sign-on: send the browser to the company's OpenID provider."""
     check_own_form(call)
     following = _own_page((await read_form(call, bodies)).get("next", ROOT))
     is_short = len(following) <= _FOLLOWING_LENGTH_MAX

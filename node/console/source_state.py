@@ -51,7 +51,7 @@ class _Revisions(msgspec.Struct):
 class SourceState(NamedTuple):
     """The state of the process that mirrors PostgreSQL into a ledger.
 
-    `positions` has the newest revisions of its replication position, and `changes` those of its `settings`.
+    `positions` is the recent history of its replication position; `changes` is the history of its settings.
     """
 
     settings: _Settings

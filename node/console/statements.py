@@ -1,4 +1,4 @@
-"""Queries that pages run for their reader, and advice when one fails."""
+"""Runs the queries of console pages as the signed-in user, and explains their failures."""
 
 from __future__ import annotations
 
@@ -47,7 +47,10 @@ async def ask(
 
 
 def explained(refused: Refused, narrowing: str) -> str:
-    """Why a query has failed, and what to do. Raises `refused` if the reader has to sign in."""
+    """A message that says why a query failed. Raises `refused` if the user has to sign in.
+
+    `narrowing` is the advice to append if the query was too large or the node overloaded.
+    """
     if refused.slug == "unauthenticated":
         raise refused
     fact = f"{refused.title}: {_POSITION.sub('', refused.detail).rstrip('.')}."

@@ -167,7 +167,7 @@ async def _mistake(call: Call, api: OwnApi, as_of: AsOf, refused: Refused) -> st
 async def _with_erased(
     call: Call, api: OwnApi, query: TableQuery, found: Documents, rows: list[_Row]
 ) -> tuple[list[_Row], str | None]:
-    """The rows of a page, with erased documents in their places, and `after` of the next page."""
+    """Merge erased documents into a page's rows by key. Return (rows, cursor of the next page or None)."""
     if not found.erased:
         return rows, found.next
     last, slash, tag = (found.next or "").partition("/")

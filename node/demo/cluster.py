@@ -391,7 +391,7 @@ class DemoCluster:
             await self._load(session, sample.declared_steps())
 
     async def _load(self, session: aiohttp.ClientSession, steps: Iterator[sample.Step]) -> None:
-        """Commit the steps that are missing, each in the name of its principal."""
+        """Commit the sample transactions that the ledger does not have yet, each as its own principal."""
         path = f"/v1/ledgers/{sample.LEDGER}/transactions"
         log_key = load_log_keys(self._log_key_file)[0]
         signer = NodeRequests(lambda: log_key)

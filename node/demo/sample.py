@@ -85,7 +85,7 @@ FIRST_VIN = "1CASTELL000000001"
 
 
 class Step(NamedTuple):
-    """A transaction of the sample. Its first operation writes `first_version` of its document."""
+    """A transaction of the demo data. Its first write creates version `first_version` of a document."""
 
     name: str
     principal: str
@@ -95,7 +95,7 @@ class Step(NamedTuple):
 
 
 def steps() -> Iterator[Step]:
-    """The transactions for `vehicles`. A new one begins wherever a vehicle would be written twice."""
+    """Yield the transactions that fill the table `vehicles`, split so that none writes a vehicle twice."""
     puts = _puts(lines())
     yield Step("registry", "registry-import", {"reason": "import of the former registry"}, puts[:_VEHICLES])
     batches: list[list[dict[str, Any]]] = [[]]

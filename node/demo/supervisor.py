@@ -37,7 +37,7 @@ OWN_VARIABLES = frozenset(
 """The settings that the demo must choose itself."""
 
 _OPTION_VARIABLES = frozenset({"STELED_ALLOW_ERASURE", "STELED_SEAL_INTERVAL_S"})
-"""`steled demo` reads these itself, so that its flags override them."""
+"""Environment variables that `steled demo` reads in place of its nodes, so that its flags override them."""
 
 _LOG_TAIL_SIZE_BYTES = 64 << 10
 

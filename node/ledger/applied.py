@@ -79,7 +79,7 @@ class News:
             self._timer = loop.call_at(max(loop.time(), self._told_s + self._interval_s), self.tell)
 
     def tell(self) -> None:
-        """Wake all readers now."""
+        """Immediately wake all tasks that wait for newly applied Raft entries."""
         self.count += 1
         self._is_due = False
         self._told_s = asyncio.get_running_loop().time()

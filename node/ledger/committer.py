@@ -139,7 +139,7 @@ class Submitter(Protocol):
 
 
 class EntryClock(Protocol):
-    """The clock for entries (node.upkeep.clocks.Clocks)."""
+    """Provides the timestamps of new Raft entries. Implemented by node.upkeep.clocks.Clocks."""
 
     def entry_time_us(self) -> int:
         """The time for an entry, in microseconds since the epoch.
@@ -149,7 +149,7 @@ class EntryClock(Protocol):
         ...
 
     def is_compared(self) -> bool:
-        """Whether the clock has been compared with others. Commands wait until then."""
+        """Whether the comparison with other nodes' clocks has ended. No command is proposed before that."""
         ...
 
 
@@ -495,7 +495,7 @@ class Committer:
         return max(1, sum(total <= YIELDING_DOCUMENTS_MAX for total in totals))
 
     def _holds_streams(self) -> bool:
-        """Whether commands of streams must wait for an entry in flight."""
+        """Whether bulk writes must wait for an earlier bulk entry to commit, to favour other writes."""
         if not self._streamed or not self.pacing.is_yielding:
             return False
         return any(group[-1].streamed for group in self._in_flight.values())

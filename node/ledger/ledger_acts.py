@@ -1,8 +1,10 @@
 """Creates, changes, imports, moves and deletes ledgers (an "act"), and records who did so in $access.
 
 These commands have no field for a principal, and a deletion leaves no journal. So the record is a second
-command in the same Raft entry, and both are applied or neither. The act directly follows the last command
-that the leader has applied, so the leader knows whether it will be refused, and a deleted ledger's last root.
+command in the same Raft entry, and both are applied or neither.
+
+The leader proposes an act only after it has applied all earlier commands. It therefore knows in advance
+whether the act will be refused, and can record the final root hash of a ledger that is being deleted.
 """
 
 from __future__ import annotations

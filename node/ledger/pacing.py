@@ -88,16 +88,16 @@ class Pacing:
     def refuses_writes(self) -> bool:
         """Whether the compaction backlog is high, so that writes are refused.
 
-        A stall is usually a short wait for a flush, so writes stay queued during a stall.
+        A write stall of the storage engine does not count: it is usually a short flush, so writes just wait.
         """
         return self._backlog() is Backlog.HIGH
 
     def portion(self, full: int) -> int:
-        """The size of the next step, given its size at full speed."""
+        """The batch size for background work: `full`, or less while client writes have priority."""
         return max(1, full // YIELDING_DIVISOR) if self.is_yielding else full
 
     def seal_keys(self, full: int) -> int:
-        """The number of changed keys that triggers a seal; normally `full`.
+        """How many changed keys trigger a seal (a block that records the state root); normally `full`.
 
         It is lower while a bulk load competes with other writes, because those writes wait for its seals.
         """

@@ -37,9 +37,9 @@ class NotPast(Exception):
 
 
 class TimeAhead(Exception):
-    """A wrong clock has put the ledger's time ahead.
+    """A wrong clock has dated a ledger's blocks in the future.
 
-    Until it is corrected, the recent past is not final.
+    Until the ledger's time is corrected, the result of a read as of a recent time could still change.
     """
 
     def __init__(self, ledger: str) -> None:
@@ -88,7 +88,7 @@ class Past:
                 await asyncio.wait([under_way])
 
     def alarms(self) -> list[str]:
-        """An alarm for each ledger whose time is ahead."""
+        """An alarm for each ledger whose time a wrong clock has set into the future."""
         latest = self._latest()
         ledgers = [info.name for info in self._store.ledgers()]
         return [str(TimeAhead(name)) for name in ledgers if self._store.journal(name).is_ahead(latest)]
@@ -126,7 +126,7 @@ class Past:
             now_us = self._clock.now_us()
 
     async def _close(self, ledger: str) -> None:
-        """Commit a CloseTime, so that new blocks are dated after now. Waiting readers share it."""
+        """Commit a command that makes all new blocks dated after now. Concurrent reads share one command."""
         closing = self._submitter.submit_ahead(CloseTime(ledger, self._clock.now_us()))
         self._closing[ledger] = closing
         closing.add_done_callback(lambda done: self._closed(ledger, done))

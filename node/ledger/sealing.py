@@ -73,7 +73,7 @@ class Sealing:
         machine.on_applied(self._applied)
 
     async def covering(self, ledger: str, seq: int) -> Sealed:
-        """Wait for a seal that covers block `seq`. The leader seals at once.
+        """Wait until a seal (a record of the state root) makes block `seq` provable. A leader seals at once.
 
         Raises LedgerUnknown, LedgerReplaced when another ledger took its name meanwhile, and NotSealed when
         no seal comes in time or sealing is off.
@@ -95,7 +95,7 @@ class Sealing:
         return sealed
 
     def leadership(self, leads: bool) -> None:
-        """Handle the gain or loss of the leadership."""
+        """Resume sealing ledgers on becoming leader; drop pending requests and timers on stepping down."""
         if leads:
             for state in self._store.machine.ledgers.values():
                 self._seal_if_needed(state)

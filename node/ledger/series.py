@@ -1,11 +1,12 @@
-"""Chains of writes that commit in order, although each is queued before its predecessor has an outcome.
+"""Commits a client's pipelined writes in order. Such a sequence of writes is called a chain.
 
-Replicas limit the work per Raft entry, and refuse transactions beyond the limit as overloaded. The client
-retries such a transaction, so no later write of its chain may commit. Checks of signatures and conditions are
-limited this way, so the write after such a transaction waits for its outcome.
+A write is normally queued before its predecessor has an outcome. But replicas limit the work per Raft entry,
+and refuse transactions beyond the limit as overloaded. The client retries a refused transaction, so no later
+write of its chain may commit. Two kinds of write count towards such limits:
 
-Partial updates of documents are limited too, but must be quick on a busy key. Once an update is refused, so
-are all later updates in its entry. So only updates may follow a pending update, and only in the same entry.
+- A transaction with signatures or conditions. The next write waits for its outcome.
+- A partial update of a document, which must be quick on a busy key. Once an update is refused, so are all
+  later updates in its entry. Only updates may therefore follow a pending update, and only in the same entry.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ class Link:
         self._previous = previous
         self._has_passed = asyncio.Event()
         self.after: asyncio.Future[Outcome] | None = None
-        """The future outcome of the nearest earlier write in the chain that was queued for commit."""
+        """The future outcome of the client's nearest earlier pipelined write that was queued for commit."""
         self._update: asyncio.Future[Outcome] | None = None
         """The future outcome of the last partial document update that this chain of writes has queued."""
         self.outcome: asyncio.Future[Outcome] | None = None
@@ -38,7 +39,10 @@ class Link:
         """Whether this write or an earlier one must be repeated, so that later ones must not commit."""
 
     async def wait(self) -> None:
-        """Wait until the previous write is queued or has ended. The caller must then check `is_broken`."""
+        """Wait until the client's previous pipelined write is queued for commit or has finished.
+
+        The caller must then check `is_broken`.
+        """
         if (previous := self._previous) is not None:
             await previous._has_passed.wait()
             self.is_broken = previous.is_broken
@@ -46,15 +50,18 @@ class Link:
             self._update = previous._update
 
     async def wait_to_queue(self, command: Transact) -> None:
-        """Wait for the outcome of the chain's earlier partial updates, which may be refused as overloaded.
+        """Wait for the client's earlier pipelined partial updates, which may be refused as overloaded.
 
-        Another update need not wait: in the same Raft entry, it would be refused with them.
+        Returns at once if `command` is an update too: in the same Raft entry, it would be refused with them.
         """
         if self._update is not None and not isinstance(command, Updating):
             await asyncio.wait([self._update])
 
     def note_queued(self, command: Transact, outcome: asyncio.Future[Outcome], *, is_delayed: bool) -> None:
-        """Let the next write begin, unless it could overtake this one."""
+        """Record that this write is queued, and let the client's next pipelined write begin.
+
+        If this write is delayed, signed or conditional, the next write could overtake it, and keeps waiting.
+        """
         self.outcome = outcome
         if not (is_delayed or command.signed or command.conditions):
             self._update = outcome if isinstance(command, Updating) else self._update
@@ -62,13 +69,13 @@ class Link:
 
     @property
     def awaits_update(self) -> bool:
-        """Whether an earlier document update in the chain is pending. Valid only at proposal time."""
+        """Whether the client has an earlier pipelined update pending. Valid only at proposal time."""
         update = None if self._previous is None else self._previous._update
         return update is not None and not update.done()
 
     @property
     def has_gap(self) -> bool:
-        """Whether an earlier write in the chain failed and will be retried, so this write must not commit."""
+        """Whether an earlier pipelined write failed and will be retried, so this write must not commit."""
         return any(map(_has_failed, self._earlier_outcomes()))
 
     def _earlier_outcomes(self) -> Iterator[asyncio.Future[Outcome]]:
@@ -79,12 +86,12 @@ class Link:
             link = link._previous
 
     async def skip(self) -> None:
-        """Skip a refused write: wait for the previous write, then let the next write begin."""
+        """Skip a refused write in a client's pipeline: await its predecessor, then unblock its successor."""
         await self.wait()
         self.release()
 
     def release(self) -> None:
-        """Let the next write begin."""
+        """Unblock the client's next pipelined write, which waits for this write."""
         self._has_passed.set()
 
 

@@ -109,7 +109,7 @@ class Transaction:
         self.step = -1
         """The number that the client gave its last request, if it numbers them."""
         self.postgres_now_us: int | None = None
-        """The time of its first statement in PostgreSQL's dialect, which now() gives in all of them."""
+        """The value of now() in PostgreSQL's dialect: the time of the transaction's first such statement."""
         self._view = view
         self._reads = ReadSet()
         self._writes: dict[str, dict[str, bytes | None]] = {}
@@ -266,9 +266,9 @@ class Transaction:
         self._reads.add_key(table, key)
 
     def remember_keys(self, table: str, prefix: str = "", after: str = "", end: str | None = None) -> None:
-        """Add the keys with `prefix` from after `after` up to `end` to the read set.
+        """Add a range to the read set: the keys with `prefix` for which `after < key <= end`.
 
-        This is for reads of `view`, which do not show the transaction's own writes.
+        This is for direct reads of the snapshot (`view`), which do not show the transaction's own writes.
         """
         low = max(prefix.encode(), after.encode() + b"\0" if after else b"")
         self._reads.add_range(table, low, end_of(prefix.encode()) if end is None else end.encode() + b"\0")
@@ -334,7 +334,7 @@ class Transaction:
                 yield _addend(provable, ranges, key, payload, 1)
 
     def _provable(self, table: str, index: str) -> Provable | None:
-        """The definition of a provable index; None if it was dropped, and so has no totals either."""
+        """The definition of an index with provable counts and sums; None if the index was dropped."""
         for each in self._view.indexes(table):
             if each.name == index and each.provable:
                 definition = IndexDefinition(index, each.created_seq, each.fields, each.unique, sum=each.sum)
@@ -381,7 +381,10 @@ class Transaction:
 
     @contextmanager
     def unless_full(self) -> Iterator[None]:
-        """Undo a statement that does not fit after the earlier ones, and raise TransactionFull."""
+        """Undo the statement in the `with` block if it exceeds the transaction's size limits.
+
+        Then raises TransactionFull. For the first statement, TransactionTooLarge propagates instead.
+        """
         writes = {table: written.copy() for table, written in self._writes.items()}
         count, before = len(self._statements), (self._operations, self._size_bytes, self._replaced)
         try:
@@ -501,7 +504,7 @@ class Transaction:
             )
 
     def _read(self, table: str, key: str) -> Revision | None:
-        """Read a document with content from the snapshot, and add the key to the read set."""
+        """Read a key from the snapshot, and add it to the read set. None if absent, deleted or erased."""
         if table in self._created:
             return None
         found = self._view.get(table, key)
@@ -524,7 +527,10 @@ class Transaction:
 def _addend(
     provable: Provable, ranges: Sequence[tuple[bytes, bytes]], key: str, payload: bytes, sign: int
 ) -> tuple[int, int] | None:
-    """A document's (count, sum) in the index `ranges`, times `sign`; None if the commit will refuse it."""
+    """What one document contributes to the (count, sum) totals of some index ranges.
+
+    `sign` is 1 to add the document, or -1 to remove it. Returns None if the commit will refuse the document.
+    """
     try:
         entry, units = provable.entry(key, Members(payload))
     except RuleBroken:

@@ -35,9 +35,9 @@ Subject = tuple[str, Condition]
 
 
 class Waiter:
-    """A transaction's state in the queues for contended documents and ranges.
+    """The locks on contended documents and index ranges that a transaction holds or waits for.
 
-    `shares` is like a shared lock: blind writes set it, so that several can access one document concurrently.
+    With `shares`, its locks are shared, so that several blind writes can access one document concurrently.
     """
 
     __slots__ = ("awaited", "held", "is_committing", "shares", "wait_left_s")

@@ -68,7 +68,10 @@ def prepare(folder: int, new_ledger: str, convert: bool) -> Identity:
 
 
 def make_private() -> None:
-    """Correct the modes that git, zip or Kubernetes' fsGroup leave. Raises FolderUnusable and OSError."""
+    """Restrict the key files and their folders to the owner, if other users have access to a key.
+
+    git, zip and Kubernetes' fsGroup can loosen these permissions. Raises FolderUnusable and OSError.
+    """
     if not any(each.stat().st_mode & 0o077 for each in (LOG_KEY, COSIGNER_KEY)):
         return
     try:
@@ -91,7 +94,7 @@ def _hide_from_git(folder: Path) -> None:
 
 
 def finish(identity: Identity, policy: str) -> None:
-    """Record that a new folder is complete."""
+    """Mark a local ledger's new folder as initialized, by durably writing its identity file."""
     write_private(_UNFINISHED, msgspec.json.encode(msgspec.structs.replace(identity, policy=policy)))
     _UNFINISHED.rename(IDENTITY)
     for each in (KEYS, HERE, HERE / os.pardir):

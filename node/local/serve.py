@@ -128,7 +128,10 @@ class LocalNode(Node):
             self._on_fatal(StoreRemoved("the folder's database was deleted or replaced while the node ran"))
 
     async def _watch(self) -> None:
-        """Stop the node once its socket or the file `users` is gone. A remaining client starts a new node."""
+        """Stop the node once its socket or its clients' lock file, `users`, is deleted.
+
+        A client that still has the folder open then starts a new node.
+        """
         with suppress(FileNotFoundError):
             while self._socket.exists():
                 await asyncio.sleep(WATCH_INTERVAL_S)

@@ -449,7 +449,7 @@ def _check_name(name: str, parameter: str) -> None:
 
 
 def _check_key(kms_key: str | None) -> None:
-    """Refuse a KMS key, which the sender would expect to encrypt data.
+    """Refuse a request that names an AWS KMS key, because Stele would not encrypt the data with it.
 
     Raises QldbError.
     """
@@ -505,7 +505,7 @@ def _number(strand: Strand, given: _IonText, parameter: str) -> int:
 
 
 def _path(strand: Strand, number: int, tip: _IonText) -> list[bytes]:
-    """The proof from a block to the digest at a tip. Raises QldbError."""
+    """The Merkle proof of block `number` in the tree whose last block is `tip`. Raises QldbError."""
     last = _number(strand, tip, "DigestTipAddress")
     if last < number:
         detail = "DigestTipAddress: the block is later than the digest, which does not cover it"

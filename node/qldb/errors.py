@@ -64,7 +64,7 @@ class QldbError(Exception):
 
 
 class QuotaReached(QldbError):
-    """The control plane's LimitExceededException, which has another status than the session's."""
+    """LimitExceededException for QLDB's control plane: HTTP status 400, whereas the session API uses 503."""
 
     def __init__(self, message: str) -> None:
         super().__init__("LimitExceededException", message)

@@ -95,7 +95,7 @@ class Front:
             raise UnknownKey("the request has no valid credentials")
 
     async def _authenticate(self, call: Call, body: bytes) -> None:
-        """Check the request's signature, and count it.
+        """Check the request's signature, and charge the request to its sender's rate limit.
 
         Raises UnknownKey, WrongSignature, and Problem (no-leader, rate-limited).
         """
@@ -169,7 +169,7 @@ def _is_signed(call: Call) -> bool:
 
 
 def _checked(response: Response) -> Response:
-    """Return the leader's answer. Raises Problem if it is a problem of Stele's API."""
+    """Return the leader's response, or raise it as a Problem if it is an error in Stele's own format."""
     if isinstance(response, WholeAnswer) and response.headers.get("Content-Type") == CONTENT_TYPE:
         found = msgspec.json.decode(response.body, type=ProblemDocument)
         raise Problem(found.kind.removeprefix(TYPE_PREFIX), found.detail)

@@ -46,9 +46,10 @@ class LostCommits:
             session.last_write = None
 
     def check(self, session: Session, write: Fingerprint) -> None:
-        """Raise QldbError if `write` repeats a commit whose response probably never reached the driver.
+        """Raise QldbError if `write` reruns a commit whose response was probably lost, and writes new data.
 
-        An idempotent repetition is allowed. The commit stays remembered, as the refusal can get lost too.
+        A rerun that writes exactly the same contents is harmless, and is allowed. The commit stays
+        remembered, as the refusal can get lost too.
         """
         for lost in self._of_sender(session):
             if lost.commit.statements == write.statements and lost.commit.contents != write.contents:

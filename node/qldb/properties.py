@@ -44,7 +44,10 @@ class LedgerProperties:
         return self.stored(key)[0]
 
     def stored(self, key: str) -> tuple[Properties, int | None]:
-        """The properties, and the version of their document, None without one."""
+        """Return (a ledger's or table's tags and permissions mode, version of the document that has them).
+
+        If nothing is stored under `key`, return (the defaults, None).
+        """
         store = self.writer.store
         if store.ledger(ACCESS_LEDGER) is None or store.view(ACCESS_LEDGER).table(TABLE) is None:
             return Properties(), None
@@ -62,9 +65,9 @@ class LedgerProperties:
         tags: dict[str, str] | None = None,
         without: tuple[str, ...] = (),
     ) -> None:
-        """Set the mode, add tags and remove tags. Raises QldbError.
+        """Set QLDB's permissions mode, add `tags`, and remove the tags in `without`. Raises QldbError.
 
-        The caller must have read the newest state.
+        The caller must first make a strong read, so that this node's copy of the properties is current.
         """
         async with self._changing:
             known, version = self.stored(key)

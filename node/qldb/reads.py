@@ -19,8 +19,9 @@ from storage.index.reading import IndexInfo
 from storage.view import Content, Revision, View
 
 QLDB_REVISIONS_AT_ONCE_MAX = 16
-"""Revisions that a query reads in one step, with the information of their blocks, which may have some
-megabytes each."""
+"""The most revisions that a query reads in one step. Each is read with its block's metadata, which may be
+several megabytes.
+"""
 
 _INDEX_STATES = {"building": "BUILDING", "failed": "FAILED"}
 

@@ -64,7 +64,7 @@ _Members = dict[str, Any]
     work_timeout_s=limits.QUERY_TURN_TIMEOUT_S + limits.QUERY_TIMEOUT_S,
 )
 async def send_command(call: Call, session_commands: SessionCommands) -> Response:
-    """The session protocol of Amazon QLDB."""
+    """Execute a command of an Amazon QLDB driver (SendCommand)."""
     return await session_commands.front.answer(
         call, commands.MEDIA_TYPE, lambda body: session_commands.serve(call, body), _PATIENCE
     )
@@ -96,7 +96,7 @@ _PATIENCE = Patience(_leader_wait_s, _given_up)
 
 @dataclass
 class SessionCommands:
-    """Executes commands, on the leader."""
+    """Executes the commands of QLDB's drivers, such as StartSession and CommitTransaction, on the leader."""
 
     front: Front
     reads: Reads
@@ -218,7 +218,7 @@ class SessionCommands:
         }
 
     def _page(self, call: Call, found: Open, rows: list[bytes]) -> _Members:
-        """The first page of rows. Raises QldbError when the rest cannot be stored."""
+        """Return the first page of rows, and keep the rest in memory. Raises QldbError if it is too large."""
         size_bytes = 0
         for count, row in enumerate(rows, start=1):
             size_bytes += len(row)
@@ -334,7 +334,7 @@ def _committed(asked: commands.CommitTransaction) -> _Members:
 
 
 def _check_rows(call: Call, found: Open) -> None:
-    """Raise Problem (forbidden) if the sender has lost a role that the transaction's rows needed."""
+    """Raise Problem (forbidden) if the sender has lost access to a table that the transaction has used."""
     (ledger,) = call.names
     for table in found.tables_shown:
         require(call.principal, "read", ledger, table)
@@ -367,7 +367,7 @@ def _check(outcome: Outcome | None) -> None:
 
 
 def _ended(transaction_id: str, error: Exception) -> QldbError:
-    """The error for a transaction that has ended before its time."""
+    """The QLDB error for a transaction that the server has evicted, or that has expired."""
     if isinstance(error, SessionExpired):
         # Drivers run the transaction again after this error.
         detail = "too many transactions were open, so this one was ended; nothing was written"

@@ -23,7 +23,7 @@ from stele.qldb.tree import dot
 from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, DropTable, UndropTable
 
 QLDB_SESSIONS_MAX = 3_000
-"""Sessions of a ledger. Drivers keep a pool of them, mostly without a transaction."""
+"""The most QLDB sessions per ledger. Drivers keep a pool of sessions, mostly without a transaction."""
 
 QLDB_SESSION_LIFETIME_S = 900.0
 QLDB_TRANSACTION_LIFETIME_S = 30.0
@@ -111,7 +111,7 @@ class Open:
 
     @property
     def text(self) -> str:
-        """The id in QLDB's format."""
+        """The transaction's id in QLDB's text format."""
         return id_text(self.id)
 
     @property
@@ -120,7 +120,7 @@ class Open:
         return {each.table: id_text(tx) for tx, each in self.definitions if isinstance(each, CreateTable)}
 
     def keep(self, rows: list[bytes]) -> str:
-        """Store remaining rows; return their token.
+        """Buffer the unsent rows of a result; return the page token with which the driver fetches them.
 
         Raises QldbError if there are too many.
         """

@@ -100,7 +100,7 @@ class Strand:
         return len(self._seqs)
 
     async def catch_up(self, size: int) -> None:
-        """Extend the tree to the ledger's first `size` blocks."""
+        """Extend the Merkle tree behind QLDB's digest to cover the ledger's first `size` blocks."""
         async with self._catching_up:
             begun_s = perf_counter()
             while self._next < size:
@@ -147,7 +147,10 @@ class Strand:
         return is_in_step and decode_leaf(block.leaves[0]).table.startswith(CATALOGUE_TABLE)
 
     def outline(self, seq: int) -> str | None:
-        """QLDB's block without the documents, as Ion text; None if no client of QLDB has written it."""
+        """The QLDB block stored in journal block `seq`, as Ion text without its documents.
+
+        None if the journal block was not written through QLDB's interfaces.
+        """
         information = self._journal.block(seq).information
         return _information(information).qldb if b'"qldb":' in information else None
 
@@ -235,7 +238,7 @@ class Strand:
         return self._seqs[number]
 
     def block(self, number: int) -> Block:
-        """Read the block at position `number` of the strand, with the data that GetBlock needs."""
+        """Read a block by its QLDB sequence number, with the data that GetBlock needs."""
         seq = self._seqs[number]
         stored = self._journal.block(seq)
         header = parse_header(stored.header)
@@ -261,7 +264,7 @@ class Strands:
     _kept: OrderedDict[bytes, Strand] = field(default_factory=OrderedDict, init=False)
 
     async def of(self, ledger: str) -> Strand:
-        """The strand of a ledger, with every block that this node has applied.
+        """A ledger's journal as a QLDB block chain (strand), with every block that this node has applied.
 
         Raises LedgerUnknown and QldbError.
         """

@@ -50,9 +50,10 @@ def check_repeatable(statement: str, plan: Plan) -> None:
 
 
 def canonical_pieces(plan: Plan, values: Iterable[Any], names: list[str] | None) -> Iterator[bytes]:
-    """The canonical JSON of `columns`, `row_types` and `rows`, in pieces. Raises EvaluationFailed.
+    """Yield a query's result as canonical JSON, in pieces. Raises EvaluationFailed.
 
-    `names` are the columns in PostgreSQL's dialect, whose rows are arrays of texts.
+    The JSON has the keys "columns", "row_types" and "rows". In PostgreSQL's dialect, `names` has the column
+    names, and each row is an array of strings. Otherwise, `names` is None.
     """
     # A row is kept as its text and the name of its shape, which take a fraction of its objects' memory.
     found: list[tuple[bytes, str]] = []

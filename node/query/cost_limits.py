@@ -25,13 +25,19 @@ It exceeds TREE_NODES_MAX because that dialect expands `*` and makes each column
 
 DOCUMENTS_MAX = 8
 DOCUMENT_PARTS_MAX: Mapping[CodecName, int] = {"json": 128, "ion": 64}
-"""The most commas and opening brackets in the documents read: a count of values without decoding."""
+"""The most values in the documents that a statement may read on the event loop, by codec.
+
+The number is estimated without decoding, by counting commas and opening brackets.
+"""
 
 READ_SIZE_BYTES_MAX: Mapping[CodecName, int] = {"json": 8 << 10, "ion": 2 << 10}
 
 VALUES_MAX = 256
 TEXT_LENGTH_MAX = 32 << 10
-"""The most characters in the parameters, and again in documents and rows. VALUES_MAX applies likewise."""
+"""The most characters that a statement may process on the event loop.
+
+Like VALUES_MAX, the limit applies once to the parameters, and separately to documents and rows together.
+"""
 
 NUMBER_DIGITS_MAX = 40
 """The most digits on each side of the decimal point."""
@@ -71,7 +77,10 @@ class ValueBudget:
         self._length = TEXT_LENGTH_MAX
 
     def spend(self, value: Value) -> None:
-        """Count a value and its parts. Raises TooCostly, also for a long number."""
+        """Deduct a value's nested values and characters from the budget.
+
+        Raises TooCostly if the budget is exceeded, or if a number has too many digits.
+        """
         rest = [value]
         for each in rest:
             if type(each) is Exact:
@@ -117,7 +126,7 @@ def _check_number(number: float | Decimal) -> None:
 
 
 def cheap_names(statement: str, plan: Plan) -> frozenset[str] | None:
-    """The folded names in a statement, if its plan is cheap.
+    """A statement's case-folded identifiers, or None if its plan is too costly for the event loop.
 
     A cheap plan is short, reads at most one table, by key or by equality on an index, and has only
     expressions whose cost is linear in their operands.

@@ -137,7 +137,7 @@ def former_declarations(ask: StatementRequest, sources: Sources, read_pages: Rea
 def sources_of(
     statement: str, tables: Sequence[Table], codec_name: CodecName, postgres: Postgres | None = None
 ) -> Sources:
-    """Find a statement's past sources, such as AS OF and `history()`. Raises REFUSED."""
+    """Find where a statement reads historical data, as with AS OF or `history()`. Raises REFUSED."""
     names = [each.name for each in tables if each.may_read and not each.is_dropped]
     dropped = [each.name for each in tables if each.may_read and each.is_dropped]
     if postgres is not None:

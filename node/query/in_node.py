@@ -252,7 +252,7 @@ class Attempt:
 
 
 class _BoundedCodec:
-    """A codec for one statement, which raises TooCostly when its values exceed the allowance."""
+    """A codec that raises TooCostly once a statement has handled too much data for the event loop."""
 
     def __init__(self, values: Codec) -> None:
         self.allowance = ValueBudget()

@@ -1,7 +1,7 @@
-"""Runs a SELECT of one document by its key, without pages and without waiting.
+"""A synchronous fast path for a SELECT of one document by its key.
 
-The plan is the one that `execute` would run. A run that fails or needs anything else has no effect, and the
-statement then takes the general path, which alone reports errors.
+The plan is the one that `execute` would run. If the run fails or needs more than that document, it has no
+effect. The statement then takes the general path, which alone reports errors.
 """
 
 from __future__ import annotations

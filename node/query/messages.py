@@ -63,7 +63,7 @@ class StatementRequest(msgspec.Struct, frozen=True, tag=True):
     """The statement's time, in microseconds since the epoch; None for the present."""
 
     new_keys: tuple[str, ...] = ()
-    """Keys for documents that are inserted without one, in the order of their canonical JSON."""
+    """Keys for documents inserted without a key, assigned in the order of the documents' canonical JSON."""
 
     types: dict[str, Any] | None = None
     """The types of the parameters (stele.rules.value_types)."""
@@ -115,17 +115,17 @@ class Given(msgspec.Struct, frozen=True, tag=True):
 
 
 class Rows(msgspec.Struct, frozen=True, tag=True):
-    """Worker to node: rows, a line of JSON each.
+    """Worker to node: result rows, a line of JSON each.
 
-    If a row's types differ from those of the row before, they follow it after a tab. More rows, an answer or
-    a refusal follow.
+    If a row's field types differ from the previous row's, its line is `<row><tab><types>`. The next message
+    has more rows, an answer or a refusal.
     """
 
     lines: bytes
 
 
 class Read(msgspec.Struct, frozen=True, tag=True):
-    """Worker to node: how the statement has read tables.
+    """Worker to node: the conditions and indexes that the statement used on each table, for index advice.
 
     An answer or a refusal follows.
     """
@@ -162,7 +162,7 @@ class Answer(msgspec.Struct, frozen=True, tag=True):
     writes: list[Write] = []
     schema_change: SchemaChange | SchemaSteps | None = None
     documents_read: int = 0
-    """Only counted for the codec "ion"."""
+    """How many documents the statement read. Counted only for QLDB's drivers (the codec "ion")."""
 
     statement: str = ""
     """The statement for the journal, with its literals masked."""

@@ -50,7 +50,10 @@ class MissedFieldCheck:
 
 
 def _signs(path: Names) -> Iterator[bytes]:
-    """Byte patterns that suggest JSON has a dotted name where `path` nests objects, or the reverse."""
+    """Byte patterns that suggest a document spells `path` differently.
+
+    For example, it has `{"a.b":1}` where the path expects `{"a":{"b":1}}`, or the reverse.
+    """
     joined = [f"{left}.{right.partition('.')[0]}" for left, right in pairwise(path)]
     split = [part + '":{' for name in path for part in name.split(".")[:-1]]
     return map(str.encode, sorted({*joined, *split, *map(fold, joined + split)}))

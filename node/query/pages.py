@@ -26,7 +26,7 @@ class _Read(_Request, frozen=True, kw_only=True):
     past: Snapshot | History | None = None
     rows: int = 1
     members: frozenset[str] | None = None
-    """The members of revisions that the statement uses (node.query.revisions); None for all."""
+    """The fields of each revision record that the statement uses (node.query.revisions); None for all."""
 
 
 class ByKey(_Read, frozen=True):
@@ -43,8 +43,9 @@ class Scan(_Read, frozen=True):
     prefix: str = ""
     after: str = ""
     field: str | None = None
-    """Leaves out documents that cannot have this field. Such a scan only decides what a name in the statement
-    means, so its documents do not count as read."""
+    """If set, the scan skips documents that certainly lack this field. Such a scan only serves to resolve an
+    identifier in the statement, so its documents do not count as read.
+    """
 
 
 class ByIndex(_Read, frozen=True):
@@ -64,7 +65,7 @@ class HasTarget(_Request, frozen=True):
 
 
 class SurveyIndex(_Request, frozen=True):
-    """Asks whether an index has values that compare unlike their keys, such as times in strings.
+    """Asks whether queries compare some indexed values differently from the index, as with time strings.
 
     The node may read `rows` documents to find out.
     """
@@ -81,7 +82,7 @@ class WatchRanges(_Request, frozen=True):
 
 
 class HoldIndex(_Request, frozen=True):
-    """Makes an index readable as of `past`."""
+    """Asks the node to prepare an index for reads of the table at an earlier moment, `past`."""
 
     index: str
     past: Snapshot
@@ -129,7 +130,7 @@ class WalkChanges(_Request, frozen=True):
 
 
 class CoverageWarnings(_Request, frozen=True):
-    """Requests warnings about the rows that completed reads of `changes()` have omitted."""
+    """Asks for warnings about rows that `changes()` left out. Sent after its reads have finished."""
 
     past: JournalRange
 
@@ -178,8 +179,10 @@ class Page(msgspec.Struct, frozen=True):
     """The node's response to a statement's request. Each kind of request sets only some fields.
 
     `documents` has (key, content) pairs. The next page begins after the key `after` or the index entry
-    `place`. `outlines` are only for revisions in QLDB's format (qldb_blocks.py). A check of an index's kinds
-    of values (`SurveyIndex`) sets `contents` when it is complete, or `after` if it can continue.
+    `place`. For revisions in QLDB's format, `outlines` has their blocks as Ion text without documents.
+
+    A finished `SurveyIndex` sets `contents`: which kinds of values in each indexed field need special
+    comparison. An unfinished survey sets `after` if it can continue.
     """
 
     documents: list[tuple[str, bytes]]
@@ -218,7 +221,7 @@ class Page(msgspec.Struct, frozen=True):
 
 
 ReadPages = Callable[[Sequence[Wanted]], Sequence[Page]]
-"""Fetches the pages for the first one or more of the given requests."""
+"""Sends read requests to the node, and returns one Page for each of the first n requests (n >= 1)."""
 
 ReadAhead = Callable[[Wanted], None]
 """Announces the next request, so that the node reads that page while the statement evaluates this one."""

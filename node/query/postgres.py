@@ -1,4 +1,4 @@
-"""Plans in PostgreSQL's dialect as the node needs them: their descriptions, and their errors."""
+"""Prepares statements in PostgreSQL's dialect, describes them, and adds SQLSTATE codes to their errors."""
 
 from __future__ import annotations
 

@@ -142,7 +142,7 @@ class Tables(dict[str | Past, Documents]):
         return pages
 
     def _count(self, wanted: Wanted, count: int) -> None:
-        """Count documents that were read. Raises IndexMissing."""
+        """Count documents read. Warn or raise IndexMissing if a missing index makes a scan too long."""
         self.documents_read[wanted.table, wanted.index if isinstance(wanted, ByIndex) else None] += count
         if wanted.table not in self._missing_indexes or self._scanned_max is None or not _reads_all(wanted):
             return
@@ -195,7 +195,7 @@ class Tables(dict[str | Past, Documents]):
 
 
 def _reads_all(wanted: Wanted) -> bool:
-    """Whether a request is part of a read of all present documents."""
+    """Whether a request belongs to a full scan of a table's current documents, directly or by index."""
     if isinstance(wanted, ByIndex):
         return not (wanted.low or wanted.high or wanted.past)
     return isinstance(wanted, Scan) and not (wanted.prefix or wanted.past)

@@ -13,10 +13,10 @@ from msgspec.structs import replace
 from stele.query.plan.observed import Observed
 
 QUERY_WAY_SIZE_BYTES_MAX = 512
-"""The size limit of a statement's conditions in the statistics, since names can have any length."""
+"""The most bytes of filter conditions recorded per access pattern. Field names can have any length."""
 
 QUERY_WAYS_KEPT = 1_000
-"""Access patterns that a node remembers for advice on indexes."""
+"""The maximum number of access patterns that a node remembers for advice on indexes."""
 
 _AccessPattern = tuple[bytes, str, str, str | None, tuple[str, ...]]
 

@@ -53,7 +53,7 @@ LONG_READ_DOCUMENTS = 2_000
 LONG_READ_PAGE_ROWS = 1_000
 
 COMPLETION_REVISIONS = 16
-"""History pages include all fields that a query uses once over 1 in this many revisions needs them.
+"""Fetch optional fields with each history page if more than 1/N of revisions need them; this is N.
 
 Fetching one revision's optional fields later costs about as much as including them for this many.
 """
@@ -146,7 +146,7 @@ class TableReader(Pager):
         if projection is not None and isinstance(past, History):
             self._first_members = members_in(projection.first)
         self._revisions = self._completed = 0
-        """How many revisions the last history page had, and how many needed their optional fields."""
+        """How many revisions the last history page had, and for how many the query read on-demand fields."""
 
     def all(self) -> Iterator[_Pair]:
         return self._documents([self._wanted])

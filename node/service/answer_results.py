@@ -67,7 +67,10 @@ class ResultDigest:
         self.digest = sha256()
 
     async def take(self, piece: bytes) -> None:
-        """Hash the next piece, and buffer it if wanted. Raises Problem (overloaded, query-too-large)."""
+        """Hash the next piece of a query's result, and buffer the piece if the result is being kept.
+
+        Raises Problem (overloaded, query-too-large).
+        """
         if self._awaits_columns:
             self._awaits_columns = False
             self.columns_line, _, piece = piece.partition(b"\n")

@@ -25,7 +25,10 @@ _REVISIONS_AT_ONCE = 64
 
 @dataclass
 class _Superseding:
-    """Finds the superseded files of a document, given all that were committed, erased ones too."""
+    """Finds which of a document's attachments were replaced by a later file of the same name.
+
+    First call `add` for every committed file of the document, including erased files.
+    """
 
     before_seq: int = 0
     """Files committed before this block may have been replaced by an erased file of unknown name."""
@@ -56,7 +59,7 @@ class _Superseding:
 
 @dataclass(frozen=True)
 class Owner:
-    """A document that has files or may get some. Its table may be dropped."""
+    """Identifies a document, even in a dropped table, for reading or adding its attachments."""
 
     store: Store
     view: View

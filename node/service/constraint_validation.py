@@ -100,7 +100,10 @@ class Validation:
         unproven = _unproven(before, wanted or Declaration())
         self._entry = TableEntry(table, "active", declaration=unproven)
         self.targets = new_targets(before, wanted)
-        """The newly referenced tables, whose documents can still be deleted during the check."""
+        """The tables that the new declaration adds references to.
+
+        Their documents can still be deleted during validation, which then has to start again.
+        """
         self.restarts = 0
         self._dropped = dropped
         self._rules = rules_of(unproven)
@@ -120,7 +123,10 @@ class Validation:
         return self._after is None and self.seq >= view.seq
 
     def step(self, view: View, journal: Journal, table_id: str) -> None:
-        """Check more documents of the newest view. Raises InvalidDocument, Duplicate or TooManyValues."""
+        """Validate the next batch of documents against the table's new declaration.
+
+        `view` must be the ledger's current state. Raises InvalidDocument, Duplicate or TooManyValues.
+        """
         if self._after is not None:
             documents, after = (self._dropped or view).contents(
                 self._table, "", self._after, _PAGE_DOCUMENTS, limits.QUERY_PAGE_SIZE_BYTES

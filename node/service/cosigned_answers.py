@@ -61,7 +61,7 @@ The query's own running time is added.
 """
 
 UNNEEDED_REPLICA_S = 2.0
-"""How long a replica may go on when its answer is no longer needed. A cancellation ends its worker."""
+"""The grace period before a replica's unneeded query is cancelled, which kills its worker process."""
 
 TABLES_SIZE_BYTES_MAX = 512 << 10
 """The size limit of the list of tables in a cosigned answer. A longer list is omitted.
@@ -84,7 +84,10 @@ class Question(NamedTuple):
 
 
 class Signed(NamedTuple):
-    """One replica's answer. `tables` is the list of the tables read, or empty."""
+    """One replica's signed statement of a query's result.
+
+    `tables` is the encoded list of the tables read; it is empty if no such list was signed.
+    """
 
     claim: dict[str, Any]
     tables: bytes
@@ -99,7 +102,7 @@ Returns the status and body of the response; status 0 and the reason if there is
 
 
 class _Uncovered(Problem):
-    """The query reads a block after its checkpoint."""
+    """A query cannot be cosigned, because it reads a block newer than the checkpoint for its result."""
 
     def __init__(self, seq: int) -> None:
         super().__init__("not-sealed", f"the query reads block {seq}, which is after the checkpoint")
@@ -144,7 +147,10 @@ class _CoveredReads(StatementReads):
         return text if len(text) <= TABLES_SIZE_BYTES_MAX else b""
 
     async def _blocks_read(self, source: Past) -> list[tuple[str, int, int]]:
-        """(id, last block, first block) for each table of a query source. First is -1 for a snapshot."""
+        """The blocks that a historical read covers, as (table id, last block, first block) for each table.
+
+        The first block is -1 if the table is read at a single moment rather than over a range.
+        """
         if isinstance(source, JournalRange):
             changes = await self._journal(source)
             return [(table, changes.extent.last_seq, changes.extent.first_seq) for table in changes.tables]

@@ -183,7 +183,10 @@ class Counters:
 
 
 def _counter(view: View, table: str, column: str) -> tuple[str, Identity]:
-    """The key of a column's counter, and its settings. A name may have characters that a key cannot have."""
+    """Return (document key of a column's counter, the column's identity settings).
+
+    The key has a hash of the column's name, because the name may have characters that keys do not allow.
+    """
     info = view.table(table)
     found = info and field_named((info.declaration or Declaration()).fields, column)
     if info is None or found is None or (identity := identity_of(found)) is None:

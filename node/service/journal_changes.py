@@ -47,7 +47,10 @@ PARTS_MAX = 1_024
 """How many later blocks of a multi-block PostgreSQL transaction are searched for the end user's name."""
 
 LEFT_OUT_BLOCKS_MAX = 10_000
-"""The most blocks tracked to warn of changes recorded within a queried period but committed outside it."""
+"""The most omitted blocks that `changes()` tracks for its warning.
+
+Such a block reached the ledger within the queried time range, but PostgreSQL committed it outside that range.
+"""
 
 SKIPPED_BYTES_PER_COST = 1_024
 """Searching so many bytes of leaves takes about as long as decoding one leaf."""
@@ -57,11 +60,10 @@ SOUGHT_DOCUMENTS_MAX = 64
 
 
 class Extent(NamedTuple):
-    """The blocks and the period that `changes()` covers.
+    """The block range and time range that `changes()` covers. All bounds are inclusive.
 
-    Commits mirrored from a source are selected by commit time; other blocks must be in `recorded`.
-
-    All bounds are inclusive.
+    Commits mirrored from PostgreSQL are selected by their commit time there. Other blocks must be in
+    `recorded`: the numbers of the blocks that the ledger wrote within the queried range.
     """
 
     first_seq: int
@@ -116,7 +118,7 @@ class JournalChanges:
         """The last block read, cached because a large block spans many pages."""
         self._cost = 0
         self._claims: dict[object, str | None] = {}
-        """Caches the end user that the last multi-block PostgreSQL transaction named, by its xid."""
+        """Caches {xid: user reported by the application} for the last multi-block PostgreSQL transaction."""
         self.asked_tables: set[str] | None = set()
         """The tables whose changes the statement has requested; None means all."""
         self._left_out: dict[int, int] = {}
@@ -246,7 +248,10 @@ class JournalChanges:
         return any(self._may_matter(row, walk) for row in found)
 
     def _may_matter(self, row: RevisionRow, walk: Walk) -> bool:
-        """Whether a transaction's context (metadata) may match the author filter, or cause a warning."""
+        """Whether a transaction's context (metadata) may name one of the users in `walk.authors`.
+
+        Also true if the context may cause a warning, as for a commit time outside the queried range.
+        """
         context, authors = members_of(row.payload), walk.authors or ()
         if row.erased_by is not None or not context or ION in context or context.get("last") is False:
             return True
@@ -289,7 +294,10 @@ class JournalChanges:
         return replace(found, context=msgspec.json.encode(context))
 
     def _later_claim(self, seq: int, xid: object) -> str | None:
-        """Find the end user of a multi-block PostgreSQL transaction in the blocks after `seq`."""
+        """Find the user that the application reported for PostgreSQL transaction `xid`, after block `seq`.
+
+        A large transaction spans several blocks, and the user may appear only in a later block.
+        """
         if not isinstance(xid, int):
             return None
         if xid not in self._claims:

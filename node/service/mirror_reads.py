@@ -32,7 +32,7 @@ class MirrorReads:
         return SourceTimes(self._views.store, self._views.reads, self._view)
 
     async def period_warnings(self, past: JournalRange) -> list[str]:
-        """The warnings if `changes()` may lack commits of a period."""
+        """Warnings that PostgreSQL's commits in the range of a `changes()` query may not all be mirrored."""
         if not any(map(self._may_read, self._source_times.tables)):
             return []
         if past.end is None and (complete_us := self._source_times.complete_us()):
@@ -66,7 +66,8 @@ class MirrorReads:
     async def _is_interrupted(self, table: str, reach: Reach) -> bool:
         """Whether mirroring of a table was interrupted in the blocks around a PostgreSQL commit time.
 
-        Blocks after that time count, up to `reach.beyond_seq`, because mirroring notices a migration late.
+        The check extends past that time, to the block that shows all commits up to it have arrived, because
+        mirroring detects a schema migration only after a delay.
         """
         return table in await self._source_times.unfollowed(reach.seq, reach.beyond_seq)
 

@@ -67,7 +67,7 @@ Stored = TypeVar("Stored")
 
 
 def _as(kind: type[Stored], stored: bytes) -> Stored:
-    """Wrap stored JSON as type `kind` without decoding it. msgspec encodes both in the same way."""
+    """Cast stored JSON to `kind` without decoding it. msgspec encodes the raw JSON like a `kind` value."""
     return cast(Stored, msgspec.Raw(stored))
 
 
@@ -85,7 +85,7 @@ class AsksCosignatures(Protocol):
 
 
 class Shared:
-    """Parts that proofs of one ledger share, as of the seal of `size` blocks."""
+    """Caches the proofs of a ledger's state root and tables, for reuse by all proofs at `size` blocks."""
 
     def __init__(self, size: int) -> None:
         self.size = size
@@ -126,9 +126,9 @@ class PlacedLeaves:
         return PlacedLeaf(found.leaf, msgspec.structs.replace(found.place, path=path))
 
     def place(self, journal: Journal, revisions: Sequence[Revision]) -> Sequence[Revision]:
-        """Hash the blocks of these revisions, within the limit for one step.
+        """Compute and cache each revision's Merkle path within its block.
 
-        Returns the remaining revisions.
+        Stops after hashing about PROVED_LEAVES_AT_ONCE_MAX leaves, and returns the remaining revisions.
         """
         ledger_id = journal.ledger_id
         left = [each for each in revisions if (ledger_id, each.seq, each.leaf_index) not in self._placed]
@@ -283,9 +283,9 @@ class Proofs:
         return self.signing.keys.cosigning_ids(found) | self.witnessing.key_ids
 
     def _not_cosigned(self, ledger: str, demand: Demand, sealed: Sealed) -> Problem:
-        """The problem for missing cosignatures.
+        """The API error for a checkpoint that lacks the requested cosignatures. Raises LedgerUnknown.
 
-        It is final if the requested keys do not sign here, else retryable. Raises LedgerUnknown.
+        The error is retryable, unless a requested key belongs to no replica or witness of this cluster.
         """
         if demand.quorum is not None:
             unknown = demand.quorum.key_ids - self._signing_ids(ledger, sealed)
@@ -422,7 +422,7 @@ class Prover:
         return self._proof(msgspec.structs.replace(entry, older=shown or UNSET), self._table(table))
 
     def table(self, table: str) -> DocumentProof:
-        """Prove which table has the name, without its documents."""
+        """Prove which table id a table name refers to. The proof covers no documents."""
         return self._proof(Entry(), self._table(table))
 
     def index_root(self, roots_id: str, key: str) -> DocumentProof:
@@ -493,10 +493,11 @@ class Prover:
         with_data: bool = False,
         with_erasure: bool = True,
     ) -> ShownRevision:
-        """Build a revision's part of a proof: its leaf, and its inclusion path if `placed`.
+        """Build a revision's part of a proof: its Merkle leaf and, if `placed`, its inclusion proof.
 
-        `named` means that a proof of the key's newest revision already identifies the leaf. The path within
-        the block then adds nothing, and is omitted, because it would require hashing the whole block.
+        An inclusion proof has two paths: from leaf to block, and from block to journal root. Set `named` if a
+        proof of the key's newest revision already identifies the leaf. The first path is then redundant, and
+        is omitted, because it would require hashing the whole block.
         """
         place: Place | msgspec.UnsetType = UNSET
         if placed and not named:

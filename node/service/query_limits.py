@@ -12,7 +12,7 @@ from stele.wire.query_time import LONGEST, TIMEOUT
 
 @dataclass(frozen=True)
 class QueryLimits:
-    """The settings `query_timeout_max_s` and `strict_query_limits`."""
+    """Decides how long a query may run, from the settings `query_timeout_max_s` and `strict_query_limits`."""
 
     timeout_max_s: float = limits.QUERY_TIMEOUT_MAX_S
     is_strict: bool = False

@@ -202,7 +202,11 @@ class QueryWorkers:
         raise Problem("overloaded", f"{limits.QUERIES_MAX} queries are running already")
 
     def _make_room(self, now_s: float) -> bool:
-        """Cancel a slowly read query, or demote or cancel a long one. Return whether that frees a slot."""
+        """Try to free a worker slot for a waiting query; return whether a slot was freed.
+
+        Cancels a query whose client reads too slowly. Otherwise, a long query gives up its slot and continues
+        at a lower CPU priority. If too many long queries are running, one is cancelled.
+        """
         running = [each for each in self._running if not each.deadline.expired() and not each.gave_way]
         ordinary = [each for each in running if not each.has_more_time]
         slowest = max(ordinary, key=lambda each: each.waited_until(now_s), default=None)

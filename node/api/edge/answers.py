@@ -23,7 +23,7 @@ from stele.wire.members import as_sent
 from storage.view import Revision, View
 
 HELD_ANSWER_SIZE_BYTES_MAX = 16 << 20
-"""The largest part of an answer that is held back until the end of its request's body."""
+"""The most response bytes to buffer while a client is still sending its request, and may not be reading."""
 
 encode = msgspec.json.Encoder().encode
 
@@ -91,7 +91,7 @@ class StreamedAnswer(web.StreamResponse):
         await self.prepare(self._call.request.full)
 
     def _hold(self, data: bytes) -> bool:
-        """Hold back a part of the answer; False when it does not fit."""
+        """Buffer response data until the request body is complete; False if the buffer would overflow."""
         size_bytes = self._held_size_bytes + len(data)
         if size_bytes > HELD_ANSWER_SIZE_BYTES_MAX:
             if self._call.request.message.version >= HttpVersion11:
@@ -154,7 +154,10 @@ def document_body(
     signers: Sequence[str] = (),
     types: bytes = b"",
 ) -> bytes:
-    """The answer of GET document, as of block `read_seq`. `signers`: verifier keys. See `types_member`."""
+    """Build the JSON response for a document that was read as of block `read_seq`.
+
+    `signers` has its signers' public keys. `types` is the JSON fragment `,"types":…`, or empty.
+    """
     ending = b"}" if proof is None else b',"proof":' + proof + b"}"
     if signers:
         ending = b',"signers":' + encode(signers) + ending

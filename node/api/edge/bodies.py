@@ -112,10 +112,10 @@ class Bodies:
         return canonical
 
     async def transaction(self, call: Call, kind: type[StructType]) -> tuple[StructType, list[bytes], bytes]:
-        """Decode a transaction: its structure, its documents, and the whole body.
+        """Read a transaction request. Return (body decoded as `kind`, its documents, the whole body).
 
-        The structure may have an empty object in place of each document. Documents and body are canonical
-        JSON. Raises Problem.
+        The last two are canonical JSON. Take the documents from that list: for speed, they may be replaced
+        by `{}` in the decoded body. Raises Problem.
         """
         size_bytes_max = call.route.body_size_bytes_max
         parts = await self._parts(call, await self.read(call), size_bytes_max, "", is_transaction=True)
@@ -137,11 +137,13 @@ class Bodies:
         is_transaction: bool = False,
         is_document: bool = False,
     ) -> list[bytes]:
-        """Canonicalize a JSON body. Return `[canonical]`, or `[canonical, outline, *documents]`.
+        """Canonicalize a JSON body, and return `[canonical]`. Raises Problem.
 
-        The second form is for transactions (see `canonical_parts`). If canonical JSON cannot hold a number,
-        retry with the tables' declared field types. `table` is the default table of the body's writes; None
-        if nothing is written. Raises Problem.
+        For a transaction, return `[canonical, outline, *documents]`, where `outline` is the body with its
+        documents possibly replaced by `{}`. If canonical JSON cannot hold a number, convert the values to
+        their tables' declared field types, and try again.
+
+        `table` is the default table of the body's writes; None if nothing is written.
         """
         read = self._canonicalizer.parts
         try:
@@ -205,7 +207,7 @@ class Bodies:
         return body
 
     async def turn(self) -> None:
-        """Resume one request in each iteration of the event loop.
+        """Yield to the event loop. Waiting callers resume one at a time, in separate loop iterations.
 
         A handler may block the loop for up to ten milliseconds with a large body. Many at once would delay
         the leader's heartbeats.
@@ -287,7 +289,7 @@ def check_encoding(call: Call) -> None:
 
 
 def broken_off(error: Exception, *, streamed: bool = False) -> Problem:
-    """The problem for one of `BROKEN_BODY`.
+    """The API error (incomplete-body) for a request body that could not be read to its end.
 
     If the body was `streamed`, a part of it may have been committed already.
     """

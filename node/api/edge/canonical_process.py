@@ -28,7 +28,10 @@ _ANSWER_HEAD = struct.Struct(">?Q")
 """Whether the body is refused, and the size of the rest of the answer."""
 
 _OUTLINED_SIZE_BYTES_MIN = 1 << 10
-"""Above this size, a transaction is decoded without its documents. Below it, stripping them costs more."""
+"""Above this size, a transaction's documents are replaced by `{}`, so that the rest decodes faster.
+
+For a smaller body, replacing them takes more time than it saves.
+"""
 
 
 class _Operation(msgspec.Struct):
@@ -105,7 +108,7 @@ def ask(
 
 
 def serve(requests: BinaryIO, answers: BinaryIO) -> None:
-    """Answer requests of `ask` until the pipe is closed."""
+    """Read JSON bodies from a pipe until it closes, and write back each canonical form or error."""
     while True:
         try:
             is_transaction, size_bytes_max, size_bytes, declared_size_bytes = _REQUEST_HEAD.unpack(

@@ -49,7 +49,8 @@ class Canonicalizer:
     ) -> list[bytes]:
         """Canonicalize a JSON body, in a worker process if the body is large.
 
-        Returns the list from `canonical_parts`. Raises CanonicalError and Problem (client-gone, overloaded).
+        Returns `[canonical]`, or for a transaction `[canonical, outline, *documents]` (`canonical_parts`).
+        Raises CanonicalError and Problem (client-gone, overloaded).
         """
         if len(text) <= limits.CANONICAL_AT_ONCE_SIZE_BYTES_MAX:
             call.parsed_size_bytes += len(text)

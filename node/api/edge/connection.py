@@ -219,7 +219,7 @@ class Connection(RequestLoop):
         return bool(self._poll.poll(0))
 
     def hold(self, size_bytes: int) -> None:
-        """Count the bytes of an answer that is held back; 0 when it is released."""
+        """Count a buffered response towards the memory limit for unread responses; 0 stops counting it."""
         if size_bytes:
             self._unread.hold(self, size_bytes)
         else:
@@ -337,10 +337,10 @@ class Connection(RequestLoop):
 
 
 def check_client(call: Call) -> None:
-    """Raise Problem (client-gone) if the client has closed the connection.
+    """Raise Problem (client-gone) if the client of a write has closed the connection.
 
     Call this when the body is complete and before the write begins: a client that has given up may have sent
-    the write to another node. Bulk streams may be half-closed.
+    the write to another node. Bulk streams are exempt, because their clients may close the sending side.
     """
     if not call.route.writes or call.route.streams:
         return

@@ -1,4 +1,7 @@
-"""The context of a transaction, from the header Stele-Context or a member of a batch."""
+"""Reads a transaction's context: JSON metadata from the application, such as the end user.
+
+The context comes from the header Stele-Context, or from the field `context` of a transaction in a batch.
+"""
 
 from __future__ import annotations
 

@@ -81,7 +81,7 @@ _SLUGS: dict[type[Exception], str] = {
 }
 
 _MEMBERSHIP_REFUSALS = {"not-caught-up": "member-not-caught-up", "not-ready": "leader-not-ready"}
-"""Refusals of a membership change whose problem has a different name."""
+"""Maps the reason for refusing a membership change to the API's error code, where the two differ."""
 
 
 def problem_of(error: Exception) -> Problem | None:

@@ -256,7 +256,7 @@ class Forwarder:
 
     @asynccontextmanager
     async def _until_replaced(self, leader_id: str) -> AsyncIterator[None]:
-        """Raise TimeoutError once another node leads."""
+        """Interrupt the `async with` block with TimeoutError if a node other than `leader_id` leads."""
 
         async def watch() -> None:
             while self._replica.leader_id in (None, leader_id):  # noqa: ASYNC110

@@ -183,7 +183,7 @@ class Gate:
             await self.check(call)
 
     async def admits_all(self, call: Call) -> bool:
-        """Whether the cluster has no access control, for a public route that authenticates its clients.
+        """Whether access control is off. For handlers that do their own authentication, such as QLDB's.
 
         Raises Problem (no-leader, overloaded) while this node does not know.
         """
@@ -195,8 +195,8 @@ class Gate:
     async def may_name_ledgers(self, call: Call) -> bool:
         """Whether metrics and alarms may show the names of ledgers to this sender.
 
-        False while this node cannot find out whether there is access control. Raises Problem
-        (unauthenticated, forbidden) if it learns that there is.
+        False while this node cannot find out whether access control is on. If this call discovers that it is
+        on, the request is checked again, which may raise Problem (unauthenticated, forbidden).
         """
         if self.is_open and not self._has_heard:
             if self._replica.leader_id is None:
@@ -252,7 +252,10 @@ class Gate:
         call.counted_for = name
 
     def count_writes(self, call: Call, wanted: int) -> int:
-        """Count the writes of an admitted request; return how many the rate limit allows, at least one."""
+        """Charge up to `wanted` writes to the sender's rate limit; return how many are allowed.
+
+        The first write is always allowed, because the request itself was already admitted.
+        """
         allowed = 1 if call.counted_for is not None else wanted
         while allowed < wanted and self._rate_limit.take(call.principal.name):
             allowed += 1

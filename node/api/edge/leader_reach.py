@@ -26,7 +26,7 @@ class LeaderReach:
         self._failed_probes = 0
 
     async def run(self) -> None:
-        """Check regularly, as a background task."""
+        """Check periodically that the leader responds over HTTP. Runs as a background task."""
         while True:
             await asyncio.sleep(CHECK_PERIOD_S)
             await self.check()

@@ -1,4 +1,4 @@
-"""Problems as HTTP responses."""
+"""Converts API errors (problem details, RFC 9457) to HTTP responses."""
 
 from __future__ import annotations
 

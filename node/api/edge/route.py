@@ -92,7 +92,7 @@ class Call:
         self.ledger_id: bytes | None = None
         self.read_seq: int | None = None
         self.read_notes: ReadNotes | None = None
-        """Set while this node handles the request, if it keeps a log of reads."""
+        """Collects what the request reads, for the read log. Set only during handling, if that log is on."""
 
         self.principal = ANONYMOUS
         """The sender, set by node.api.edge.gate."""
@@ -152,7 +152,7 @@ class Call:
         return reading
 
     def add_common_headers(self, headers: MutableMapping[str, str], node_id: str) -> None:
-        """Name the node, the request, and the ledger and block that the response shows."""
+        """Add the response headers for the node id, request id, ledger id, and the block that was read."""
         if "X-Stele-Node" not in headers:
             headers["X-Stele-Node"] = node_id
         headers["X-Request-Id"] = self.request_id

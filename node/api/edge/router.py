@@ -23,7 +23,7 @@ from stele.format.tiles import parse_tile_level, parse_tile_place
 
 PATH_SEGMENTS_MAX = 10
 KNOWN_PATHS_MAX = 4_096
-"""Path prefixes whose resolution is cached."""
+"""The maximum number of URL path prefixes in the router's cache."""
 
 _BAD_ESCAPE = re.compile("%(?![0-9A-Fa-f]{2})")
 _SEQ = re.compile("0|[1-9][0-9]{0,15}")
@@ -146,7 +146,7 @@ class Router:
         self._root = _Place()
         self._known: dict[tuple[str, str], tuple[Route, tuple[str, ...], str]] = {}
         self._known_whole: dict[tuple[str, str], tuple[Route, tuple[str, ...]]] = {}
-        """Caches route and names by (method, path), for paths that do not end in a parameter."""
+        """Caches (route, path parameters) by (method, path), for paths that do not end in a parameter."""
         for route in routes:
             self._add(route)
 

@@ -68,7 +68,7 @@ Only those lost during a request or after much input count: each may have left a
 """
 
 DRAIN_QUIET_S = 1.0
-"""A stopping node closes its listener after this time without a request, and a connection likewise."""
+"""How long a stopping node's listener, or one of its connections, stays open without a request."""
 
 _log = structlog.get_logger("node.http")
 

@@ -25,7 +25,7 @@ START_TIMEOUT_S = 60.0
 
 
 class Opening:
-    """Reports the progress of a start."""
+    """Reports a node's startup progress to its log, to systemd and to HTTP clients."""
 
     def __init__(self, doing: str = "opening its store") -> None:
         self._doing = doing
@@ -44,7 +44,7 @@ class Opening:
             _log.info("converting the data to the format of this version", rows=rows, rows_max=rows_max)
 
     def done(self) -> None:
-        """The store is open."""
+        """Log the end of the store's format upgrade, if there was one. Call once the store is open."""
         if self._logged_s:
             _log.info("converted the data to the format of this version")
 

@@ -31,7 +31,10 @@ class UnreadAnswers:
         self.size_bytes = 0
 
     def hold(self, sender: Sender, size_bytes: int) -> None:
-        """Set the buffered bytes of a connection that has just made progress."""
+        """Record how many response bytes are buffered for a connection that has just made progress.
+
+        While the total exceeds the limit, abort the connections that have been stalled the longest.
+        """
         self.release(sender)
         self._held[sender] = size_bytes
         self.size_bytes += size_bytes

@@ -217,7 +217,7 @@ def _asked(call: Call, query: ScopeQuery) -> GrantDocument:
 
 
 def _by_age(grants: list[GrantInfo]) -> tuple[list[GrantInfo], list[GrantInfo] | None]:
-    """Split grants into (those with a role in FIRST_ROLES, all others or None if there are no others)."""
+    """Split grants into (those whose role older clients can decode, the rest or None if there are none)."""
     further = [each for each in grants if each.role not in FIRST_ROLES]
     return [each for each in grants if each.role in FIRST_ROLES], further or None
 

@@ -75,8 +75,8 @@ async def put_approval_rules(
 ) -> WholeAnswer[RulesAnswer]:
     """Replace the approval rules of a table.
 
-    To change or remove a rule, its own approvers must sign the change. To add one to others, the approvers of
-    all of them must.
+    To change or remove a rule, its own approvers must sign the change. To add a rule to a table that already
+    has rules, the approvers of every existing rule must sign.
     """
     ledger, table = call.names
     wanted, _ = await bodies.parse(call, RulesBody)
@@ -90,7 +90,10 @@ async def put_approval_rules(
 
 
 def replaced(since: Since) -> int | None:
-    """The block expected to have set the current rules: 0 for "never had rules", None for no check."""
+    """The client's precondition for changing rules: the block that must have set the current rules.
+
+    0 means that the table must never have had rules, and None means no check.
+    """
     return None if isinstance(since, UnsetType) else since or 0
 
 

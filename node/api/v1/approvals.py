@@ -101,7 +101,10 @@ class ApprovalBody(schemas.Strict, kw_only=True, frozen=True):
 
 
 class RefusalBody(schemas.Strict, kw_only=True, frozen=True):
-    """A refusal. `signature` is an approver's, over its statement (docs/reference/formats.md)."""
+    """An approver's refusal of a request that waits for approvals.
+
+    `signature` is the approver's signature of the refusal statement (docs/reference/formats.md).
+    """
 
     reason: _Reason
     signature: schemas.SignatureBody
@@ -162,7 +165,10 @@ def _command(
     tx: bytes,
     at: int,
 ) -> Wanted:
-    """Build the command to execute. Raises Problem if the sender lacks the permission."""
+    """Build the write, erasure or rule change to execute once the request is approved.
+
+    `tx` and `at` are its transaction id and time. Raises Problem if the sender lacks the permission.
+    """
     (ledger,), by, salt, table = call.names, call.principal.name, writer.stamps.salt(), wanted.table
     if isinstance(wanted, RulesWanted):
         require(call.principal, "define", ledger, table)
@@ -215,7 +221,7 @@ async def list_approvals(
 async def get_approval(call: Call, query: ReadQuery, views: Views, writer: Writer) -> WholeAnswer[Approval]:
     """Get a request that waits for approvals.
 
-    Afterwards, GET …/transactions/{tx} returns its outcome.
+    Once the request no longer waits, GET …/transactions/{tx} returns its outcome.
     """
     ledger, tx = call.names
     await views.fresh(call.reading(query))

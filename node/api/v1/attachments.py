@@ -155,7 +155,8 @@ async def begin_upload(
 ) -> WholeAnswer[Upload]:
     """Begin to upload a file for a document, which need not exist yet.
 
-    The same request of the same principal resumes its unfinished upload, and gets the missing chunks.
+    If the same principal repeats the request, its unfinished upload resumes, and the response lists the
+    chunks that are still missing.
     """
     body, _ = await bodies.parse(call, UploadBody)
     if body.size_bytes > FILE_SIZE_BYTES_MAX:
@@ -301,9 +302,10 @@ async def get_attachment(call: Call, query: OwnerQuery, views: Views) -> WholeAn
 async def prove_attachment(
     call: Call, query: ManifestQuery, views: Views, proofs: Proofs
 ) -> WholeAnswer[schemas.Block]:
-    """Prove a file's manifest and its owner against a signed checkpoint.
+    """Prove a file's manifest, and which document it belongs to, against a signed checkpoint.
 
-    The block's first revision is the owner's. All contents but the manifest are left out.
+    Returns the block that committed the file. The first revision in that block is the document's. All
+    contents but the manifest are left out.
     """
     owner, ledger, file_id = await _owner(call, query, views), call.names[0], call.names[3]
     seq = owner.attachment(file_id).seq

@@ -37,7 +37,7 @@ BACKUP_REQUEST_SIZE_BYTES_MAX = 4 << 20
 """The largest list of files in an earlier backup, which a client sends: some 40,000 files."""
 
 BACKUP_UNREAD_TIMEOUT_S = 600.0
-"""Replaces UNREAD_TIMEOUT_S for a backup, whose client also waits for an object store."""
+"""How long a backup's client may leave the response unread. It may be waiting for an object store."""
 
 BACKUP_CATCH_UP_TIMEOUT_S = 10.0
 """How long a backup waits until its node has applied what the leader had at the start."""
@@ -176,7 +176,7 @@ async def _send(
 async def _send_file(
     response: web.StreamResponse, descriptor: int, file: DatabaseFile, check: Callable[[], Awaitable[None]]
 ) -> None:
-    """Send a file, as long as `check` passes: the sender may lose its permission meanwhile."""
+    """Send a file, calling `check` before each piece: the client may lose its permission meanwhile."""
     sent = 0
     while sent < file.size_bytes:
         await check()

@@ -91,9 +91,10 @@ async def post_batch(
 
 
 def _split_context(text: msgspec.Raw) -> tuple[msgspec.Raw, bytes]:
-    """A transaction's text without its context, and that context.
+    """Split a transaction's JSON into (the JSON without `context`, that application metadata).
 
-    The request's digest must not cover a context: a repeat may have another, and a digest cannot be erased.
+    The request's digest must not cover the context: a retry may send a different context, and a digest
+    cannot be erased.
     """
     members = msgspec.json.decode(text, type=dict[str, msgspec.Raw])
     context = member_context(bytes(members.pop("context")))

@@ -47,11 +47,11 @@ from storage.errors import LedgerUnknown, TableDropped
 from storage.outcomes import Committed, Outcome, Refused
 
 BULK_LOADS_MAX = 128
-"""Bulk loads at once. Each keeps up to 4 MiB: the start of a line, and two chunks that are not submitted."""
+"""The most concurrent bulk loads. Each buffers up to 4 MiB: a partial line and two unsubmitted chunks."""
 
 BULK_TOGETHER_SIZE_BYTES_MAX = 192 << 10
 """The most bytes of lines that are parsed in one step: enough for a connection's buffer plus a partial line.
-More input implies large documents, which another process canonicalizes one by one.
+Only large documents exceed this size, and a worker process canonicalizes those one by one.
 """
 
 BULK_PAUSE_S = 0.010
@@ -251,7 +251,7 @@ class _Load:
         )
 
     async def _refuse(self, problem: Problem) -> None:
-        """Refuse the next line. The load ends if its sender has lost access."""
+        """Record the next input line as refused. End the load if its sender is no longer authenticated."""
         drop_tracebacks(problem)
         if problem.slug in ("unauthenticated", "forbidden"):
             self._loads.denials.note(self._call, problem.slug)
@@ -371,7 +371,7 @@ class _Load:
         return self._writer.new_stamp()[0].hex()
 
     def _check_table(self, name: str) -> None:
-        """Raise Problem for a table that cannot be written. Checked once a chunk."""
+        """Raise Problem if the table cannot be written. Success is cached for the current chunk of lines."""
         if name in self._known_tables:
             return
         self._loads.gate.check_known(self._call)

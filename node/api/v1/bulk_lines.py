@@ -260,7 +260,10 @@ _line_of = attrgetter("line")
 
 
 class Chunk:
-    """The lines of one transaction, and the refused lines between them."""
+    """Consecutive input lines of a bulk load. The valid lines commit as one transaction.
+
+    Refused lines are tracked too, so that all lines are acknowledged in order.
+    """
 
     def __init__(self, portion: Callable[[int], int] = lambda full: full) -> None:
         """Create an empty chunk. `portion` scales down each size limit (node/ledger/pacing.py)."""
@@ -319,9 +322,9 @@ class Chunk:
         return len(taken)
 
     def takes(self, line: Operation | SignedLine) -> bool:
-        """Whether the chunk can take this line.
+        """Whether this line may be added to the chunk.
 
-        It takes signed lines of different documents, or unsigned lines.
+        A chunk never mixes signed and unsigned lines, and has at most one signed line per document.
         """
         if not self.operations or not isinstance(line, SignedLine):
             return not self.signed
@@ -378,9 +381,9 @@ class Chunk:
         return _encode_answers(answers), self.lines - refused, refused
 
     def refuse_all(self, problem: Problem | None) -> tuple[bytes, int, int]:
-        """Refuse all lines of an uncommitted chunk: (NDJSON, 0 accepted, lines refused).
+        """Refuse all lines of an uncommitted chunk. Return (NDJSON response, 0 accepted, number refused).
 
-        Its operations are refused with `problem`, which is None if it has no operations.
+        `problem` is the error for the lines that were not refused already; None if there are no such lines.
         """
         answers = [*starmap(_refused, self._refused)]
         if problem is not None:

@@ -200,12 +200,12 @@ class Feed:
         return b"".join(events)
 
     def beginning(self) -> bytes:
-        """The first event: where to resume if the connection breaks before the next one."""
+        """The change stream's opening message: the client's retry delay, and the position to resume from."""
         place = _event_id(self.journal, self._next_seq - 1) if self._next_seq else b""
         return b"retry: %d\n%b\n" % (STREAM_RETRY_MS, place)
 
     def place(self) -> bytes:
-        """A heartbeat, with a new position to resume from, if there is one."""
+        """A keep-alive for the change stream. It carries the resume position if that has advanced."""
         seq = self._next_seq - 1
         if self._shown_seq >= seq:
             return b":\n\n"

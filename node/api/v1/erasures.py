@@ -36,7 +36,7 @@ from storage.errors import LedgerUnknown
 from storage.store import ErasureInfo, Store
 
 ERASURE_ASK_TIMEOUT_S = 2.0
-"""How long to wait for another node's progress."""
+"""How long to wait for another node to report whether it has completed an erasure."""
 
 _ERASURE = "/v1/ledgers/{ledger}/erasures/{seq}"
 _decode_replica = msgspec.json.Decoder(ErasureReplica).decode
@@ -85,7 +85,7 @@ class Progress:
         )
 
     async def _of(self, node_id: str, ledger: str, seq: int) -> ErasureReplica:
-        """Ask a node for its progress."""
+        """Ask a node whether it has completed the erasure in block `seq`, or what it waits for."""
         if node_id == self.config.node_id:
             return await self.own(ledger, seq)
         path = _ERASURE.format(ledger=ledger, seq=seq) + "/replica"
@@ -98,7 +98,7 @@ class Progress:
         return ErasureReplica(id=node_id, complete=False, waiting_for="answer")
 
     async def own(self, ledger: str, seq: int) -> ErasureReplica:
-        """This node's progress, without asking others. Raises Problem, LedgerUnknown."""
+        """This node's own progress with the erasure in block `seq`. Raises Problem, LedgerUnknown."""
         node_id = self.config.node_id
         info = self.store.ledger(ledger)
         if info is None:

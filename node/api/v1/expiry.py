@@ -15,8 +15,9 @@ ROUTES = Routes("retention", "/v1/cluster")
 async def resume_expiry(call: Call, reads: Reads, pause: ExpiryPause) -> WholeAnswer[ExpiryResumed]:
     """Resume expiry in all ledgers, after a restore, recovery or import has paused it.
 
-    Place the holds that were lost first: expired contents are erased within minutes. The ledger $system
-    records the sender. The pause of an unfinished import stays. Without a pause, nothing changes.
+    If any holds were lost, place them again before you resume: expired contents are erased within minutes.
+    The ledger $system records the sender. The pause of an unfinished import stays. Without a pause, nothing
+    changes.
     """
     await reads.strong()
     return answer_struct(ExpiryResumed(ledgers=await pause.resume(call.principal.name)))

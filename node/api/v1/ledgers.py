@@ -38,7 +38,10 @@ ROUTES = Routes("ledgers", "/v1/ledgers")
 
 
 class MoveBody(schemas.Strict, kw_only=True, frozen=True):
-    """The next state of a move. `target` names the other cluster, whose copy has `size` blocks."""
+    """A step in moving a ledger to another cluster.
+
+    `state` is the state to enter. `target` names the other cluster, whose copy has `size` blocks.
+    """
 
     state: wire.MoveStep
     target: Annotated[str, Meta(min_length=1, max_length=512)]
@@ -192,9 +195,11 @@ async def put_move(
 ) -> WholeAnswer[wire.LedgerInfo]:
     """Take a step of a move to another cluster, as `stele ledger move` does.
 
-    `paused` stops the writes, and `live` resumes them. `committed` gives a paused ledger up for
-    good, if it is sealed and has `size` blocks. Writes get 503 `overloaded` until the last step, `moved`, and
-    then 409 `ledger-read-only`. A moved ledger still takes repeated erasures and releases of holds.
+    `paused` stops the writes, and `live` resumes them. `committed` hands a paused ledger over permanently.
+    For that, the ledger must have `size` blocks and be sealed, so that all its writes can be proved.
+
+    Writes get 503 `overloaded` until the last step, `moved`, and then 409 `ledger-read-only`. In a moved
+    ledger, you can still release holds, and repeat erasures that were made in another copy.
     """
     step, _ = await bodies.parse(call, MoveBody)
     stamp(call, writer)  # As for a deletion.

@@ -56,8 +56,9 @@ async def add_member(
 
     A standby is never promoted. Adding a learner again with `standby` makes it a standby, permanently.
 
-    Clients send their tokens to `http`, so only an administrator's word counts for it. After an operator's
-    request it is empty until the node, which has a certificate, states it from its own line in `peers`.
+    Clients send their tokens to the address `http`, so only an administrator may set it. If an operator sends
+    the request, the address stays empty until the new node, authenticated by its certificate, reports the
+    address from its own line in `peers`.
     """
     asked, _ = await bodies.parse(call, NewMember)
     member = _member_of(asked, config)

@@ -128,7 +128,7 @@ class Health:
             raise Problem("split-view", outvoted)
 
     async def check_majority(self) -> ClusterStatus:
-        """Return the leader's view, in which this node counts towards the majority. Raises Problem."""
+        """Return the leader's cluster status. Raises Problem unless this node counts towards the majority."""
         cluster = await self.leaders_view.ask(confirmed=True)
         if cluster is None:
             raise Problem("no-leader", "no leader answers, and only it knows the progress of the members")
@@ -227,7 +227,7 @@ async def get_liveness(call: Call) -> WholeAnswer[schemas.Liveness]:
 async def get_readiness(
     call: Call, query: ReadinessQuery, health: Health, gate: Gate
 ) -> WholeAnswer[Readiness]:
-    """Check whether the node can serve requests, or the next one may be restarted."""
+    """Check whether the node can serve requests, or whether a rolling restart may continue."""
     health.check()
     gate.check_first_token()
     if query.purpose == "majority":

@@ -78,7 +78,7 @@ class _Revision(msgspec.Struct, frozen=True):
 
 
 class _Line(msgspec.Struct, frozen=True):
-    """A transaction. `at` is in microseconds since the epoch, `block` is Ion text."""
+    """A QLDB transaction to import. `at` is in microseconds since the epoch, `block` is Ion text."""
 
     tx: _Id
     at: Annotated[int, Meta(ge=1, le=IMPORTED_TIME_US_MAX)]
@@ -213,7 +213,7 @@ class _Importing:
         """QLDB's hash of the newest transaction's block, in base64; None until it is needed."""
 
         self._tables: dict[str, str] = {}
-        """QLDB's table ids of the tables that exist."""
+        """Maps the name of each existing table to its QLDB table id."""
 
     async def _submit(self, command: Command) -> None:
         """Check the sender's permission again, and commit an import command. Raises Problem."""

@@ -256,7 +256,7 @@ def signatures_of(signed: Iterable[SignedDocument]) -> Signatures:
 
 
 def _check_present(call: Call, query: ViewQuery) -> None:
-    """Raise Problem for a write to the past or to one of the cluster's own ledgers."""
+    """Raise Problem if a write targets a system ledger, or has `as_of` or `as_of_seq`."""
     if call.names[0] in OWN_LEDGERS:
         raise Problem("system-ledger", f"{call.names[0]} belongs to the cluster, and can only be read")
     for name in ("as_of_seq", "as_of"):

@@ -55,7 +55,7 @@ def _rows_at_once(lines: bytes) -> bytes:
 
 
 def _columns_and_rows(lines: bytes) -> tuple[bytes, bytes]:
-    """The member `columns` and the rows, from the first lines of an answer in PostgreSQL's dialect."""
+    """Split a PostgreSQL-dialect result into (its first line as `"columns":…`, the remaining row lines)."""
     columns, _, rows = lines.partition(b"\n")
     return b'"columns":' + columns, rows
 
@@ -104,7 +104,7 @@ class _Stream:
             return self.response
 
     def encoded(self, lines: bytes) -> bytes:
-        """The response's lines for the next rows of the statement."""
+        """Wrap each JSON line as `{"row":…}`. In PostgreSQL's dialect, a `{"columns":…}` line comes first."""
         head = b""
         if self._lacks_columns:
             columns, lines = _columns_and_rows(lines)
@@ -122,9 +122,10 @@ class _Stream:
 async def streamed(
     call: Call, node_id: str, run: Callable[..., Awaitable[Done]], *, reports: bool = False
 ) -> WholeAnswer[QueryRows | TextRows] | web.StreamResponse:
-    """Stream the rows. `run` takes the arguments `take` and `report` of Statements.stream.
+    """Run a statement, and stream its rows to the client.
 
-    The answer begins with the first rows or report, so that most errors still get their own status.
+    `run` gets a callback for rows and, if `reports`, a callback `report` for progress. The response begins
+    only at the first callback, so that most errors can still set the HTTP status.
     """
     stream = _Stream(call, node_id, is_urgent=reports)
     try:

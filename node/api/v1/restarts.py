@@ -29,7 +29,7 @@ class LeadersView:
     forwarder: Forwarder
 
     async def ask(self, *, confirmed: bool) -> ClusterStatus | None:
-        """Ask the leader for its view; None without an answer in time.
+        """Ask the leader for the cluster's status; None if it does not respond in time.
 
         With `confirmed`, the leader first confirms its leadership with a majority.
         """

@@ -49,7 +49,8 @@ class RetentionBody(schemas.Strict, kw_only=True, frozen=True):
     """Retention in days.
 
     `keep_days`: how long the content of a revision cannot be erased. `erase_after_days`: documents that were
-    not changed for this long lose their contents. Without it, the present number stays; null removes it.
+    not changed for this long lose their contents. Omit `erase_after_days` to keep its current value, or send
+    null to turn automatic erasure off.
     """
 
     keep_days: _Days
@@ -121,8 +122,11 @@ async def put_retention(
 async def post_hold(call: Call, query: HoldQuery, bodies: Bodies, writer: Writer) -> WholeAnswer[wire.Hold]:
     """Place a hold: keep contents until it is released, regardless of the retention.
 
-    A table takes 100 holds, and 50 more that cover the whole table, up to 5 of them by each principal. If
-    the hold could not be concealed, the response has no `salt`, and has the header `Warning`.
+    A table can have 100 holds. Beyond that, it accepts 50 more holds that cover the whole table, up to 5 from
+    each principal.
+
+    A hold is normally concealed: receipts do not show its reason or the documents that it covers. If that was
+    not possible, the response has the header `Warning`, and lacks the field `salt`.
     """
     ledger, table = call.names
     wanted, _ = await bodies.parse(call, HoldBody)
@@ -173,7 +177,7 @@ def _is_of_older_client(call: Call) -> bool:
     problems=("hold-unknown", "rule-refused"),
 )
 async def conceal_hold(call: Call, query: LedgerQuery, writer: Writer) -> WholeAnswer[wire.TableRules]:
-    """Replace a hold that receipts show by a concealed one, with the same terms and a new id."""
+    """Hide a hold's details from receipts. The hold keeps its terms, and gets a new id."""
     ledger, table, hold = call.names
     origin = origin_of(call, query, writer)
     await writer.submit(ConcealHold(ledger, table, int(hold), *origin, terms_salt=writer.stamps.salt()))
@@ -218,7 +222,10 @@ def _check_key(field: str, value: str | None) -> None:
 
 
 def _signatures(rules: TableRules, hold: Hold, notes: tuple[str, ...]) -> tuple[tuple[bytes, bytes], ...]:
-    """Extract public keys and signatures, which `apply` checks. Raises Problem."""
+    """Extract (public key, signature) pairs from the signed notes that release a hold. Raises Problem.
+
+    The state machine verifies the signatures later, when it applies the release.
+    """
     found: list[tuple[bytes, bytes]] = []
     known = {(key.name, key.key_id): key for key in map(VerifierKey.parse, hold.release_keys)}
     for number, note in enumerate(notes):

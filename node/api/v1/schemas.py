@@ -88,7 +88,7 @@ class KnownFile(Strict, frozen=True):
 
 
 class BackupRequest(Strict, kw_only=True, frozen=True):
-    """The files of an earlier backup of the same `database`."""
+    """A request for a backup. `files` lists what the client has from an earlier backup of `database`."""
 
     database: str = ""
     files: list[KnownFile] = []
@@ -196,7 +196,7 @@ class Written(transactions.Written, frozen=True):
 
 
 class Updated(Written, frozen=True):
-    """A committed update. A repeated request lacks `data` if that was erased since."""
+    """The response to a committed update. On a retry, `data` is omitted if it has been erased meanwhile."""
 
     data: Omitted[Data | None] = None
     types: Omitted[Types | None] = None
@@ -218,7 +218,7 @@ class ListedDocument(msgspec.Struct, kw_only=True, frozen=True):
 
 
 class Documents(msgspec.Struct, kw_only=True, frozen=True):
-    """A page of documents. `seq` equals `read_seq`.
+    """A page of documents. Both `seq` and `read_seq` give the block whose state the page shows.
 
     `erased` counts the erased documents of the whole table, if it has any as of that block.
     """
@@ -234,8 +234,8 @@ class Documents(msgspec.Struct, kw_only=True, frozen=True):
 class ListedRevision(msgspec.Struct, kw_only=True, frozen=True):
     """A revision. `erased` is the block of the erasure that removed its `data`.
 
-    `principal` has written it. `context_erased` is the block that erased the `context` of its transaction.
-    `types` replaces that of the page, if the revision was written with other types.
+    `principal` is its author. `context_erased` is the block that erased the `context` of its transaction.
+    `types` overrides the page's `types` if the revision was written with different field types.
     """
 
     version: Count
@@ -291,9 +291,9 @@ class SignatureBody(Strict, kw_only=True, frozen=True):
 
 
 class SignedBody(Strict, kw_only=True, frozen=True):
-    """Signatures of a statement, and the time when the statement `expires`, if any.
+    """Signatures that authorize a change, and the time when they expire, if any.
 
-    `nonce` is the ledger's `copy_id`, if it has one.
+    `nonce` is the ledger's `copy_id`, if it has one. It binds the signatures to this copy of the ledger.
     """
 
     signatures: Annotated[tuple[SignatureBody, ...], Meta(min_length=1, max_length=SIGNATURES_PER_WRITE_MAX)]
@@ -360,7 +360,7 @@ class DeleteBody(Strict, kw_only=True, frozen=True, tag_field="op", tag="delete"
 class ChangeBody(Strict, kw_only=True, frozen=True):
     """A change of some fields. Each is named by its path: `balance`, `address.city`, or `"a.b".c`.
 
-    `add` has numbers, or texts of numbers.
+    `add` increases each field by an amount, which is given as a number or a numeric string.
     """
 
     add: Annotated[dict[str, int | float | str], Meta(max_length=UPDATE_FIELDS_MAX)] = {}
@@ -504,7 +504,7 @@ class StatementBody(QueryBody, kw_only=True, frozen=True):
 
     @property
     def now_us(self) -> int | None:
-        """`now` in microseconds since the epoch."""
+        """The time that the client fixed for the statement, if any, in microseconds since the epoch."""
         try:
             return None if self.now is None else parse_time(self.now)
         except InvalidTime as error:

@@ -79,7 +79,7 @@ class SessionDocument(TransactionDocument, frozen=True):
 
 
 class BufferedPut(schemas.Strict, kw_only=True, frozen=True):
-    """A write that the client has held back. It is made before the rest of its request."""
+    """A write that the client buffered and sends with a later request. The server applies the write first."""
 
     table: schemas.Name
     key: schemas.Key
@@ -99,10 +99,10 @@ class FirstDocument(schemas.Strict, kw_only=True, frozen=True):
 
 
 class BeginBody(schemas.QueryBody, kw_only=True, frozen=True):
-    """How the transaction begins. Its first read may be a `statement`, or the document `get`.
+    """Options for opening a transaction. For a first read, set `statement` (a query) or `get` (a document).
 
-    With `queues`, it waits its turn for contended documents instead of conflicting. Its `read_seq` then
-    advances, as long as all that it has read is unchanged.
+    If `queues` is true, the transaction waits its turn for contended documents instead of conflicting. Its
+    `read_seq` then advances, as long as all that it has read is unchanged.
     """
 
     statement: Annotated[str, Meta(max_length=limits.QUERY_SIZE_BYTES_MAX)] = ""
@@ -152,7 +152,10 @@ class OpenTransactions:
             yield transaction
 
     def _check_step(self, call: Call, transaction: Transaction) -> None:
-        """End the transaction if the request is a repeated one. Raises SessionUnknown, Problem."""
+        """End the transaction if the request's sequence number (Stele-Step) has not increased.
+
+        This keeps a resent request from writing twice. Raises SessionUnknown, Problem.
+        """
         step = call.header(_STEP.name)
         if step is None or _STEP not in call.route.headers:
             return
@@ -210,11 +213,12 @@ async def begin_session(
     """Open an interactive transaction.
 
     It reads the newest state as of now, and sees its own writes. It expires a minute after its last request.
-    After a first read, the response has its `result`, or its `problem`; the transaction is open either way.
+    If the request includes a read, the response has that read's `result` or `problem`; the transaction is
+    open either way.
 
-    Of all transactions with one Idempotency-Key, at most one writes. Once one has, the response has it as
-    `committed`, and the new transaction is a replay: it reads the state before that block, and its commit
-    writes nothing. That commit succeeds if the writes are the same.
+    Of all transactions with the same Idempotency-Key, at most one writes. If an earlier transaction has
+    written, the response describes it in `committed`, and the new transaction is a replay. A replay reads the
+    state before the earlier commit. Its own commit writes nothing, and succeeds if the writes are the same.
     """
     (ledger,), writer, sessions = call.names, transactions.writer, transactions.sessions
     body, _ = await parse_statement(call, bodies, BeginBody)
@@ -396,7 +400,10 @@ async def put_session_document(
 async def patch_session_document(
     call: Call, query: LedgerQuery, bodies: Bodies, transactions: OpenTransactions
 ) -> WholeAnswer[SessionDocument]:
-    """Read, update and write a document in a transaction. Do not repeat the request: it would add twice."""
+    """Read, update and write a document in a transaction.
+
+    Do not repeat the request: the increments in `add` would be applied twice.
+    """
     ledger, _, table, key = call.names
     require(call.principal, "read", ledger, table)
     change = decode_change(change_of((await bodies.change(call, schemas.ChangeBody))[0]))
@@ -596,7 +603,10 @@ def _encoded(document: Document, types: bytes = b"") -> bytes:
 
 
 def _begin_again(refused: Refused) -> Refused:
-    """Map version-mismatch and overloaded to refusals that make the client rerun its transaction."""
+    """Convert a refused commit's reason to a reason that makes the client rerun its transaction.
+
+    `version-mismatch` becomes `condition-failed`, and `overloaded` becomes `read-too-old`.
+    """
     if refused.reason == "version-mismatch":  # Of a signed write. 412 is for conditions in headers.
         return msgspec.structs.replace(refused, reason="condition-failed")
     if refused.reason != "overloaded":

@@ -118,9 +118,9 @@ class ChangeStreams:
 
     @contextmanager
     def admitted(self, connection: Connection, principal: str) -> Iterator[None]:
-        """Count an open stream. Raises Problem (stream-limit).
+        """Hold a slot for a change stream during the `with` block. Raises Problem (stream-limit).
 
-        With access control, a principal gets at most half of the streams that the others leave free.
+        With access control, a principal gets at most half of the slots that other principals leave free.
         """
         if self._open.total >= CHANGE_STREAMS_MAX:
             detail = "this node serves the maximum number of change streams; use another node"

@@ -152,7 +152,7 @@ async def patch_table(
 
 
 async def _alteration(call: Call, writer: Writer, settings: schemas.DeclarationSettings) -> Alter:
-    """How the settings change a declaration. Raises Problem."""
+    """Return a function that applies the requested `settings` to a table's schema. Raises Problem."""
     model = None
     if settings.like is not UNSET:
         if settings.fields is UNSET:
@@ -252,7 +252,7 @@ def _table(view: View, name: str) -> TableInfo:
 
 
 def _changed(call: Call, store: Store) -> wire.TableInfo:
-    """The table after a change."""
+    """Describe the current state of the table in the URL, for the response to a request that changed it."""
     ledger, name = call.names
     view = store.view(ledger)
     info = _table(view, name)

@@ -17,7 +17,7 @@ from node.service.views import Views
 from node.trust.timestamping import Timestamps
 
 TIMESTAMPED_PER_PAGE_MAX = 100
-"""Checkpoints in a page of timestamps. A token with its note takes tens of kilobytes."""
+"""The most checkpoints in a page of timestamps. Each takes tens of kilobytes with its RFC 3161 token."""
 
 ROUTES = Routes("journal", "/v1/ledgers/{ledger}/timestamps")
 

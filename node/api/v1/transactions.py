@@ -302,7 +302,10 @@ async def get_transaction(
 
 
 def _waiting(call: Call, store: Store, request: ApprovalRequest, read_seq: int) -> wire.TransactionStatus:
-    """The status of a request for approvals. Its author and readers of the table see how many it has."""
+    """The status of a transaction that waits for approvals.
+
+    Only its author and readers of the table see the numbers of given and missing approvals.
+    """
     ledger, table = call.names[0], table_of(request.wanted)
     is_shown = call.principal.name == request.wanted.by or call.principal.may("read", ledger, table)
     rules = store.table_rules(ledger, table).approvals

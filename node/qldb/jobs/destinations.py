@@ -32,7 +32,7 @@ _CAUSES: dict[str, Cause] = {
 
 
 class NotDelivered(Exception):
-    """A request has failed. `is_refused`: it will fail again until a setting is changed."""
+    """A request to S3 or Kinesis failed. If `is_refused`, retries will fail until a setting is changed."""
 
     def __init__(self, detail: str, *, is_refused: bool = False, cause: Cause | None = None) -> None:
         super().__init__(detail)

@@ -19,7 +19,7 @@ OBJECT_SIZE_BYTES = 8 << 20
 
 
 async def put_started(bucket: Bucket, job: Job, asked: Export) -> None:
-    """Write the first manifest. Raises NotDelivered."""
+    """Write the manifest that marks a journal export as started to S3. Raises NotDelivered."""
     manifest = {
         "ledgerName": job.ledger,
         "exportId": job.id,

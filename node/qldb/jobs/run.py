@@ -53,7 +53,7 @@ class ContentErased(Exception):
 
 @dataclass
 class JobServices:
-    """The parts of a node that jobs use. `destinations` are the allowed ones."""
+    """The parts of a node that exports and streams use. `destinations` lists where they may send data."""
 
     destinations: tuple[str, ...]
     table: JobTable
@@ -87,7 +87,7 @@ class Run:
         request = {"principal": job.by, "operation": operation, "request_id": job.id}
         self._notes = ReadNotes(services.read_log, lambda: request)
         self._held: dict[int, int] = {}
-        """The size in bytes of each block that was read and not released, by number."""
+        """The size in bytes of each block that the job currently holds in memory, by block number."""
 
         self._erased_seq = 0
 
@@ -110,7 +110,7 @@ class Run:
         return await self.services.strands.of(self.job.ledger)
 
     async def is_past(self, end_us: int) -> bool:
-        """Whether the ledger has all blocks before a time, and can get no more."""
+        """Whether `end_us` has passed. If so, waits until no block with an earlier time can be added."""
         if self.services.writer.stamps.now_us() < end_us:
             return False
         self.check()
@@ -180,7 +180,7 @@ class Run:
                     raise ContentErased
 
     async def save(self, **progress: object) -> None:
-        """Store the progress, if that is due."""
+        """Store the job's progress, if it has changed and the interval between saves has elapsed."""
         is_new = any(getattr(self.job, name) != value for name, value in progress.items())
         if is_new and self._clock() - self._saved_s >= self._save_interval_s:
             await self.change(**progress)

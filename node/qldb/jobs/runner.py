@@ -1,4 +1,4 @@
-"""Starts, runs and cancels jobs, on the leader."""
+"""Starts, runs and cancels QLDB's journal exports to S3 and streams to Kinesis, on the leader."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ from node.qldb.jobs.streaming import stream
 from stele.common.extras import install_advice
 
 CLIENT_AHEAD_US_MAX = 5_000_000
-"""How far a client's "now" may be ahead of the leader's. The job waits until then."""
+"""How far in the future an export's end or a stream's start may be, to allow for a client's fast clock.
+
+The export or stream waits until the leader's clock reaches that time.
+"""
 
 PROBE_TIMEOUT_S = 3.0
 
@@ -114,7 +117,7 @@ class Jobs:
 
 
 _UNCONVERTIBLE = ("query-invalid", "query-too-large")
-"""Problems of a worker that every further attempt would have, too."""
+"""The error codes with which a worker's conversion to QLDB's format fails permanently."""
 
 
 def _invalid(parameter: str, detail: str) -> QldbError:

@@ -1,4 +1,4 @@
-"""The jobs of a cluster, as documents of the ledger $access."""
+"""Stores QLDB's export and stream jobs as documents of the system ledger $access."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class JobTable:
     _seq: int = field(default=0, init=False)
 
     def all(self) -> dict[str, Job]:
-        """The jobs that this node has applied, by id, oldest first."""
+        """The export and stream jobs in this node's own copy of the data, by id, oldest first."""
         store = self.writer.store
         table = None if store.ledger(ACCESS_LEDGER) is None else store.view(ACCESS_LEDGER).table(TABLE)
         if table is not None and table.last_seq != self._seq:
