@@ -76,7 +76,7 @@ class Pending(NamedTuple):
 
 
 def pending(request: ApprovalRequest) -> Pending:
-    """What is kept in memory of a request."""
+    """Build the in-memory summary of an approval request, which omits the proposed contents."""
     wanted = request.wanted
     key, basis = None, request.since
     if isinstance(wanted, Transact):
@@ -113,9 +113,9 @@ decode_request = msgspec.msgpack.Decoder(ApprovalRequest).decode
 def nonce_prefix(copy_id: str | None) -> str:
     """The prefix of the nonces of all approval requests in one copy of a ledger: "r" and a hash.
 
-    A snapshot has no trace of a completed request, so only this prefix tells the request's signatures from
-    signatures for another copy or for part of a transaction. Copy ids and transaction nonces are pure hex, so
-    they never begin with "r".
+    Completed requests are deleted, so a node that checks a snapshot recognizes their signatures only by this
+    prefix. Signatures replayed from another copy or from part of a transaction cannot have it: copy ids and
+    transaction nonces are pure hex, so they never begin with "r".
     """
     digest = hashlib.sha256(b"request " + (copy_id or "").encode()).hexdigest()
     return f"r{digest[:_NONCE_PREFIX_LENGTH]}"

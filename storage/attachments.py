@@ -26,12 +26,12 @@ class StoredFile(NamedTuple):
     keys: FileKeys
     begun_seq: int
     has_record: bool
-    """False once the document that began the upload is erased, which aborts an unfinished upload."""
+    """Whether the record written at the upload's start is unerased. Its erasure aborts a running upload."""
     committed_seq: int | None
 
 
 def owner_row_key(ledger_number: int, table_number: int, key: str, seq: int) -> bytes:
-    """The row of the revision that owns the files committed in block `seq`."""
+    """The database key of the revision of document `key` to which block `seq` attached files."""
     stem = keys.revisions_of_table(ledger_number, table_number) + key.encode() + b"\0"
     return stem + keys.revision_suffix(seq, 0)
 
@@ -62,7 +62,7 @@ class StoredFiles:
         return None if record is None else self._stored(file, record)
 
     def files_of(self, table_number: int, key: str) -> Iterator[StoredFile]:
-        """All uploads for a document, erased ones too. The caller may wait between two of them."""
+        """Yield all uploads for a document, erased ones too. It is safe to pause the iteration."""
         return self._files(f"{RECORDS_PREFIX}{owner_part(table_number, key)}.")
 
     def all_files(self, after: str = "") -> Iterator[StoredFile]:
@@ -133,10 +133,10 @@ class StoredFiles:
         return [(rows.U64.unpack(key[-8:])[0], rows.decode_erasure(row)) for key, row in islice(found, limit)]
 
     def ended_by(self, seq: int, erasure: rows.ErasureRow) -> Iterator[FileKeys | None]:
-        """The files that must be gone after the erasure in block `seq`; None for each that stays.
+        """Yield the attachments that the erasure in block `seq` must remove, and None for each it keeps.
 
-        A file must go if its revision is erased by then. An unfinished upload must go if the document's
-        newest revision is erased, or if the upload's own record is erased.
+        A file must go if its revision was erased in or before that block. An unfinished upload must go if the
+        document's newest revision is erased, or if the upload's own record is erased.
         """
         if erasure.table == self._table.number:
             named = FileKeys.of(erasure.key)

@@ -10,7 +10,7 @@ class CacheSizes(NamedTuple):
 
     buckets_size_bytes: int
     blocks_size_bytes: int
-    """RocksDB's blocks of rows, indexes and filters."""
+    """The size of RocksDB's block cache, which holds data, index and filter blocks."""
     index_nodes_size_bytes: int
     tiles_size_bytes: int
 
@@ -25,4 +25,4 @@ class CacheSizes(NamedTuple):
 
 
 OF_TOOLS = CacheSizes.within(96)
-"""For a database that no node serves from, such as a snapshot that is being checked."""
+"""Small cache sizes for a database that serves no requests, such as a snapshot that is being checked."""

@@ -42,7 +42,10 @@ def counted(command: Transact, operations: Sequence[Operation]) -> Sequence[Oper
 
 
 def table_refusal(state: LedgerState, entry: TableEntry, seq: int, legacy: Legacy) -> Refused | None:
-    """The refusal of an entry in block `seq` that exceeds a limit, or has an index that cannot be built."""
+    """Refuse a table definition that exceeds the limit on tables, holds or indexes; None if it is valid.
+
+    Also refuses an invalid index that block `seq` would create.
+    """
     if entry.name not in state.tables and state.has_all_tables:
         detail = f"ledger {state.name!r} has {limits.TABLES_PER_LEDGER_MAX} tables, the most it can have"
         return Refused("table-limit", f"{detail}: use the name of a dropped one, or another ledger")

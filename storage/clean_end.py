@@ -15,7 +15,7 @@ from storage import directory
 
 
 def record_clean_end(data_dir: Path) -> None:
-    """Record that a closed database needs no log, if that is so. Raises StoreInUse and OSError."""
+    """Write the marker file `closed` if all write-ahead logs are empty. Raises StoreInUse and OSError."""
     database = data_dir / directory.STORE
     with directory.DirectoryLock(data_dir):
         # Without any log, one was deleted under the node, and it may have had writes.

@@ -64,9 +64,9 @@ class PendingDeletion(NamedTuple):
 
 
 class PendingIndex(NamedTuple):
-    """An index that was dropped, alone or with its table, and is not cleared on this node.
+    """An index that was dropped, alone or with its table, and is not yet purged from this node's files.
 
-    `number` is the ledger's.
+    `number` identifies the ledger, `table` the table, and `created_seq` the index.
     """
 
     number: int

@@ -98,7 +98,10 @@ COMMAND_VERSIONS: dict[type[Command], int] = {
     MoveLedger: 12,
     ConcealHold: 13,
 }
-"""The first version that knows each command (consensus/wire/handshake.py has the versions of this code)."""
+"""The protocol version that introduced each command.
+
+consensus/wire/handshake.py defines which protocol versions this release supports.
+"""
 
 LATEST_VERSION = 14
 """The version whose commands and fields this code knows."""

@@ -321,7 +321,7 @@ class SetApprovals(msgspec.Struct, array_like=True, frozen=True, tag="set-approv
 
 
 class ChangeApprovals(SetApprovals, array_like=True, frozen=True, tag="change-approvals"):
-    """Set a table's approval rules, with stricter checks than `SetApprovals`, which older Raft logs have.
+    """Set a table's approval rules. Replaces the less strict `SetApprovals`, kept for older Raft logs.
 
     Adding a rule for another operation also needs the approvals of all current rules. If `replaced` is given,
     it must be the block that set the current rules, or 0 if the table never had any. This is a separate
@@ -407,8 +407,8 @@ class Erase(msgspec.Struct, array_like=True, frozen=True, tag="erase"):
 
     `table` is a name, or an id `name@number`, which also reaches a dropped table whose name was reused.
     `signed` has the signatures of an erasure that lists its versions. With `ignores_deletions`, retention
-    does not protect deletions, which have no content. With `expiry`, the table's expiry period and the
-    document's newest version must still match `expiry`.
+    does not protect deletions, which have no content. `expiry` marks an automatic erasure, which applies only
+    if the table's expiry period is still `expiry.days` and the newest version is still `expiry.version`.
     """
 
     ledger: str

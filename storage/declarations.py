@@ -26,7 +26,7 @@ class Declarations(NamedTuple):
     declared: tuple[Declaration | None, ...] = ()
 
     def then(self, seq: int, declaration: Declaration | None) -> Declarations:
-        """These declarations, followed by that of a later block."""
+        """Return this schema history with `declaration` appended at block `seq`, unless it is unchanged."""
         if self.declared and self.declared[-1] == declaration:
             return self
         return Declarations((*self.seqs, seq), (*self.declared, declaration))

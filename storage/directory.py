@@ -70,8 +70,8 @@ _FILE_OF_ROCKSDB = re.compile(
 TAG = "LOCK.synced"
 """An empty file in a database's folder that shows that its syncs were tracked (sync_mark.py).
 
-Plain copies of the folder include this file. Backups and snapshots lack it, so an outdated `synced` file,
-which earlier releases leave behind when they install a backup or snapshot, does not apply to them.
+Plain copies of the folder include this file, but backups and snapshots do not. Earlier releases leave a stale
+`synced` file behind when they install a backup or snapshot. Without this tag, that stale file is ignored.
 """
 
 COPIES = (CHECKPOINT, BACKUP, RECEIVED, COMPLETING, NEXT, FORMER)
@@ -150,7 +150,10 @@ def check_room(path: Path, size_bytes: int) -> None:
 
 
 def check_owner(path: Path) -> None:
-    """Raises OwnedByOther if root would leave files in a data directory that its node cannot open."""
+    """Raises OwnedByOther if this process runs as root and another user owns the data directory.
+
+    The node, which runs as that user, could not open the files that root creates.
+    """
     database = path / STORE
     refusal = owned_by_other(database if database.exists() else path)
     if refusal is not None:
@@ -208,7 +211,11 @@ def holds_database(path: Path) -> bool:
 
 
 def misplaced_databases(path: Path) -> list[Path]:
-    """The temporary folders that may have the only copy of some writes. Raises as `holds_database`."""
+    """The temporary database folders in a data directory that are unsafe to delete.
+
+    A folder may have the only copy of some writes if a node has run on it, or if the main database is lost.
+    Raises RestoreUnfinished.
+    """
     is_store_lost = not holds_database(path) and not was_set_aside(path)
     # Only a swap moves a database that was in use, and it removes the mark first.
     replaced = None if (path / SYNCED).exists() else FORMER
@@ -266,7 +273,7 @@ def set_aside(path: Path, prefix: str) -> Path:
 
 
 def kept_path(path: Path, at: datetime, label: str) -> Path:
-    """Where the data directory `path` keeps a database until an operator deletes it."""
+    """The path in the data directory `path` at which to set a database aside until an operator deletes it."""
     return path / f"{KEPT}{at:{_TIME_FORMAT}}-{label}"
 
 

@@ -254,7 +254,7 @@ class Engine:
         return self.frozen().last(start, end)
 
     def frozen(self) -> FrozenRows:
-        """The rows as they are now. Keep it briefly: `rewrite` waits for it."""
+        """A point-in-time view of all rows. Drop it soon: it pins files that `rewrite` waits to delete."""
         return FrozenRows(self._database.iter())
 
     def checkpoint(self, path: Path) -> None:
@@ -283,7 +283,7 @@ class Engine:
 
     @property
     def are_memtables_full(self) -> bool:
-        """Whether the last free memtable is half full. Once it is full, a write waits for a flush."""
+        """Whether a write stall is near: the active memtable is half full, and all others await a flush."""
         read = self._database.property_int_value
         if (read("rocksdb.num-immutable-mem-table") or 0) < limits.WRITE_BUFFERS_MAX - 1:
             return False
@@ -481,9 +481,9 @@ def linked(path: Path) -> Iterator[Path]:
 def check_table_file(file: Path) -> None:
     """Read all blocks of a table file (.sst), and verify their checksums. Other files are skipped.
 
-    The file must be in a copy of a database, beside which this creates a temporary folder. rocksdict lacks
-    VerifyChecksum, but a repair reads every file, and moves the unreadable ones away. Other threads run
-    meanwhile. Raises StoreDamaged, StorageFailed and OSError.
+    rocksdict lacks VerifyChecksum, so this runs RocksDB's repair on a hard link in a temporary folder beside
+    the file: a repair reads every file, and moves unreadable files away. The file must be in a copy of a
+    database. Does not block other threads. Raises StoreDamaged, StorageFailed and OSError.
     """
     if file.suffix != ".sst":
         return
@@ -504,7 +504,10 @@ def check_table_file(file: Path) -> None:
 
 
 def _blank_logged_keys(path: Path) -> None:
-    """Overwrites the bounds of compactions in RocksDB's info log. Raises StorageFailed."""
+    """Overwrites with dashes the row keys that compactions have printed in RocksDB's info log.
+
+    Keys can contain erased data. Raises StorageFailed.
+    """
     try:
         _blank_keys_in(path / "LOG")
         for file in path.glob("LOG.old.*"):  # Listed afterwards: the log may have been rotated meanwhile.

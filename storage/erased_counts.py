@@ -87,7 +87,7 @@ class ErasedTally:
         self._add(table, _Spans(1, 0, seq))
 
     def end(self, table: int, seq: int) -> None:
-        """Count an erased put that a newer revision replaced in block `seq`."""
+        """Lower a table's count of erased documents from block `seq` on, which replaced an erased put."""
         self._add(table, _Spans(0, 1, seq))
 
     def add_span(self, key: bytes, next_key: bytes | None) -> None:
@@ -108,7 +108,7 @@ class ErasedTally:
         return ((key, _ROW.pack(*spans)) for key, spans in self._added.items())
 
     def flush(self, disk: Rows, batch: Batch) -> None:
-        """Add to the stored counts. Write the batch before the next flush."""
+        """Add the pending erased-document counts to the stored ones. Write `batch` before the next flush."""
         for key, spans in self._added.items():
             batch.put(key, _ROW.pack(*spans.plus(_decode(disk.get(key)))))
         self._added.clear()

@@ -31,7 +31,7 @@ def stem_of(number: int, table: int, key: str) -> bytes:
 
 
 def of_all_indexes(number: int, table: int) -> list[Range]:
-    """The entries and trees of all indexes that a table has or had."""
+    """The key ranges of the entries and trees of a table's past and present indexes, in ledger `number`."""
     return [
         under(keys.index_entries_of_table(number, table)),
         under(keys.index_trees_of_table(number, table)),
@@ -39,7 +39,7 @@ def of_all_indexes(number: int, table: int) -> list[Range]:
 
 
 def of_index(number: int, table: int, index: int) -> list[Range]:
-    """The entries and the tree of one index."""
+    """The key ranges that store one index's entries and Merkle tree, in ledger `number`."""
     return [under(keys.index_entries(number, table, index)), under(keys.index_tree(number, table, index))]
 
 

@@ -54,7 +54,7 @@ class RestoreUnfinished(StorageError):
 
 
 class RecoveryNeeded(StorageError):
-    """The database is a restored backup of a cluster that does not run."""
+    """The database is a restored backup, and no majority of its cluster is running for it to rejoin."""
 
 
 class NotAStore(StorageError):
@@ -107,7 +107,10 @@ class ClockBehind(StorageError):
 
 
 class BlockBackdated(StorageError):
-    """A new block is dated long before an earlier Raft entry, whose time has passed on this node's clock."""
+    """A new block's timestamp is too far in the past, which would shorten retention periods.
+
+    The timestamp is long before that of an earlier Raft entry, whose time this node's clock has confirmed.
+    """
 
     def __init__(self, ledger: str, seq: int, at: str) -> None:
         super().__init__(

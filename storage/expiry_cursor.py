@@ -21,9 +21,9 @@ _ENDLESS_SEQ = 1 << 62
 class Wait(NamedTuple):
     """Why the erasure of the documents in a journal range must wait, besides their expiry date.
 
-    "new": not searched yet. "hold": a legal hold with the id `value` applies. "age": the documents are
-    retained until they are `value` microseconds old. "refused": their erasure was refused; the next run of
-    expiry changes this kind to "retried".
+    `kind` is "new" if the range was not searched yet, "hold" if the legal hold with the id `value` applies,
+    "age" if the documents are retained until they are `value` microseconds old, or "refused" if their erasure
+    was refused. The next run of expiry changes "refused" to "retried".
     """
 
     kind: Literal["new", "hold", "age", "refused", "retried"]
@@ -97,7 +97,7 @@ def load_cursors(disk: Disk) -> list[ExpiryCursor]:
 def save_cursors(disk: Disk, cursors: list[ExpiryCursor]) -> None:
     """Save the positions of the expiry search, if they have changed.
 
-    A power cut that loses an earlier erasure loses this write, too.
+    Writes become durable in order, so after a power cut no saved position is ahead of a lost erasure.
     """
     row = rows.encode(cursors) if cursors else None
     if row != disk.get(keys.EXPIRY_CURSORS):

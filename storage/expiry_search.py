@@ -164,7 +164,7 @@ class SearchStep:
             self._rows_left -= 1 + len(row) // _ROW_SIZE_BYTES
 
     def _dated_us(self, seq: int, at_us: int) -> int:
-        """A block's time `at_us`, capped at the time of the next clock correction, as in `Journal.seq_at`."""
+        """The effective time of block `seq`: `at_us`, or the time the clock was next reset to if earlier."""
         later = (corrected_us for corrected, corrected_us in self._state.corrections if corrected > seq)
         return min(at_us, next(later, at_us))
 

@@ -107,7 +107,10 @@ def _current(_engine: Engine, key: bytes, row: bytes) -> _Changes:
 
 
 def _erasure(engine: Engine, key: bytes, row: bytes) -> _Changes:
-    """Flag a document as erased if its newest revision is, and count the erasure as a change of its table."""
+    """Yield the (key, value) updates that format 7 needs for one stored erasure.
+
+    They flag the document if its newest revision is erased, and advance the table's last-changed block.
+    """
     number, erasure = keys.ledger_of(key), rows.decode_erasure(row)
     document = erasure.key.encode()
     current_key = keys.current_of_table(number, erasure.table) + document

@@ -132,7 +132,7 @@ def _count(reader: _Reader, batch: Batch) -> None:
 
 
 class _Reader:
-    """Reads rows, and reports how many."""
+    """Scans the store during a format upgrade, and reports the number of rows read to `progress`."""
 
     def __init__(self, engine: Engine, progress: Progress, passes: int) -> None:
         self.engine = engine

@@ -13,13 +13,17 @@ from storage.rows import StoredBlock
 
 _OPENED_MAX = 4_096
 _open_hold = lru_cache(_OPENED_MAX)(open_hold)
-"""A cached `open_hold`: each erasure needs the details of all its table's holds that are stored as hashes."""
+"""A cached `open_hold`, which decodes a concealed legal hold's details from the block that placed it.
+
+Each erasure needs the details of all holds on its table.
+"""
 
 
 def opened_holds(holds: Iterable[Hold], block: Callable[[int], StoredBlock]) -> dict[Hold, str | None]:
-    """Map each legal hold, in order and with its full details, to its salt, or to None if not concealed.
+    """Read the full details of legal holds. Returns {detailed hold: salt}, in the order of `holds`.
 
-    The catalogue has only a salted hash of a concealed hold. The details are in the block that placed it.
+    The catalogue has only a salted hash of a concealed hold, whose details are in the block that placed it.
+    The salt is None for a hold that is not concealed.
     """
     try:
         return dict(

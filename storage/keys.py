@@ -125,7 +125,7 @@ def revisions_of_table(number: int, table: int) -> bytes:
 
 
 def current_of_stem(stem: bytes) -> bytes:
-    """The key of a document's current row, given the keys of its revisions without their suffix."""
+    """Convert the key prefix of a document's revision rows to the key of its newest-revision pointer."""
     return b"C" + stem[1:-1]
 
 

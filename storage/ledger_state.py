@@ -254,7 +254,7 @@ class LedgerState:
 
     @property
     def counters_name(self) -> str:
-        """The name that the table with the counters of columns has, or would get."""
+        """The name of the system table for serial and identity counters, even if it does not exist yet."""
         return self._system_name(COUNTERS_TABLE)
 
     def _system_name(self, stem: str) -> str:
@@ -279,7 +279,7 @@ class LedgerState:
         return len(self.tables) > limits.TABLES_PER_LEDGER_MAX
 
     def take_entry(self, seq: int, entry: TableEntry) -> TableState:
-        """Create or change a table by its checked entry in block `seq`."""
+        """Create or update a table's in-memory state from `entry`, a validated definition in block `seq`."""
         self._references = None
         table = self.tables.get(entry.name)
         if table is not None and not entry.is_creation:
@@ -424,7 +424,7 @@ def replaced_table(disk: Disk, ledger: rows.LedgerRow, number: int) -> TableStat
 
 
 def declarations_of(disk: Disk, state: LedgerState, table: TableState) -> Declarations:
-    """All declarations of a table up to the newest block, also if its name is reused."""
+    """A table's schema history up to the newest block, even if a newer table has taken its name."""
     start, found = state.declarations.get(table.number, (table.number, Declarations()))
     if start > state.tables[CATALOGUE_TABLE].last_seq:
         return found

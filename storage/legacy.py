@@ -36,7 +36,7 @@ _IMPORTED_BEFORE = {
     Waiver.EARLY_ERASURE: SHARED_RULES_VERSION,
     Waiver.SYSTEM_DOCUMENTS: WHOLE_RECORD_VERSION,
 }
-"""The version from which on imports refuse each violation."""
+"""For each kind of rule violation in an imported journal, the first protocol version that rejects it."""
 
 _TWINS: dict[type, Waiver] = {
     SetApprovals: Waiver.UNAPPROVED_NEW_RULE,
@@ -86,8 +86,8 @@ class Legacy:
         self.position_keeps_context = version < SOURCE_CONTEXT_VERSION
         """Whether a PostgreSQL source's saved replication position counts as a transaction's content.
 
-        A transaction's context (application metadata) is erased along with its last content. With this flag,
-        the position is still left, so the context stays.
+        A transaction's context (application metadata) is erased once all its contents are erased. With this
+        flag, the unerased position document keeps the context even after all mirrored rows are erased.
         """
         self.waived_in_imports = Waiver.UNRECORDED_RELEASE
         for waiver, refused_from in _IMPORTED_BEFORE.items():
@@ -128,8 +128,8 @@ legacy_at = cache(Legacy)
 def legacy_of_missed(received_version: int, own_version: int = 0) -> Legacy:
     """The protocol behaviour against which to check the new blocks of a received snapshot.
 
-    The blocks may come from an import under an older protocol. So the checks of SHARED_RULES_VERSION and
-    later versions apply only if this node's `own_version` already requires them.
+    Uses the snapshot's `received_version`, capped below SHARED_RULES_VERSION, because the blocks may have
+    been imported before the stricter checks applied. Uses this node's `own_version` if that is higher.
     """
     return legacy_at(max(own_version, min(received_version, SHARED_RULES_VERSION - 1)))
 

@@ -45,7 +45,8 @@ PERMITTED: dict[Phase, set[type]] = {
 }
 """The command types that a ledger accepts in each phase.
 
-`Import` and `Replay` may be retried in any phase, so their items (blocks, transactions) are listed instead.
+`Import` and `Replay` are accepted in every phase, so that retries succeed. The phase only restricts their
+new items, which are listed as `ImportedBlock` and `ReplayedTransaction`.
 """
 
 MOVE_STEPS = {("live", "paused"), ("paused", "live"), ("paused", "committed"), ("committed", "moved")}
@@ -59,4 +60,4 @@ PERMITTED_IN_MOVE: dict[MoveState, set[type]] = {
 }
 
 APPENDED_AFTER_MOVE = Erase, ReleaseHold, Seal
-"""The commands, with their subclasses, for which a moved ledger appends blocks."""
+"""The commands (and subclasses) that still append blocks here after a ledger has moved to another cluster."""

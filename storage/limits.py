@@ -24,7 +24,7 @@ HOLDS_PER_TABLE_MAX = 100
 HOLDS_RESERVED = 50
 """Extra slots beyond HOLDS_PER_TABLE_MAX for whole-table holds, so that no account can use up all holds."""
 HOLDS_RESERVED_PER_PRINCIPAL_MAX = 5
-"""A principal with this many whole-table holds on a table cannot use its extra slots (HOLDS_RESERVED)."""
+"""A principal with this many whole-table holds on a table gets no more holds beyond HOLDS_PER_TABLE_MAX."""
 HOLD_SIZE_BYTES_MAX = 4_096
 """The largest hold as canonical JSON, so that a table's catalogue entry fits all holds, indexes and rules."""
 
@@ -87,8 +87,10 @@ Every seal block lists these corrections, and its header must fit in 4 KiB.
 """
 
 IMPORTED_TIME_US_MAX = 220_000_000_000_000_000
-"""The latest time of an imported block, in the year 8941. Later times, up to the end of the longest
-retention, must still be before the year 10,000, which headers cannot represent."""
+"""The latest time allowed for an imported block, in the year 8941.
+
+This leaves room for the longest retention period before the year 10,000, which headers cannot represent.
+"""
 
 KEPT_UNTIL_US_MAX = IMPORTED_TIME_US_MAX + RETENTION_DAYS_MAX * 86_400_000_000
 """The latest end of a retention, in the year 9041."""
@@ -97,7 +99,7 @@ SCAN_LIMIT_MAX = 1_000
 """Revisions or tables that one call of a view may return."""
 
 SCAN_ROWS_MAX = 2_000
-"""Rows that one call of a view reads, including deleted documents and those newer than the view."""
+"""The most rows read for one page of a scan, including skipped rows that are deleted or too new."""
 
 EXPIRY_ROWS_MAX = 500
 """The most rows that one expiry search step reads. Takes about 5 ms in a table of deleted documents."""
@@ -115,13 +117,16 @@ INDEX_VALUES_SIZE_BYTES_MAX = 1_024
 
 INDEX_BUILD_DOCUMENTS = 256
 INDEX_BUILD_SIZE_BYTES = 1 << 20
-"""Limits on the count and total size of the documents in one index build step, which takes milliseconds."""
+"""The limit on the total size of the documents in one index build step, so that it takes milliseconds."""
 
 INDEXES_CACHED = index_layout.INDEXES_CACHED
-"""Definitions of indexes whose parsed fields are cached."""
+"""The maximum number of index definitions whose parsed fields are cached."""
 
 INDEX_STAGED_CHANGES_MAX = 32_768
-"""Changes of a provable index since the newest seal, beyond which apply makes a seal itself."""
+"""The most changes buffered for an index's Merkle tree.
+
+Beyond this, the state machine updates the tree and appends a seal block without waiting for a `Seal` command.
+"""
 
 INDEX_TREES_CACHED_MAX = 32
 """The most provable indexes whose tree nodes are cached, over all ledgers of a node."""
@@ -181,7 +186,7 @@ RAFT_WRITE_BUFFER_SIZE_BYTES = 16 << 20
 WAL_SIZE_BYTES_MAX = 256 << 20
 OPEN_FILES_MIN = 256
 OPEN_FILES_SHARE = 1 / 16
-"""A database keeps this share of the process's limit of files open, and at least OPEN_FILES_MIN."""
+"""The fraction of the process's open-file limit that a database may use. It gets at least OPEN_FILES_MIN."""
 OPEN_FILES_MAX = 4_096
 
 WRITERS_CACHED = 256

@@ -1,4 +1,4 @@
-"""A read-only record of a table's retention, holds and approval rules, and when a ledger may be deleted."""
+"""Describe a table's retention, holds and approval rules, and compute when a ledger may be deleted."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ from storage.rows import LedgerRow, StoredBlock, table_member
 
 
 class TableRules(NamedTuple):
-    """The rules of a table as of block `read_seq`. `copy_id` as in `rows.LedgerRow`."""
+    """A table's retention, legal holds and approval rules as of block `read_seq`.
+
+    `copy_id` distinguishes an imported or recovered ledger from other copies with the same `ledger_id`.
+    """
 
     ledger_id: bytes
     table_id: str
@@ -31,7 +34,10 @@ class TableRules(NamedTuple):
 
 
 def writes_contents(state: LedgerState, block: StoredBlock) -> bool:
-    """Whether a block writes documents. Index root hashes do not count, since erasures change them too."""
+    """Whether a block writes any document outside the system table of index root hashes.
+
+    That table is ignored because an erasure also updates it, without adding any content to retain.
+    """
     if (roots := state.roots_table) is None:
         return bool(block.leaf_ends)
     member = table_member(roots.id)
@@ -45,7 +51,7 @@ def find_written_at_us(disk: Disk, state: LedgerState) -> int:
 
 
 def deletable_at_us(state: LedgerState, legacy: Legacy) -> int:
-    """The time from which its retentions permit the deletion of a ledger; 0: it has none."""
+    """The earliest time at which retention periods allow deleting a ledger; 0 if no retention applies."""
     # After a correction, `written_at` can be the later one. The ledger's row accounts for that.
     since_us = state.last_at if legacy.keeps_ledgers_after_any_block else min(state.written_at, state.last_at)
     return ledger_kept_until_us(state.row, since_us)

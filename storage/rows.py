@@ -337,7 +337,7 @@ class StoredBlock(msgspec.Struct, array_like=True, frozen=True, dict=True):
 
 
 _PACKED = b"\0"
-"""Begins a packed header; others begin with a brace."""
+"""The first byte of a block header stored in packed binary form. A JSON header begins with `{`."""
 _TRANSACTION_HEAD = struct.Struct(">1s16sQQ16s32s")
 PACKED_TIME_AT = struct.calcsize(">1s16sQ")
 """Offset of the time in a packed header: 8 bytes, microseconds since the epoch."""
@@ -445,14 +445,15 @@ class FirstAnswer(msgspec.Struct, array_like=True, frozen=True):
 
 
 def legacy_load(request_digest: bytes, last_line: int) -> FirstAnswer:
-    """A bulk load of store format 5, which kept only its last committed line."""
+    """Build the idempotency record for a bulk load of store format 5: only its last committed line."""
     return FirstAnswer(request_digest, None, U64.pack(last_line))
 
 
 def legacy_refusal(tx: bytes) -> FirstAnswer:
-    """The idempotency record of a refused request in store format 5, where retries were refused too.
+    """Build the idempotency record for a request that was refused under store format 5.
 
-    It is stored under the untruncated hash of the idempotency key, where only apply/undated.py looks.
+    That format also refused all retries of the request. The record's key is the untruncated hash of the
+    idempotency key, and only apply/undated.py reads it.
     """
     return FirstAnswer(b"", None, tx)
 
@@ -486,7 +487,10 @@ _CHECKSUM_SIZE_BYTES = 4
 
 
 def encode_journal_end(end: JournalEnd) -> bytes:
-    """Encodes the row with a CRC-32, because no other row can confirm `closed_at`."""
+    """Encodes a journal's summary row with a CRC-32.
+
+    The field `closed_at` cannot be recomputed from other rows, so only the checksum reveals its corruption.
+    """
     return with_checksum(encode(end))
 
 

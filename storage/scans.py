@@ -220,8 +220,9 @@ def _oldest_first(
 ) -> Iterator[_Row]:
     """Yield each document's revision rows, oldest first, from the revision current at block `since`.
 
-    Covers the row keys from `first` to `end`, or resumes after the row key `behind`. A document's rows may
-    stop at its first revision that is newer than the journal position `newest_place`, a row key suffix.
+    Reads the row keys in [first, end). If `behind` is given, the scan resumes after that row key.
+    `newest_place` is the newest journal position wanted, encoded as a row key suffix. Newer revisions may
+    be yielded or skipped, so the caller must filter them.
     """
     since_place = keys.revision_suffix(since, LEAF_MAX)
     start: bytes | None = first
@@ -259,7 +260,10 @@ def _newer(disk: Disk, place: bytes, newest_place: bytes) -> Iterator[_Row]:
 
 
 def _few_older(walk: Iterator[_Row], place: bytes, newest: bytes) -> list[_Row] | None:
-    """Read the revisions before a document's `newest` from `walk`. None: too many or too large, so seek."""
+    """Read a document's older revisions from `walk`, given its newest row's key (`place`) and value.
+
+    Returns None if they are too many or too large to step through. The caller should then seek instead.
+    """
     count = rows.version_of(newest)
     if count > _STEPS_MAX or count * len(newest) > _STEPPED_SIZE_BYTES_MAX:
         return None

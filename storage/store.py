@@ -78,7 +78,7 @@ class TableUsage(NamedTuple):
 
 
 class ExpiringTable(NamedTuple):
-    """A table that erases contents of documents after so many days without a change."""
+    """A table whose documents are erased once they have been unchanged for `erase_after_days` days."""
 
     ledger: str
     ledger_id: bytes
@@ -368,9 +368,9 @@ class Store:
         return None
 
     def protected_tables(self, ledger: str, name: str) -> dict[str, ProtectedTable]:
-        """The tables with this name, in any case, that a rule protects, by name.
+        """Find the tables that match `name` case-insensitively, and whose rules reserve their name.
 
-        Raises LedgerUnknown.
+        Such rules include retention and holds. The result is keyed by exact name. Raises LedgerUnknown.
         """
         state, folded, found = self._state(ledger), name.lower(), {}
         for table in (each for each in state.tables.values() if each.name.lower() == folded):
@@ -407,7 +407,7 @@ class Store:
         return self.machine.open_requests(self._state(ledger))
 
     def approval_request(self, ledger: str, tx: bytes) -> ApprovalRequest | None:
-        """The request with this id, while it waits. Raises LedgerUnknown."""
+        """The pending approval request with the id `tx`, or None if there is none. Raises LedgerUnknown."""
         row = self.engine.get(keys.approval_request(self._state(ledger).number, tx))
         return None if row is None else decode_request(row)
 
@@ -421,7 +421,7 @@ class Store:
         ]
 
     def files(self, ledger: str) -> StoredFiles | None:
-        """The files of a ledger; None if it never had one. Raises LedgerUnknown."""
+        """A reader for a ledger's file attachments; None if it never had any. Raises LedgerUnknown."""
         state = self._state(ledger)
         table = files_table(state)
         return None if table is None else StoredFiles(self.engine, state, table)
@@ -489,7 +489,10 @@ class Store:
         return next(iter(self.seals(ledger, size, 1)), None)
 
     def seals(self, ledger: str, from_size: int, limit: int) -> list[Sealed]:
-        """Up to `limit` seals whose size is at least `from_size`, in order. Raises `LedgerUnknown`."""
+        """List up to `limit` seals (blocks that record the state's Merkle root), oldest first.
+
+        Starts where the journal, including the seal, has at least `from_size` blocks. Raises `LedgerUnknown`.
+        """
         number = self._state(ledger).number
         end = keys.end_of(keys.of_ledger(b"Z", number))
         found = self.engine.scan(keys.seal(number, from_size), end)

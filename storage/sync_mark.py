@@ -87,7 +87,10 @@ class Position(NamedTuple):
 
 
 def read_mark(data_dir: Path) -> Position | None:
-    """The marked position; None if the mark is missing, torn, or of another database. Raises OSError."""
+    """Read from the file `synced` how far the database was synced to disk.
+
+    Returns None if the file is missing, torn, or belongs to another database. Raises OSError.
+    """
     try:
         with (data_dir / directory.SYNCED).open("rb") as file:
             body, checksum = file.read(_BODY.size), file.read(_CHECKSUM_SIZE_BYTES)

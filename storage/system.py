@@ -1,4 +1,4 @@
-"""Calls for files that Linux has and macOS lacks."""
+"""Portable wrappers for file system calls that exist on Linux but not on macOS."""
 
 from __future__ import annotations
 

@@ -188,7 +188,7 @@ class View:
         return None if state is None else state.entry.declaration
 
     def _as_declared(self, name: str) -> TableState | None:
-        """The table that had a name at the view's block, with its entry of that time."""
+        """The table that was called `name` at the view's block, with the definition that it had then."""
         state = self._table_state(name)
         if state is not None and self.seq < self._state.tables[CATALOGUE_TABLE].last_seq:
             return self._stored_table(name) or state  # The catalogue has no entry for itself.
@@ -200,7 +200,7 @@ class View:
         return (created_seq, 0) if now is None or now.number != created_seq else (now.last_seq, now.documents)
 
     def table_use(self, name: str) -> rows.TableUse:
-        """What the table with this name holds now."""
+        """A table's current statistics: last changed block, counts of documents and revisions, and size."""
         now = self._state.tables.get(name)
         return (
             rows.TableUse()
@@ -209,7 +209,10 @@ class View:
         )
 
     def is_as_now(self, name: str, created_seq: int) -> bool:
-        """Whether no later block has written to a table, or given its name to another table."""
+        """Whether the table created in block `created_seq` is unchanged since the view's block.
+
+        False if the table was written to since, or if `name` now belongs to another table.
+        """
         now = self._state.tables.get(name)
         return now is not None and now.number == created_seq and now.last_seq <= self.seq
 
@@ -347,7 +350,10 @@ class View:
     def contents(
         self, table: str, prefix: str, after: str, limit: int, size_bytes_max: int
     ) -> tuple[list[Content], str | None]:
-        """Like `scan`, but only keys and payloads, in a third of the time."""
+        """Read a page of live documents as (key, JSON payload), in a third of the time of `scan`.
+
+        Returns the page, and the `after` key for the next page, or None at the end.
+        """
         return self._page(self._active(table), prefix, after, limit, size_bytes_max, content_of)
 
     def indexes(self, table: str) -> list[IndexInfo]:
@@ -507,7 +513,7 @@ class View:
         return IndexAsOf(self._disk.frozen(), held(now, known), self.seq)
 
     def _indexed(self, name: str) -> TableState | None:
-        """The table as it is now, unless another one has its name or it was dropped."""
+        """The current state of the view's table `name`, for index reads; None if dropped or replaced."""
         table, now = self._active(name), self._state.tables.get(name)
         return now if now is not None and now.active and now.number == table.number else None
 

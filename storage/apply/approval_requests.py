@@ -1,4 +1,4 @@
-"""Apply requests for approvals: the last signature that is needed carries them out.
+"""Apply approval requests: store a proposed change, and execute it once it has enough signatures.
 
 Deterministic, like all of apply.
 """
@@ -131,7 +131,7 @@ def _request(
 
 
 def _limit_refusal(state: LedgerState, by: str) -> Refused | None:
-    """The refusal of another request by this principal, if too many wait."""
+    """Refuse a new approval request if principal `by` or the ledger has too many pending; else None."""
     waiting = state.approval_requests.values()
     if sum(each.by == by for each in waiting) >= limits.APPROVAL_REQUESTS_PER_PRINCIPAL_MAX:
         count, whose = limits.APPROVAL_REQUESTS_PER_PRINCIPAL_MAX, f" of {by!r}"
@@ -147,9 +147,9 @@ def _limit_refusal(state: LedgerState, by: str) -> Refused | None:
 
 
 def is_outdated(state: LedgerState, transition: Transition, request: Pending) -> bool:
-    """Whether an approval request's table, document version or base rules were replaced.
+    """Whether an approval request is stale: its table, document or rules were replaced since it was made.
 
-    Agrees with `_void`, but does not read the request's document.
+    Gives the same verdict as the full check in `_void`, but without reading the proposed document.
     """
     table = state.tables[request.table]
     if table.id != request.table_id:

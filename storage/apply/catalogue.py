@@ -243,7 +243,10 @@ def _outdated(table: TableState, command: DeclareTable) -> Refused | None:
 
 
 def _targets_changed(state: LedgerState, targets: set[str], checked_seq: int | None) -> Refused | None:
-    """Refuse new references if their tables may have lost keys since the leader has checked them."""
+    """Refuse new foreign keys if the leader's validation, as of block `checked_seq`, may be outdated.
+
+    That is the case if a referenced table in `targets`, or any table definition, has changed since.
+    """
     tables = [state.tables[each] for each in (*targets, CATALOGUE_TABLE) if each in state.tables]
     if targets and (checked_seq is None or any(each.last_seq > checked_seq for each in tables)):
         return Refused("condition-failed", "a referenced table has changed meanwhile: try again")
@@ -277,9 +280,10 @@ def _with_hold(
 
 
 def _with_copy(entry: TableEntry, command: ConcealHold, seq: int) -> TableEntry | Refused:
-    """The catalogue entry after the next of the two steps that conceal an existing hold.
+    """The table's definition after one step of concealing a legal hold (replacing its details by a hash).
 
-    The first step adds a copy of the hold, which the caller conceals. The second removes the original.
+    Concealing takes two commands. The first adds a copy of the hold, which the caller conceals. The second
+    removes the original.
     """
     hold = next((each for each in entry.holds if each.id == command.hold), None)
     if hold is None or is_concealed(hold):
@@ -349,7 +353,7 @@ def end_indexes(state: LedgerState, transition: Transition, table: TableState, b
 
 
 def begin_indexes(state: LedgerState, transition: Transition, table: TableState) -> None:
-    """From now on, every write maintains the table's indexes."""
+    """Turn on index maintenance for writes to a table, and start its index change log if it has none."""
     state.note_indexes()
     if table.index_log == NO_LOG:
         transition.indexes.begin_log(table, state.size - 1)

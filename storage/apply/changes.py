@@ -34,10 +34,10 @@ class TooManyChanges(Exception):
 
 
 class _Runs:
-    """A sequence of key sets, to find out whether consecutive sets have a key in a range.
+    """An append-only list of key sets, which can test whether any set in a slice has a key in a range.
 
-    `_levels[n][i]` has the sorted keys of the sets from i * 2**n to (i + 1) * 2**n (exclusive). So a query
-    takes two bisections for each bit of the number of sets, and each key is merged once for each bit.
+    `_levels[n][i]` has the sorted keys of the sets from i * 2**n to (i + 1) * 2**n (exclusive), as in a
+    segment tree. With N sets, a query takes O(log N) binary searches, and each key is merged O(log N) times.
     """
 
     def __init__(self) -> None:
@@ -57,7 +57,7 @@ class _Runs:
         self._levels.append([run])
 
     def any_within(self, low: bytes, high: bytes, start: int, end: int) -> bool:
-        """Whether a set from `start` to `end` (exclusive) has a key with low <= key < high."""
+        """Whether any key set in the slice [start:end] of this list has a key with low <= key < high."""
         while start < end:
             level = (end - start).bit_length() - 1
             if start:
@@ -92,7 +92,7 @@ class Changes:
         while first and keys.block(state.number, first - 1) in written:
             first -= 1
         self._first = first
-        """The first block of the current entry."""
+        """The number of the first block written by the Raft entry that is being applied."""
         self._before = _Runs()
         """The document keys changed by each block before the current Raft entry, newest first."""
         self._since = _Runs()

@@ -1,6 +1,6 @@
-"""Find the transaction contexts that an erasure must erase too.
+"""Find the transaction contexts (application metadata) that an erasure must erase too.
 
-A context is erased with the last content of its transaction. Deterministic, like all of apply.
+A context is erased once all contents that its transaction wrote are erased. Deterministic, like all of apply.
 """
 
 from __future__ import annotations

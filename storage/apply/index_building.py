@@ -37,7 +37,10 @@ class _Part:
     erased: int = 0
 
     def add(self, provable: Provable, leaves: Leaves, key: str, place: bytes, row: bytes) -> None:
-        """Add a document, given the key and the row of its revision. Raises RuleBroken."""
+        """Compute the index entry of document `key`, and add it to `entries`. Raises RuleBroken.
+
+        `place` and `row` are the database key and value of the document's revision.
+        """
         revision = rows.decode_revision(row)
         tree_key, amount = provable.entry(key, Document(revision.payload))
         seq, _ = keys.place_of(place[-keys.REVISION_SUFFIX_SIZE_BYTES :])

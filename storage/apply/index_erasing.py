@@ -22,8 +22,8 @@ def erase_from_indexes(
 ) -> None:
     """Removes a document from the indexes, before block `seq` erases revisions of it.
 
-    `chosen` are the rows of these revisions, still with their content. The log says that the document
-    changed, but not in which range of an index, which would reveal the content.
+    `chosen` are the rows of these revisions, still with their content. The table's index change log records
+    that the document changed, but omits the indexed values, which would reveal the content.
     """
     stem = table.revisions_prefix + key.encode() + b"\0"
     places = {keys.place_of(row_key[len(stem) :]): row for row_key, row in chosen}
@@ -60,7 +60,10 @@ def erase_from_indexes(
 
 
 def _first(transition: Transition, written: list[bytes], start: bytes, end: bytes) -> bytes | None:
-    """The first of a document's revisions from `start` on."""
+    """The lowest row key of a document's revisions in [start, end), or None.
+
+    Searches both the database and `written`, the document's sorted row keys in the pending write batch.
+    """
     at = bisect_left(written, start)
     found = transition.disk.cursor(end).seek(start)
     return min([*written[at : at + 1], *([] if found is None else [found[0]])], default=None)
@@ -69,9 +72,9 @@ def _first(transition: Transition, written: list[bytes], start: bytes, end: byte
 def _forget(transition: Transition, table: TableState, key: str, seq: int, *, before: bool) -> None:
     """Erases a document's indexed values from block `seq` of the index change log.
 
-    `before` selects the values from before the block; otherwise those after it are erased. This is done even
-    for a delete revision, which has no values to hide: skipping it would change the outcomes of Raft entries
-    that earlier releases wrote.
+    The log has the old and new values of each change. Erases the old values if `before` is true, else the new
+    values. This is done even for a delete revision, which has no values to hide: skipping it would change the
+    outcomes of Raft entries that earlier releases wrote.
     """
     row = transition.indexes.logged(table, seq)
     if row is None:

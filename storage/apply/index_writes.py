@@ -130,7 +130,7 @@ def _changes_of_table(
 
 
 def _taken_refusal(transition: Transition, change: TableChange, wanted: Container[bytes]) -> Refused | None:
-    """Refuses a change if a document that it does not write has one of the `wanted` unique values."""
+    """Refuses a write whose new unique-index values, `wanted`, belong to a document that it leaves alone."""
     for place, index in enumerate(change.indexes):
         if not index.definition.unique:
             continue

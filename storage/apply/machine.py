@@ -98,9 +98,9 @@ class LedgerMachine:
         The node sets this callback.
         """
         self.earliest_at: Callable[[int], int] = lambda entry_at_us: 0
-        """Returns the earliest time that a new block may have (`Transition.earliest_at`).
+        """A callback, set by the node, that returns the earliest time that a new block may have.
 
-        The node sets this callback. Its argument, which it records, is the next Raft entry's time (0: none).
+        It takes the time of the Raft entry about to be applied (0 if undated), and remembers that time.
         """
         self.changed: tuple[LedgerState, ...] = ()
         """The ledgers that the last entry changed."""
@@ -191,7 +191,7 @@ class LedgerMachine:
         return deletion_protected(state) or (None if state.phase == "copying" else tables_kept(state))
 
     def accepts(self, command: LedgerAct, at_us: int) -> bool:
-        """Whether `apply` would carry out a command at the start of the next entry, with this time.
+        """Predict whether `command` would succeed as the first command of a next Raft entry dated `at_us`.
 
         For CreateLedger and Import: whether it would create the ledger. Call between entries.
         """

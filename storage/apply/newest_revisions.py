@@ -1,4 +1,4 @@
-"""The newest revision of each document of a table, as a step of the state machine sees them."""
+"""Read documents' newest revisions, including the pending writes of the Raft entry being applied."""
 
 from __future__ import annotations
 

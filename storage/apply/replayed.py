@@ -21,10 +21,10 @@ from storage.outcomes import Committed, Refused
 
 
 def replay(state: LedgerState, transition: Transition, command: Replay) -> Committed | Refused:
-    """Append a block for each transaction that the ledger does not have yet.
+    """Append a block for each imported transaction that the ledger does not have yet.
 
-    Stops at the first wrong one and refuses it; those before it stay. No two blocks have the same time: a
-    transaction that is not later than the last block gets a time one microsecond after it.
+    Refuses the first invalid transaction and stops; earlier transactions stay committed. Block times are
+    unique: a transaction that is not later than the last block gets a time one microsecond after it.
     """
     if state.phase == "copying" and state.size == 1 and not state.row.indexes_ahead:
         state.replayed = command.first

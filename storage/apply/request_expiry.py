@@ -19,9 +19,9 @@ def expired_key(information: bytes, at: int) -> tuple[str, int] | None:
 
 
 def forget_requests(state: LedgerState, transition: Transition, command: ForgetRequests) -> LedgerChanged:
-    """Deletes the rows of idempotency keys that have expired, in a bounded number of blocks.
+    """Deletes the expired idempotency keys of the next journal blocks, at most FORGET_BLOCKS_MAX blocks.
 
-    Each block is visited only once, so a key that has not expired by then is kept as long as the ledger.
+    Each block is visited only once. A key that is still valid at that visit is kept as long as the ledger.
     """
     row = state.row
     start = max(row.forgotten_size, command.from_seq)

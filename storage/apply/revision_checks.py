@@ -37,7 +37,7 @@ class BlockInvalid(Exception):
 
 
 INVALID = (BlockInvalid, FormatError, RuleBroken, msgspec.MsgspecError, ValueError)
-"""The errors that the checks raise."""
+"""The exceptions that mean that a revision from an import or a snapshot is invalid."""
 
 
 def described(header: Header, leaf: Leaf) -> str:

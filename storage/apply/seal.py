@@ -22,7 +22,7 @@ _sha256 = hashlib.sha256
 
 
 def seal(state: LedgerState, transition: Transition, command: Seal) -> Outcome:
-    """Appends a seal if the ledger needs one.
+    """Appends a seal, a block with the Merkle root of the ledger's state, if the ledger needs one.
 
     If the proposer's last seal differs from this replica's, one of them has a wrong journal or state. Apply
     cannot know which: it continues with its own, and reports the difference in `Transition.disputes`.
@@ -110,8 +110,8 @@ def seal_again(disk: Disk, state: LedgerState, start: int, size: int) -> None:
 def _compare_previous(transition: Transition, state: LedgerState, command: Seal) -> None:
     """Adds to `transition.disputes` if proposer and replica disagree on the last seal's journal root.
 
-    The proposer had applied that seal before it proposed, so this replica has applied it, too, and maybe a
-    newer one.
+    The seal block that `command` refers to comes earlier in the Raft log, so this replica has applied it.
+    This replica may have applied newer seal blocks since.
     """
     size, root = command.previous_size, command.previous_root
     if size == 0 and root == bytes(HASH_SIZE_BYTES):
@@ -126,7 +126,7 @@ def _compare_previous(transition: Transition, state: LedgerState, command: Seal)
 
 
 def update_map(state: LedgerState, transition: Transition) -> None:
-    """Bring the state map up to the newest block, for the seal that comes next."""
+    """Update the ledger's state Merkle tree to the newest block, so that the next block can hold its root."""
     unsealed = state.unsealed
     sealed_size = 0 if state.sealed is None else state.sealed.size
     if state.unsealed_from > sealed_size:

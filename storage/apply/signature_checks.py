@@ -102,9 +102,9 @@ def lines_refused(
 
 
 def _nonce_of(state: LedgerState, command: Transact, operations: Sequence[Operation]) -> str | None:
-    """The nonce of signatures that are valid only in this transaction.
+    """Compute the nonce that binds a transaction's signed writes together, so that none is valid alone.
 
-    None if `operations` is only a part of the signed command, as in bulk loads of earlier releases.
+    Returns None if `operations` lacks some of the command's writes, as in bulk loads of earlier releases.
     """
     if len(operations) < len(command.signed):
         return None
@@ -193,7 +193,11 @@ def misnamed(
 
 
 def _check_nonce(state: LedgerState, transition: Transition, statement: bytes, nonce: str | None) -> None:
-    """Raises InvalidSignedWrite unless the nonce is this ledger copy's, or a pending approval request's."""
+    """Prevent the replay of signatures by checking their nonce. Raises InvalidSignedWrite.
+
+    The nonce must be that of a pending approval request, or the ledger's `copy_id`, which changes with each
+    import or recovery.
+    """
     if state.phase != "live" or nonce == state.row.copy_id:
         return
     waiting = [each.statement_hash for each in state.approval_requests.values() if each.nonce == nonce]
@@ -228,8 +232,8 @@ def erasure_refusal(
 ) -> Refused | None:
     """The refusal of an erasure that has an invalid signature or lacks approvals.
 
-    `written_at_us` is the latest time of the erased revisions: after a correction of the time, the document's
-    newest one may be dated earlier.
+    `written_at_us` is the latest timestamp of the erased revisions. It can exceed the timestamp of the
+    document's newest revision if the ledger's clock was set back in between.
     """
     table = state.tables[table_name(erasure.table)]
     found: tuple[SignerKey, ...] | Refused = ()
@@ -256,7 +260,7 @@ def erasure_refusal(
 
 
 def rules_replaced(table: TableState, command: SetApprovals) -> Refused | None:
-    """The refusal of a change that is based on other rules than the present ones."""
+    """Refuse to change a table's approval rules if they changed after the client read them; else None."""
     since = 0 if table.entry.approvals is None else table.entry.approvals.since
     if not isinstance(command, ChangeApprovals) or command.replaced in (None, since):
         return None

@@ -110,7 +110,7 @@ def commit(
 ) -> Committed | Refused:
     """Commits the operations of `command` at `indexes`, or refuses all of them.
 
-    The outcome is `repeated` when there is nothing to write.
+    If there is nothing to write, the result has its `repeated` flag set.
     """
     operations: Sequence[Operation] = command.operations
     if len(indexes) < len(operations):
@@ -568,7 +568,7 @@ def write_block(
 
 
 def _information(by: str, idempotency_key: str | None, further: bytes) -> tuple[bytes, bytes]:
-    """A transaction's encoded metadata (writer, idempotency key, `further`), and its SHA-256."""
+    """A transaction's metadata as JSON, and its SHA-256. `further` is a JSON object with extra fields."""
     information = information_bytes(by, idempotency_key, further)
     return information, hashlib.sha256(information).digest()
 

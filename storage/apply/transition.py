@@ -30,7 +30,7 @@ class Dispute(NamedTuple):
     """A disagreement about the journal's Merkle root between this replica and a proposing leader.
 
     `theirs` is the proposer's root for the first `size` blocks. `own` is this replica's, or None if it has
-    recorded no root at that size. Disputes are local: replicas that apply the same entry may find others.
+    recorded no root at that size. Disputes are not replicated state, and may differ between replicas.
     """
 
     ledger: str
@@ -44,7 +44,7 @@ class Transition:
     """Collects the rows of one Raft entry. Commands of one entry see each other's effects."""
 
     def __init__(self, disk: Disk, at: int) -> None:
-        """`at`: when the entry was proposed, in microseconds since the epoch."""
+        """Start the write batch for one Raft entry, proposed at `at` (microseconds since the epoch)."""
         self.disk = disk
         self.at = at
         self.stored = StoredRows(disk)
@@ -159,7 +159,7 @@ class Transition:
         return self._ledgers.values()
 
     def dropped(self, state: LedgerState) -> None:
-        """Discards what this step would write of a deleted ledger."""
+        """Notes that a ledger was deleted, so that `finish` does not write its buffered rows."""
         self._ledgers.pop(state.number, None)
         self._erased.pop(state.number, None)
         for tables in (self._tables, self._replaced_tables):
@@ -171,7 +171,7 @@ class Transition:
         return self.blocks, self._transactions, self.current_rows, self.revision_rows
 
     def finish(self) -> None:
-        """Puts the remaining rows; call once, before the batch is written."""
+        """Adds all buffered rows to the write batch. Call once, before the batch is written."""
         put, dropped = self.put, self._dropped
         for written in self._put_last():
             for key in sorted(written):
@@ -248,7 +248,10 @@ class Transition:
         return None if row is None else rows.decode_current(row)
 
     def current_rows_from(self, table: TableState, start: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """The table's current rows from the key `start` on, including those of this step."""
+        """Yield the rows that point to each document's newest revision, from the row key `start` on.
+
+        Includes the pending writes of the Raft entry being applied.
+        """
         prefix = table.current_prefix
         written = [row for row in self.current_rows.items() if row[0] >= start and row[0].startswith(prefix)]
         stored = self.disk.scan(start, keys.end_of(prefix))
@@ -289,7 +292,7 @@ class Transition:
                 self.erased(state).add_span(key, next_key)
 
     def written_revisions(self, stem: bytes) -> list[bytes]:
-        """The keys of the revisions of a document that this step has put, sorted."""
+        """The sorted row keys of a document's revisions in the pending batch. `stem` is their prefix."""
         newest = self.newest_place(stem)
         if newest is not None and newest[1] == 0:
             return [newest[0]] if newest[0] in self.revision_rows else []
@@ -338,7 +341,7 @@ class Transition:
         return None if row is None else rows.decode_first_answer(row)
 
     def request_key(self, state: LedgerState, seq: int) -> tuple[bytes | None, int]:
-        """The hash of the idempotency key under which block `seq` was written, and the size of its row."""
+        """For block `seq`: (hash of its idempotency key or None, stored size of the block in bytes)."""
         found = self._request_keys.get((state.number, seq))
         if found is None:
             row = self._block_row(state, seq)

@@ -54,7 +54,7 @@ class FiledBuckets(StateBuckets):
         """Do nothing: this class has no dirty buckets to write back."""
 
     def divided(self, node: int, into: Iterable[int]) -> None:
-        """Do nothing: the first part of a split bucket overwrites it under the same number."""
+        """Ignore a bucket's split: the first new bucket reuses the old bucket's number, and overwrites it."""
 
     def change(self, changed: dict[int, bytes], divided: Iterable[int], size: int, rows: int) -> None:
         """Ignore the state map's changes: fsck first reads the old buckets, and then calls `put` itself."""

@@ -37,7 +37,7 @@ class CheckedJournal:
     tiles: int = 0
     seals: int = 0
     uses: dict[int, rows.TableUse] = field(default_factory=dict)
-    """What each table holds, by its number. The second pass counts the documents."""
+    """Each table's counts and size, by table number. `check_revisions` adds the document counts later."""
 
     blocks_size_bytes: int = 0
 
@@ -85,7 +85,7 @@ class JournalCheck:
         self.prev, self.last_at, self.corrections = state.head, state.last_at, state.corrections
 
     def check_to_end(self, progress: Progress) -> rows.JournalEnd | None:
-        """Check the blocks, and the row of the journal's end. Returns that, if it can be read."""
+        """Check the journal's blocks and its summary row. Returns the summary, or None if unreadable."""
         where = f"ledger {self.name!r} end of journal"
         try:
             end = rows.decode_journal_end(self.engine.get(keys.journal_end(self.row.number)) or b"")
@@ -138,7 +138,7 @@ class JournalCheck:
         self.report.compare(where, self.engine.get(keys.tile(self.row.number, level, index)), tile)
 
     def _check_header(self, where: str, seq: int, block: rows.StoredBlock) -> Header | None:
-        """Returns the header when it can be read."""
+        """Check a header against its block and the previous block. Returns it, or None if unparsable."""
         try:
             header = parse_header(block.header)
             at = header.at_us
@@ -356,7 +356,7 @@ def check_genesis(report: FsckReport, name: str, row: rows.LedgerRow, engine: En
 def _count_rows(
     engine: Engine, report: FsckReport, name: str, number: int, kind: bytes, expected: int, what: str
 ) -> None:
-    """Check that a ledger has as many rows of a kind as its journal makes."""
+    """Report an error unless a ledger has `expected` rows of a kind, the count derived from its journal."""
     prefix = keys.of_ledger(kind, number)
     count = sum(1 for _ in engine.scan(prefix, keys.end_of(prefix)))
     if count != expected:

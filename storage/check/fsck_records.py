@@ -21,7 +21,7 @@ from storage.ledger_state import idempotency_key_of, stored_block
 def check_records(
     engine: Engine, report: FsckReport, name: str, number: int, journal: CheckedJournal
 ) -> None:
-    """Checks the rows that the journal does not contain but determines."""
+    """Checks a ledger's idempotency records, transaction ids, checkpoints and other bookkeeping rows."""
     prefix = keys.of_ledger(b"I", number)
     for key, value in engine.scan(prefix, keys.end_of(prefix)):
         check_first_answer(engine, report, name, key, value)
@@ -40,9 +40,10 @@ def check_sent_records(
     own: Engine | None = None,
     first_seq: int = 0,
 ) -> None:
-    """Checks the auxiliary rows that a node takes from a snapshot, except the idempotency records.
+    """Checks that the bookkeeping rows that a node adopts from a snapshot are readable and consistent.
 
-    `own` is that node's database, which has the blocks before `first_seq`.
+    Covers table statistics, bulk load progress, transactions without a block, approval requests and erasures,
+    but not idempotency records. `own` is that node's database, which has the blocks before `first_seq`.
     """
     _check_use(engine, report, name, number, journal)
     _check_line_runs(engine, report, name, number, own)

@@ -14,7 +14,7 @@ from storage.ledger_state import stored_block
 
 PROGRESS_EVERY_ROWS = 4_096
 BLOCKS_KNOWN_MAX = 65_536
-"""Blocks of which the number of leaves is remembered."""
+"""The maximum number of blocks in the cache of revision counts per block."""
 
 
 class _Documents:
@@ -108,7 +108,7 @@ class _Documents:
 def check_revisions(
     engine: Engine, report: FsckReport, progress: Progress, name: str, number: int, journal: CheckedJournal
 ) -> None:
-    """Walks all revisions and all current rows of a ledger."""
+    """Checks a ledger's revision rows against the journal, and each document's newest-revision pointer."""
     documents = _Documents(engine, report, name, number, journal)
     count = 0
     prefix = keys.of_ledger(b"D", number)

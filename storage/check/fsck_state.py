@@ -79,7 +79,10 @@ class ReplayedState:
         self._report.compare(f"ledger {self._name!r} seal of size {size}", stored, rows.encode(self.newest))
 
     def check_end(self, end: rows.JournalEnd) -> None:
-        """Compares what is stored with the state as of the newest seal; names each bucket that is wrong."""
+        """Compares the stored state Merkle tree with the tree recomputed from the journal.
+
+        Both are as of the newest seal block. Each leaf page (bucket) that differs is added to the report.
+        """
         where = f"ledger {self._name!r}"
         if end.sealed != self.newest:
             self._report.add(f"{where} end of journal", "it does not name the newest seal of the journal")

@@ -47,7 +47,9 @@ _Entry = tuple[bytes, int, bytes]
 
 @dataclass
 class KnownNodes:
-    """Describes an index tree that is known to match the documents at the newest seal.
+    """The counts and keys that fsck needs about an index's Merkle tree that it need not rebuild.
+
+    The tree is known to match the documents at the newest seal block.
 
     `erased` counts the documents that were erased as of that seal.
     """
@@ -58,7 +60,10 @@ class KnownNodes:
 
 
 SoundIndexes = Mapping[bytes, KnownNodes | None]
-"""The indexes that the caller has computed itself, by key prefix; the value describes any Merkle tree."""
+"""The indexes that the caller has computed itself, so that fsck can trust them.
+
+Maps an index's key prefix to the facts about its Merkle tree, or to None if it has no tree.
+"""
 
 NO_INDEXES: SoundIndexes = {}
 
@@ -118,7 +123,7 @@ def _rows_under(disk: Disk, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
 
 
 class TreeEntries:
-    """Computes the entries of documents in a provable index. Raises `DAMAGE`."""
+    """Computes documents' entries in a provable index. Corrupt rows raise an error listed in `DAMAGE`."""
 
     def __init__(self, disk: Disk, table: TableState, index: Index) -> None:
         self._disk = disk

@@ -19,8 +19,8 @@ from storage.ledger_state import LedgerState
 def tree_rows(disk: Disk, ledger_number: int) -> Iterator[bytes]:
     """Yield the position of each row of a ledger's index trees, for `check_tree_row_at`.
 
-    The store may change between two rows. The walk fixes the last key of each kind of row when it reaches
-    that kind, so it ends even if a tree keeps growing.
+    The store may change between two rows. Each key range is read only up to the key that was its last when
+    the walk entered the range, so the walk ends even if a tree keeps growing.
     """
     trees = start = keys.of_ledger(b"p", ledger_number)
     while (found := disk.cursor(keys.end_of(trees)).seek(start)) is not None:

@@ -43,7 +43,7 @@ class Bounds(msgspec.Struct, array_like=True, frozen=True, forbid_unknown_fields
 
 
 NO_LOG: Final = Bounds()
-"""The bounds of a table without indexes."""
+"""The change log extent that means "no log", for a table without indexes."""
 
 
 class BlockChanges(msgspec.Struct, array_like=True, frozen=True, gc=False):

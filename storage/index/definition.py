@@ -45,15 +45,16 @@ BEGUN: Final = Progress()
 RESTORING: Final = Progress(detail="it is rebuilt after an import, and writes to its table wait")
 """The initial build state of an imported unique index. Writes wait for the build, to preserve uniqueness."""
 REKEYING: Final = Progress(detail="it is rebuilt after ALTER TABLE, and writes to its table wait")
-"""The initial build progress of a unique index whose keys a new declaration has changed.
+"""The initial build progress of a unique index that is rebuilt because ALTER TABLE changed its keys.
 
-This text and that of RESTORING are stored as markers, so their wording is fixed.
+Do not reword `detail` here or in RESTORING: the text is stored, and is compared to recognize the state.
 """
 
 _PLAIN: Final = Document(b"{}")
-"""An empty document that represents a bulk-decoded batch when the kinds of indexed values are recorded.
+"""A placeholder for `Survey.note_columns`, which expects the document that the indexed values came from.
 
-Like this document, such a batch has no field names in another letter case, and no Amazon Ion types.
+Values decoded in bulk have no single document. An empty document is equivalent, because bulk decoding covers
+no field names in another letter case, and no Amazon Ion types.
 """
 
 encode_progress = msgspec.msgpack.Encoder().encode
@@ -98,7 +99,7 @@ class Index:
 
     @property
     def is_kept(self) -> bool:
-        """Whether writes keep it up to date."""
+        """Whether writes to the table update this index, which they do unless its build has failed."""
         return self.progress.state != "failed"
 
     @property

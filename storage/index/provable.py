@@ -168,7 +168,10 @@ def node_key(prefix: bytes, path: str) -> bytes:
 
 
 class Leaves:
-    """Gets the Merkle leaves of a table's unerased puts: recomputed, or read from the block if signed."""
+    """Gets the Merkle leaves of a table's unerased puts.
+
+    The leaf of an unsigned revision is recomputed. The leaf of a signed revision is read from its block.
+    """
 
     def __init__(self, table_id: str, block: Callable[[int], rows.StoredBlock]) -> None:
         self._table_id = table_id

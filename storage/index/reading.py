@@ -26,9 +26,10 @@ Place = tuple[bytes, str]
 
 
 class IndexInfo(NamedTuple):
-    """An index's definition and status for a read. `state` "past": ready, but the read's block is too old.
+    """An index's definition and status, for a read as of some block.
 
-    `documents_done` of the table's `documents_total` are in it; `detail` says why building failed.
+    `state` is "past" if the index is ready now, but cannot serve a read as of so old a block. The build has
+    indexed `documents_done` of the table's `documents_total` documents; `detail` says why it failed.
     `stele.rules.index_layout.key_of` gives a document's key in an index.
     """
 
@@ -110,8 +111,9 @@ class IndexAsOf:
     ) -> None:
         """Open an index for reading as of block `seq`.
 
-        `rows` must have been frozen when `index` was pinned. The index must have been ready then, and either
-        its change log (`described`) or the removed entries in `departures` must reach back to `seq`.
+        `rows` (a database snapshot) and `index` must have been captured at the same moment, with the index
+        fully built. Either the index's change log or `departures`, a record of the entries removed from the
+        index, must reach back to `seq`.
         """
         self._departures = departures
         table, self._index, self.layout, self.survey = index
@@ -122,7 +124,7 @@ class IndexAsOf:
         self._changed: dict[str, bytes | None] = {}
         """By key of a document changed after block `_seq`: its former index entry, or None if erased."""
         self._places: list[Place] = []
-        """The former entries in `_changed` as (index key, document key), in index order."""
+        """Sorted (index key, document key), as of block `_seq`, of the documents that have changed since."""
 
     def places(self, wanted: IndexRange) -> Iterator[Place]:
         """Yield (index key, document key) in a range. May include documents newer than the read's block."""

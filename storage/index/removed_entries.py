@@ -75,7 +75,10 @@ class RemovedEntries:
         return None if seqs is None or seqs[-1] <= seq else seqs[bisect_left(seqs, seq + 1)]
 
     def places(self, low: bytes, high: bytes, seq: int, *, descending: bool) -> Iterator[tuple[bytes, str]]:
-        """Yield (index key, document key) of each document's first entry removed after `seq`, if in range."""
+        """Yield (index key, document key) of the entries in [low, high) removed after block `seq`.
+
+        Only a document's first removal after `seq` is considered. An empty `high` means no upper bound.
+        """
         behind = bisect_left(self._places, (high,)) if high else len(self._places)
         within = range(bisect_left(self._places, (low,)), behind)
         for at in reversed(within) if descending else within:

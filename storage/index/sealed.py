@@ -32,7 +32,7 @@ class SealedIndex:
         return _get(self._frozen, node_key(self._prefix, path))
 
     def document(self, tree_key: bytes) -> tuple[bytes, bytes, bytes]:
-        """The leaf, salt and payload of an entry. Raises InvariantBroken."""
+        """The (journal leaf, salt, payload) of the revision indexed at `tree_key`. Raises InvariantBroken."""
         ended_key = tree_key[scalars_size_bytes(tree_key, len(self.definition.fields)) :]
         key, stem = ended_key[:-1].decode(), self._table.revisions_prefix + ended_key
         row = next(self._frozen.scan(stem + self._newest, keys.end_of(stem)), None)

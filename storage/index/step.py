@@ -37,7 +37,7 @@ class _Log:
         self._seqs: list[int] = []
         self._rows: dict[int, BlockChanges] = {}
         self._read_from: int | None = None
-        """The block from which on the log is loaded, or None. `_seqs` lists the loaded rows' blocks."""
+        """The first block of the cached part of the index change log; None if nothing was read yet."""
 
     def get(self, seq: int) -> BlockChanges | None:
         row = self._rows.get(seq)
@@ -59,9 +59,10 @@ class _Log:
         self._rows[seq] = row
 
     def read(self, seq: int, changes_total: int, changes_max: int) -> bool:
-        """Loads the log's rows after block `seq`. Returns False if they exceed `changes_max` changes.
+        """Loads the rows of the table's index change log after block `seq` into memory.
 
-        `changes_total` is the number of changes ever logged for the table.
+        Returns False if they have more than `changes_max` changes. `changes_total` is the number of changes
+        ever logged for the table.
         """
         if self._read_from is not None and self._read_from <= seq + 1:
             return True
@@ -79,7 +80,7 @@ class _Log:
         return True
 
     def after(self, seq: int) -> Iterator[BlockChanges]:
-        """The rows of later blocks, newest first, once `read` has read them."""
+        """Yields the index changes of each block after `seq`, newest first. Call `read` beforehand."""
         for at in reversed(self._seqs):
             if at <= seq:
                 break
@@ -101,10 +102,10 @@ class IndexStep:
         self._changes_left = limits.INDEX_CONDITION_CHANGES_MAX
         self._trees: set[StoredTree] = set()
         self.seals_due: set[int] = set()
-        """The numbers of the ledgers that this step must seal at its end."""
+        """The ledgers, by number, that need a seal block (new Merkle roots) after the current Raft entry."""
 
     def tree(self, index: Index) -> StoredTree:
-        """The tree of a provable index, for changes in this step."""
+        """Get a provable index's Merkle tree, and register it as changed by the current Raft entry."""
         if index.tree is None:
             index.tree = StoredTree(self._disk, index.tree_prefix)
         self._trees.add(index.tree)
@@ -147,7 +148,7 @@ class IndexStep:
             self._holders[start] = key
 
     def add_all(self, index: Index, entries: Iterable[tuple[bytes, str]]) -> None:
-        """Adds many (encoded values, document key) entries. No unique constraint may cover them."""
+        """Adds many (encoded values, document key) entries. Only for entries that need not be unique."""
         prefix, put = index.prefix, self._batch.put
         rows = {prefix + values + key.encode(): values for values, key in entries}
         # RocksDB's memtable inserts a row faster near the one before it.
@@ -180,7 +181,7 @@ class IndexStep:
     def log(
         self, table: TableState, indexes: Sequence[Index], documents: Sequence[DocumentChange], seq: int
     ) -> None:
-        """Logs what block `seq` has changed, and deletes rows that are too old."""
+        """Appends block `seq` to the table's index change log, and trims the log's oldest rows as needed."""
         log, first_seq = self._log(table), table.index_log.first_seq
         bounds = table.index_log = table.index_log.after(seq, len(documents))
         row = BlockChanges(bounds, tuple(map(_number_of, indexes)), tuple(documents))
@@ -224,9 +225,9 @@ class IndexStep:
     def has_changed(self, table: TableState, index: Index, low: bytes, high: bytes, seq: int) -> bool | None:
         """Whether a document in a range of an index changed after block `seq`.
 
-        That is one whose values, before or after the change, are at least `low` and below `high` (empty: no
-        bound). None when it is not known: the log does not reach back so far, or the conditions of the step
-        have read too many changes.
+        A document counts if its old or new values are at least `low` and below `high` (empty: no bound).
+        Returns None if unknown: the change log does not reach back to `seq`, or the current Raft entry has
+        used up its budget for reading that log.
         """
         if table.last_seq <= seq:
             return False

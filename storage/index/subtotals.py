@@ -21,7 +21,7 @@ Addend = tuple[bytes, int, int]
 """A partial total of one group: (encoded group key, count, sum in the field's smallest unit, e.g. cents)."""
 
 _DOCUMENTS_PER_CHANGE = 16
-"""Above one recent write per this many documents, a table scan is as quick as correcting index totals."""
+"""How many documents a table scan reads in the time it takes to adjust index totals for one recent write."""
 
 
 class Opened(NamedTuple):
@@ -130,9 +130,10 @@ class Subtotals:
                 yield [(key[: scalars_size_bytes(key, fields)], count, units)]
 
     def _compared(self) -> Generator[list[Addend], None, list[Addend] | None]:
-        """Return the deltas (key, count, sum) from the stored index tree to the queried block, or None.
+        """Compute the (key, count, sum) adjustments that make the stored totals match the queried block.
 
-        Yields empty lists, so that the caller can pause.
+        Returns None if that is not possible, as when too many documents have changed or a needed revision is
+        erased. Yields empty lists, so that the caller can pause.
         """
         provable, seen, changes = self._held.source.provable, set[str](), list[Addend]()
         changes_max = max(limits.INDEX_TOTAL_CHANGES_MAX, self._held.table.documents // _DOCUMENTS_PER_CHANGE)
@@ -170,7 +171,10 @@ def _seal_seq(store: Store, view: View) -> int:
 
 
 def _addends_of(opened: Opened, wanted: Range, fields: int) -> list[Addend]:
-    """A tree node's partial totals as (group key, count, sum), without children that are read separately."""
+    """The (group key, count, sum) that one index tree node contributes to the totals of a range.
+
+    An inner node contributes only the subtrees that lie wholly within the range and within one group.
+    """
     node = opened.node
     if isinstance(node, Bucket):
         within = node.within(*wanted)

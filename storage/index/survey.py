@@ -26,7 +26,11 @@ _NANOSECONDS = "." + "0" * 9
 
 
 class SurveyedDocument(Protocol):
-    """A document that can report the letter case of field names, and possible Amazon Ion number types."""
+    """What the index survey needs to know about a document.
+
+    That is whether field names differ in letter case from the indexed path, and whether a field may have a
+    number type of Amazon Ion.
+    """
 
     has_other_case: bool
 

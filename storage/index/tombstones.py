@@ -47,7 +47,7 @@ class Tombstones:
         self._prefixes: dict[Path, set[bytes]] = {}
 
     def among(self, prefixes: Collection[bytes]) -> set[bytes]:
-        """The prefixes, of entries or of trees, that may have a range tombstone. Raises StorageFailed."""
+        """Select the index key prefixes under which a range tombstone may exist. Raises StorageFailed."""
         if not prefixes:
             return set()
         self._engine.flush()

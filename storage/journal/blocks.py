@@ -227,8 +227,9 @@ class Journal:
     def seq_at(self, at: int) -> int | None:
         """The newest block committed at or before `at` (microseconds since the epoch), if any.
 
-        Block times ascend, except at corrections: earlier blocks with a later time count as committed at the
-        time of the correction. A binary search finds the block after the last correction up to `at`.
+        Block times ascend, except where a correction block sets the ledger's clock back. All blocks before a
+        correction count as committed by the corrected time. So the binary search starts after the last
+        correction whose time is at most `at`.
         """
         low, high = 0, self.size
         for seq, corrected_at in self._state.corrections:

@@ -1,4 +1,4 @@
-"""Permanent rows beside the journal: checkpoints, cosignatures and contradictions.
+"""Permanent storage for signed checkpoints, their cosignatures, and evidence of conflicting checkpoints.
 
 They belong to the node: apply neither reads nor writes them. A checkpoint's row is written and synced before
 any signature over it leaves the node (docs/internals/decisions.md).
@@ -157,6 +157,6 @@ class CheckpointRows:
 
 
 def _in_order(number: int, size: int, found: Iterable[tuple[bytes, bytes]]) -> list[Cosignature]:
-    """The cosignatures in these rows, in the order of names."""
+    """Decode the cosignature rows of ledger `number`'s checkpoint at `size`, sorted by cosigner name."""
     read = [Cosignature(number, size, *keys.cosigner_of(key), line.decode()) for key, line in found]
     return sorted(read, key=lambda each: (each.name, each.key_id))

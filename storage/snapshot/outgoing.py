@@ -47,10 +47,10 @@ def copy_database(engine: Engine, path: Path) -> int:
 
 
 class StoreSnapshots:
-    """Makes one snapshot at a time of an open database, next to it.
+    """Makes snapshots of an open database, one at a time, in a folder of the data directory.
 
-    `make` and `remove` may take long and belong on one thread of their own; `read` and `release` on the event
-    loop's. Making one takes little room at first, but keeps files that the database would delete.
+    Call the slow methods `make` and `remove` on one dedicated thread, and `read` and `release` on the event
+    loop. A snapshot takes little room at first, but keeps files that the database would delete.
     """
 
     def __init__(self, engine: Engine, data_dir: Path) -> None:
@@ -90,7 +90,7 @@ class StoreSnapshots:
         return data
 
     def release(self) -> None:
-        """Closes the files."""
+        """Closes the snapshot files that `read` has opened."""
         if self._reader is not None:
             self._reader.close()
             self._reader = None

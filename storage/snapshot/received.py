@@ -147,7 +147,7 @@ class ReceivedSnapshot:
             raise OSError(f"{written} of {len(data)} bytes were written to {name}")
 
     def sync(self) -> None:
-        """Syncs what was written. Raises OSError, and then deletes everything."""
+        """Syncs the received data to disk. On failure, deletes the partial snapshot and raises OSError."""
         try:
             self._sync_file()
             if self._created:
@@ -176,14 +176,14 @@ class ReceivedSnapshot:
         self._created = False
 
     def close(self) -> None:
-        """Closes the files, which stay."""
+        """Closes the received snapshot's files without deleting them."""
         self._close()
 
     def check(self, applied_index: int, cancelled: threading.Event) -> None:
-        """Checks everything that was received, and leaves it as it is. May take long.
+        """Verifies the received snapshot without changing it. May take long.
 
-        Raises SnapshotCancelled, SnapshotInvalid when it is not what was sent, and what `check_received`
-        raises when what was sent is not a sound store.
+        Raises SnapshotCancelled, SnapshotInvalid if the files are unreadable or do not match the sender's
+        digest, and the errors of `check_received` if they are not a valid store.
         """
         files = self._path / _FILES
         name = self._name

@@ -108,10 +108,10 @@ def _check_newest_note(source: Engine, name: str, number: int, journal: JournalT
 
 
 def _carry_deleted_ids(store: Store, received: Engine, ledgers: Mapping[str, LedgerState]) -> None:
-    """Keep the ids of the ledgers that this node had, and that are deleted. Raises RulesViolated.
+    """Record in the `received` database the ids of this node's deleted ledgers. Raises RulesViolated.
 
-    Their signed checkpoints are gone. Only these rows keep the node from signing another journal with the
-    same id or origin.
+    The signed checkpoints of those ledgers are gone. Only the recorded ids keep the node from signing another
+    journal with the same id or origin.
     """
     stored = store.engine.scan(keys.DROPPED_LEDGERS, keys.end_of(keys.DROPPED_LEDGERS))
     deleted = {key.removeprefix(keys.DROPPED_LEDGERS).decode(): _ids(row) for key, row in stored}
@@ -148,7 +148,8 @@ def _copy_own_values(source: Engine, received: Engine) -> None:
 def _carry_erasures(store: Store, received: Engine, state: LedgerState, first_seq: int) -> None:
     """Record which erasures from block `first_seq` on this node must still purge from its files.
 
-    A node with data keeps its files, and so its own purge status. A new node takes both from the sender.
+    The purge status must match the database files. A node that has data reuses its own files, so it keeps its
+    own status. An empty node adopts the sender's files and the sender's status.
     """
     applied_index = int.from_bytes(received.get(keys.APPLIED_INDEX) or b"", "big")
     writer, end = RowWriter(received), keys.end_of(keys.of_ledger(b"E", state.number))

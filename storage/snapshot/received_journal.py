@@ -46,8 +46,8 @@ def check_index_roots(received: Engine, found: LedgerState, progress: Progress) 
 def check_whole(received: Engine, found: LedgerState, progress: Progress) -> int:
     """Check a snapshot's ledger that this node lacks, and compute its state map.
 
-    Returns how many revisions an unfinished import has without contents, and still without the block that
-    erased them. Raises RulesViolated, InvariantBroken and StorageFailed.
+    Returns the number of revisions that are marked as erased, but whose erasure block an unfinished import
+    has not reached yet. Raises RulesViolated, InvariantBroken and StorageFailed.
     """
     batch, report = received.batch(), Refusal()
     for prefix in (keys.of_ledger(b"S", found.number), keys.state_written(found.number)):

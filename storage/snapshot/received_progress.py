@@ -31,9 +31,9 @@ class RepeatedProgress:
 
 
 class ReportingEngine(Engine):
-    """A database that repeats the latest progress report as it is read, as a sign of life.
+    """A database whose reads trigger a heartbeat: they periodically resend the latest progress report.
 
-    A hung disk therefore ends the reports.
+    If the disk hangs, the heartbeats stop.
     """
 
     def __init__(self, path: Path, progress: RepeatedProgress, *, read_only: bool = False) -> None:

@@ -1,4 +1,4 @@
-"""Compare and write the rows of the database that a snapshot becomes."""
+"""Compare a received snapshot's rows with this node's rows, and write rows while installing it."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def unfounded(where: str, what: str) -> RulesViolated:
 
 @contextmanager
 def refusing_damage(where: str) -> Iterator[None]:
-    """Raise RulesViolated for an unreadable row. The message quotes no content."""
+    """A context manager that turns errors from corrupt rows into RulesViolated, without quoting content."""
     try:
         yield
     except RulesViolated:
@@ -82,7 +82,10 @@ class RowWriter:
 def differing_rows(
     own: Engine, sent: Engine, start: bytes, end: bytes
 ) -> Iterator[tuple[bytes, bytes | None]]:
-    """Each key of a range whose rows differ, with the sent row or None. Raises RulesViolated."""
+    """Yield (key, value in `sent`) for each key in [start, end) at which two databases differ.
+
+    `sent` is the received snapshot. The value is None if only `own` has the key. Raises RulesViolated.
+    """
     own_rows = own.walk(start, end)
     mine = next(own_rows, None)
     for theirs in sent.walk(start, end):

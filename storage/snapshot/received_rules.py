@@ -199,10 +199,10 @@ def _check_ledger(
 
 
 def _count_missing(store: Store, received: Engine, found: LedgerState, missing: int) -> None:
-    """Check that the ledger's `awaited` counter covers all `missing` revisions, which lack their contents.
+    """Check that a ledger's stored count of revisions without content, `awaited`, is at least `missing`.
 
-    The counter keeps an incomplete import from finishing. Under old protocol versions, whose nodes may not
-    maintain the counter, it is corrected instead.
+    The count keeps an incomplete import from finishing. If it is too low, the snapshot is rejected. Old
+    protocol versions may not maintain the count, so under those versions it is raised to `missing`.
     """
     if missing <= found.row.awaited:
         return
@@ -357,7 +357,10 @@ def _check_erasure(store: Store, received: Engine, found: LedgerState, seq: int)
 
 
 def _protection_before(received: Engine, found: LedgerState, table: str, before_seq: int) -> Protection:
-    """The protection of a table before a block. Another table may have had its name then."""
+    """The retention, holds and approval rule that restricted erasure in a table before block `before_seq`.
+
+    `table` is a table id, so this also works if a newer table had taken the name.
+    """
     name, newest = table_name(table), None
     stem = keys.revisions_of_table(found.number, CATALOGUE_NUMBER) + name.encode() + b"\0"
     for key, row in received.scan(stem + keys.revision_suffix(before_seq, 0), keys.end_of(stem)):

@@ -101,7 +101,7 @@ class _Signatures:
         self._entries[table] = entry
 
     def is_of_request(self, nonce: str | None) -> bool:
-        """Whether `nonce` could be of an approval request made here, not in another copy of the ledger."""
+        """Whether `nonce` could belong to an approval request of this ledger, and not of another copy."""
         return (nonce or "").startswith(self._prefixes) or nonce in self._waiting
 
     def _check_names(self, table: str, signers: Sequence[SignerKey]) -> None:
@@ -109,7 +109,10 @@ class _Signatures:
             check_names(self._entries[table], signers)
 
     def _check_nonce(self, signed: Signed) -> None:
-        """Prevent replays: the signed nonce must be this ledger's `copy_id` or an approval request's."""
+        """Reject signatures replayed from another transaction or another copy of the ledger.
+
+        The signed nonce must be the id of this copy, or the nonce of one of its approval requests.
+        """
         if signed.nonce != self._copy_id and not self.is_of_request(signed.nonce):
             raise InvalidSignedWrite("they are of another transaction, or of another copy of the ledger")
 

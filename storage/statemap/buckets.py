@@ -44,10 +44,10 @@ _USUAL_SIZE_BYTES = 512
 
 
 class _Seal(NamedTuple):
-    """The node ids of the buckets (leaf pages) that one update of the state map's root made dirty.
+    """An item of the flush queue: the buckets (leaf pages) made dirty by one update of the tree's root.
 
-    The stored copies of those buckets reflect the blocks below `size`. `age` counts the rows and blocks that
-    all maps had applied before this update (`WriteBack.age`).
+    `nodes` are the buckets' ids. Their copies on disk reflect the journal's first `size` blocks. `age` is a
+    logical timestamp: the number of rows and blocks applied in all ledgers before the update.
     """
 
     size: int
@@ -180,16 +180,17 @@ class StateBuckets:
     def divided(self, node: int, into: Iterable[int]) -> None:
         """Notes that the dirty bucket of `node` has split into the buckets `into`.
 
-        The new buckets can be flushed separately if the old bucket is empty on disk: a crash loses no rows.
+        The new buckets normally replace the old bucket on disk atomically, so that a crash loses no rows.
+        If the old bucket has no rows on disk, they can be flushed separately.
         """
         if self._outdated.get(node) == EMPTY:
             del self._outdated[node]
             self._apart(into)
 
     def _apart(self, nodes: Iterable[int]) -> None:
-        """Marks buckets as having no rows on disk, so that they need not be flushed in one atomic batch.
+        """Queues new buckets for separate flushes. That is safe only if none of their rows is on disk yet.
 
-        They join the oldest group of dirty buckets in the flush queue, because their rows may be that old.
+        They go to the front of the flush queue, because they may contain the oldest unflushed changes.
         """
         self._outdated |= dict.fromkeys(nodes, EMPTY)
         self._seals[0].nodes.extend(nodes)
@@ -250,8 +251,9 @@ class StateBuckets:
     def _homes(self, node: int, hashed: bytes) -> list[int]:
         """The node ids of the buckets that must atomically replace a stored bucket that has split.
 
-        `hashed` is the stored bucket's hash. The first bucket returned overwrites its row key, and the others
-        inherit some of its rows. Buckets of the split that inherit nothing are queued for a separate flush.
+        The result has the first new bucket, which reuses the old bucket's database key, and each new bucket
+        that takes over stored rows. The other new buckets are queued for a separate flush. `hashed` is the
+        expected hash of the stored bucket.
         """
         stored = self._disk.get(self._key(node)) or BUCKET_PREFIX
         if not has_hash(stored, hashed):
@@ -323,7 +325,7 @@ def stored_hash(bucket: bytes) -> bytes:
 def _subtree_hash(rows: bytes, depth: int) -> bytes:
     """The Merkle hash of the subtree at `depth` that holds these packed rows.
 
-    Unlike `node_hash`, raises IndexError for rows out of order, which the hash may not show.
+    Unlike `node_hash`, raises IndexError for rows out of order, since they might still give the right hash.
     """
     if is_bucket(rows):
         return bucket_hash(rows, depth)

@@ -184,9 +184,10 @@ class StateMap:
         )
 
     def seal(self, size: int) -> dict[int, bytes]:
-        """Applies the staged changes and updates the root. `size` counts blocks up to the one with that root.
+        """Applies the staged changes and updates the root.
 
-        Returns the changed buckets by node id. An empty bucket consists of only its header.
+        `size` is the journal's length, including the block that will record the new root. Returns the changed
+        buckets by node id. An empty bucket consists of only its header.
         """
         staged = self._staged
         self.buckets.outdate(staged)
@@ -223,7 +224,7 @@ class StateMap:
         return into
 
     def forget(self) -> None:
-        """Drops what was staged."""
+        """Discards the buffered updates that have not been applied to the Merkle tree."""
         self._staged, self._changes = {}, {}
         self._full, self._more = set(), {}
         self.staged_rows = 0

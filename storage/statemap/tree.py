@@ -32,15 +32,15 @@ SHIFTS: Final = [BITS_PER_LEVEL * (LEVEL_MAX - level) for level in range(LEVEL_M
 NODES: Final = [1 << BITS_PER_LEVEL * level for level in range(LEVEL_MAX + 1)]
 """A marker bit for each level: `NODES[level] | number` is a node's unique id.
 
-So nodes of all levels fit in one dictionary. A node's first position at depth 20 would be a poor key:
-multiples of 4, 16 or 64 collide in the hash table.
+So nodes of all levels fit in one dictionary. Using the number of a node's leftmost descendant at depth 20
+would be slower: those numbers are multiples of 4, 16 or 64, which collide in the hash table.
 """
 
 _ROOT = NODES[0]
 _LOWEST_BITS = NUMBERS_END.bit_length()
 _CHILDREN_SIZE_BYTES = CHILDREN * HASH_SIZE_BYTES
 _PAGE_GROUPS = 64
-"""A page of a saved tree has so many groups. A group is the hash input of an inner node."""
+"""The number of inner nodes whose children's hashes are stored in one page when the tree is saved."""
 _NO_CHILDREN = INNER_PREFIX + EMPTY * CHILDREN
 
 _first_u32 = struct.Struct(">I").unpack_from
@@ -165,7 +165,7 @@ class StateTree:
             self.set_inner(parent)
 
     def pages(self) -> Iterator[tuple[int, int, bytes]]:
-        """All pages for `restore`, as (level, number, hashes); that of the root's children comes last."""
+        """Serialize the tree for `restore`: yield (level, page number, hashes), with the top page last."""
         for parents in self._parents_of_pages():
             above = level_of(parents.start)
             page = b"".join(map(self._group, parents)) + _NO_CHILDREN * (_PAGE_GROUPS - len(parents))
@@ -192,7 +192,7 @@ class StateTree:
             raise IndexError("there are no pages")
 
     def buckets_of(self, key_hashes: Iterable[bytes]) -> list[int]:
-        """The node that is the bucket of each key hash, or of each row that begins with a key hash."""
+        """Find the leaf node (bucket) id for each key hash. Also accepts rows that begin with a key hash."""
         inner, lowest, shift = self._inner, NODES[self._level], 32 - BITS_PER_LEVEL * self._level
         found = []
         for (prefix,) in map(_first_u32, key_hashes):

@@ -81,7 +81,10 @@ async def read_present(
 
 
 async def read_by_keys(ledger: Ledger, differences: Differences, name: str) -> None:
-    """Load only the documents whose keys are in the snapshot. The table must have no erasures."""
+    """Read from the ledger the documents for the PostgreSQL rows in `differences`, and add them to it.
+
+    The ledger table `name` must have no erasures.
+    """
     for key in differences.row_keys():
         with suppress(NotFound):
             document = await ledger.get(name, key, verify=False)
@@ -89,7 +92,7 @@ async def read_by_keys(ledger: Ledger, differences: Differences, name: str) -> N
 
 
 async def _erased(ledger: Ledger, table: str) -> AsyncIterator[list[Recorded]]:
-    """The last revisions of each document whose last content was erased."""
+    """Yield a list for each document whose last put was erased: that put, then any later delete."""
     kept: list[Recorded] = []
     async for page in ledger._stored_pages(table, None, {"limit": str(PAGE_SIZE_MAX)}):
         for each in page:

@@ -33,7 +33,10 @@ from stele.source.state import POSITION, SETTINGS, STATE_TABLE, Position, Settin
 
 BLOCK_WRITES_MAX = 999
 BATCH_WRITES_MAX = 10_000
-"""The most writes per request. Each block counts three extra: its saved WAL position and two conditions."""
+"""The most writes per request.
+
+Each block counts as three extra writes: one to save the WAL position, and two for its preconditions.
+"""
 SIZE_BYTES_MAX = 4 << 20
 """The size limit of a request, and therefore of a block."""
 
@@ -121,7 +124,7 @@ class Recorder:
             self._metrics.position_lsn = state.lsn
 
     async def is_superseded(self) -> bool:
-        """Whether another process has changed the source's documents."""
+        """Whether another process has changed the settings or WAL position saved in the ledger."""
         async with self._writing:
             return await read_state(self.ledger) != self.state
 
@@ -225,7 +228,10 @@ class Recorder:
         metrics.revisions.inc(sum(len(each.writes) for each in blocks))
 
     def _check_refusal(self, block: Block, error: SteleError) -> None:
-        """Raise the error unless an administrator can make the ledger accept the same block."""
+        """Handle the ledger's rejection of a block: raise, or log a warning so that the caller retries.
+
+        Only a cause that an administrator can remove, such as a table's rule, is worth a retry.
+        """
         if isinstance(error, ConditionFailed):
             raise Superseded("the source's documents in the ledger have changed")
         if isinstance(error, LedgerReadOnly | LedgerReplaced) or not isinstance(
@@ -244,7 +250,7 @@ class Recorder:
     async def _left_out_absent(self, block: Block, error: SteleError) -> bool:
         """After NotFound, drop the block's deletes of missing documents. True if any was dropped.
 
-        Documents can be missing before a copy or after a gap.
+        Documents can be missing before a table's initial copy, or after replication has missed changes.
         """
         if not isinstance(error, NotFound):
             return False

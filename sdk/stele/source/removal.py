@@ -24,7 +24,11 @@ _ATTEMPTS_MAX = 5
 
 
 async def remove(ledger: Ledger, dsn: str, slot: str | None) -> dict[str, object]:
-    """Drop the slot and the publications. With `slot`, the ledger is not read. Raises Conflict."""
+    """Drop a source's replication slot and publications in PostgreSQL.
+
+    Returns the slot's name, and whether the slot and any publication were dropped. If `slot` is None, the
+    name is looked up in the ledger. Raises Conflict.
+    """
     with database_errors(), closing(connect(dsn)) as connection:
         name = slot or slot_name(connection, ledger.name, await read_state(ledger), None)
         if not await blocking(connection, slots.wait_for_lock, name):

@@ -31,7 +31,7 @@ class MarkedBlocks:
         self._block = Block()
 
     def add(self, key: str, data: bytes | None) -> bool:
-        """Add a put or a delete. False if the block must be sent first."""
+        """Add a put (a delete if `data` is None) to the pending block. False if full: `send`, then retry."""
         return self._block.add(self.name, key, data)
 
     async def send(self) -> None:

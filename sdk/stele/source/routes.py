@@ -49,7 +49,10 @@ class Target(NamedTuple):
 
 
 class Routes:
-    """Finds and caches each streamed relation's `Target`. `connection` is not for replication."""
+    """Finds and caches the ledger table and row conversion for each replicated PostgreSQL table.
+
+    `connection` must be an ordinary SQL connection, not a replication connection.
+    """
 
     def __init__(
         self, connection: Connection, ledger: Ledger, watcher: Watcher, key_secret: bytes | None
@@ -184,7 +187,11 @@ def _rekeyed(entry: Followed, relation: Relation, converter: Converter) -> Rekey
 
 
 def _permitted(entry: Followed, relation: Relation, is_seen: bool) -> tuple[Column, ...]:
-    """The streamed columns that are safe to record. Omits any that may be an excluded column, renamed."""
+    """The columns of a Relation message that are safe to record in the ledger.
+
+    Omits any column that could be an excluded column under another name. `is_seen` says whether the cached
+    PostgreSQL catalogue already reflects the message's transaction.
+    """
     # A name that the source has never seen may be one that an excluded column had for a while.
     names = {*entry.columns} - {*(entry.reason.withheld if entry.reason else ())}
     if relation.oid != entry.oid or not entry.is_published or not is_seen:
@@ -199,8 +206,8 @@ def _permitted(entry: Followed, relation: Relation, is_seen: bool) -> tuple[Colu
 def _precedes_exclusions(entry: Followed, relation: Relation) -> bool:
     """Whether a Relation message is known to contain no excluded column.
 
-    That holds if, for each i, its i-th column has the name of the replicated column whose attnum is i. Any
-    dropped or excluded column then comes after them.
+    That is known if the message names the replicated columns with attnum 1, 2, 3 and so on, in order and
+    without gaps. Any dropped or excluded column must then have a higher attnum.
     """
     columns = entry.shape.columns if entry.shape and relation.oid == entry.oid else {}
     numbers = {name: each.number for name, each in columns.items()}
@@ -208,7 +215,9 @@ def _precedes_exclusions(entry: Followed, relation: Relation) -> bool:
 
 
 def _reason(then: Table, present: Table, relation: Relation) -> Reason | None:
-    """A reason to reconcile if the streamed definition, `then`, differs from the present one.
+    """Why a table must be resynchronized after a schema change; None if it need not be.
+
+    Compares the table's definition in the replication stream (`then`) with its `present` definition.
 
     This also detects a schema change that has been undone since.
     """

@@ -127,7 +127,10 @@ def flushed_lsn(connection: Connection) -> int:
 
 
 def gaps_of(state: State | None, server: Server, slot: Slot | None, name: str) -> list[Gap]:
-    """The gap, if any, that keeps the slot `name` from resuming at the ledger's position."""
+    """Check whether replication slot `name` can resume at the ledger's position without missing changes.
+
+    Returns [] if it can, and otherwise a list of one `Gap` error with the reason.
+    """
     if state is None:
         reason = (
             f"the replication slot {name} exists, and the ledger has no position: it was restored or "

@@ -71,7 +71,10 @@ class Snapshot:
         raise Unread("its definition has just changed")
 
     def new_partitions(self, entry: Followed) -> list[Definition]:
-        """The newly attached partitions, if a reconcile can read them instead of the whole table; else []."""
+        """The newly attached partitions, if reading only them is enough to resynchronize the table.
+
+        Returns [] if the whole table must be read.
+        """
         reason = entry.reason
         # Without the excluded columns, rows of two partitions can be equal.
         if not (reason and reason.only_adds_partitions) or (entry.is_insert_only and entry.excluded):
@@ -130,9 +133,10 @@ class Snapshot:
 async def snapshot(
     dsn: str, present: Connection, scope: Callable[[], Scope], on_blocked: OnBlocked, slot: str | None = None
 ) -> AsyncIterator[Snapshot]:
-    """Create `slot`, or a temporary slot, and yield its snapshot. Reading it can raise Yielded.
+    """Create the replication slot `slot` (None: a temporary slot), and yield its exported snapshot.
 
-    PostgreSQL first waits for all transactions that have written, in any of its databases.
+    PostgreSQL first waits for all transactions that have written, in any of its databases. `present` is a
+    connection outside the snapshot. Reading the snapshot raises Yielded if it blocks another session.
     """
     with ExitStack() as stack:
         with closing(await asyncio.to_thread(connect, dsn, replication=True)) as replication:

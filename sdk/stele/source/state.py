@@ -45,7 +45,10 @@ class Position(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
 
 class Followed(msgspec.Struct, frozen=True, omit_defaults=True):
-    """An entry: a ledger table and the PostgreSQL table that it follows. `oid` is 0 if there is none."""
+    """The settings and status of one ledger table that mirrors a PostgreSQL table.
+
+    `oid` is the OID of the PostgreSQL table, or 0 if that table does not exist.
+    """
 
     oid: int
     sql_name: str
@@ -163,7 +166,10 @@ class Settings(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def reconcilable(self) -> list[str]:
-        """The tables that need synchronizing with PostgreSQL and are ready: readable, or gone."""
+        """The tables whose pending resynchronization with PostgreSQL can start now.
+
+        The PostgreSQL table must either be published and readable, or no longer exist.
+        """
         return [name for name in self.pending if self._is_reconcilable(self.tables[name])]
 
     def _is_reconcilable(self, entry: Followed) -> bool:
@@ -186,7 +192,9 @@ class Settings(msgspec.Struct, frozen=True, omit_defaults=True):
         return [self.slot, self.inserts_publication] if inserts and 0 < inserts.lsn <= lsn else [self.slot]
 
     def with_inserts_from(self, before: Settings, lsn: int) -> Settings:
-        """Return settings in which the publication of insert-only tables is usable from a snapshot's `lsn`.
+        """Copy the settings, noting that streams from `lsn` on can use the insert-only publication.
+
+        `lsn` is the WAL position of a database snapshot.
 
         Has no effect unless the publication was the same in `before`, the settings when the snapshot began.
         """
@@ -275,5 +283,5 @@ async def read_state(ledger: Ledger) -> State | None:
 
 
 def encoded(document: Any) -> msgspec.Raw:
-    """A state document as the data of a Put."""
+    """Encode a source's settings or WAL position as JSON, to be written to the ledger."""
     return msgspec.Raw(msgspec.json.encode(document))

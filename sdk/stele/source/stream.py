@@ -167,7 +167,7 @@ class Stream:
             await self._advance(lsn, complete_us)  # Queries by commit time need `complete_at` when idle.
 
     async def _advance(self, lsn: int, complete_us: int) -> None:
-        """Queue an empty block that moves the position to `lsn`.
+        """Queue a ledger write that only advances the saved WAL position to `lsn`, and changes no rows.
 
         Unless it is 0, `complete_us` is a time up to which the ledger has all commits.
         """

@@ -44,9 +44,10 @@ class CatalogueState(NamedTuple):
 
 
 def survey(catalogue: Catalogue, settings: Settings, refusals: Mapping[str, str] = {}) -> CatalogueState:
-    """Update the settings from the catalogue. New and changed tables become pending.
+    """Compute a source's new per-table settings from PostgreSQL's catalogue.
 
-    `refusals` says why some tables cannot be created in the ledger.
+    New and changed tables are marked as needing a copy or resynchronization. `refusals` says why some tables
+    cannot be created in the ledger.
     """
     entries, tables, wanted = {}, {}, {}
     of_all = publication.reason_of(catalogue, settings)

@@ -128,7 +128,11 @@ def derived_types(connection: Connection, columns: Sequence[Column]) -> dict[int
 
 
 def stele_name(schema: str, name: str) -> str:
-    """The name of a table in a ledger: its own, `schema__name`, or a readable part with a hash."""
+    """The name of the ledger table for a PostgreSQL table.
+
+    `public.cars` becomes `cars`, and `shop.cars` becomes `shop__cars`. A name that fits neither form is
+    reduced to letters, digits and underscores, and gets a hash as a suffix.
+    """
     if schema == "public" and not folded(name).startswith(_RESERVED_PREFIXES):
         try:
             return check_table_name(name)

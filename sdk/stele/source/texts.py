@@ -1,4 +1,4 @@
-"""The texts that PostgreSQL sends: their styles, their encoding, and the lines of COPY."""
+"""PostgreSQL's text output: session settings for value formats, character encodings, and COPY parsing."""
 
 from __future__ import annotations
 

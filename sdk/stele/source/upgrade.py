@@ -1,4 +1,4 @@
-"""Read the settings that release 0.3.0 wrote, which have a hash in place of each table's shape."""
+"""Upgrade a PostgreSQL source's settings from release 0.3.0, which saved only a hash of each table schema."""
 
 from __future__ import annotations
 

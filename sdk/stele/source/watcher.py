@@ -1,4 +1,7 @@
-"""Keep the settings and the publications in step with the catalogue, also while the stream waits."""
+"""Poll PostgreSQL for schema changes, and update the source's saved settings and its publications.
+
+Polling continues while the replication stream is paused.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,10 @@ _RESTS_PER_READ = 20
 
 _REFUSAL_RETRY_S = 60.0
 _FILES_INTERVAL_S = 600.0
-"""The minimum interval between saves of the settings if only relfilenodes changed, as after TRUNCATE."""
+"""The minimum interval between saves of the source's settings if only relfilenodes have changed.
+
+A relfilenode is the number of a table's data file, which TRUNCATE replaces, for example.
+"""
 
 _VISIBLE_WAIT_S = 1.0
 _ASYNCHRONOUS_COMMIT_US_MAX = 30_000_000
@@ -47,7 +53,10 @@ _LOCK_NOT_AVAILABLE = "55P03"
 
 
 class Watcher:
-    """Polls the catalogue, and is the only writer of a run's settings. Call `start` first."""
+    """Polls PostgreSQL's system catalogue for schema changes. Call `start` first.
+
+    No other part of the running source writes the source's settings to the ledger.
+    """
 
     catalogue: Catalogue
     surveyed: CatalogueState
@@ -78,7 +87,8 @@ class Watcher:
     async def run(self) -> None:
         """Poll the database, and update the metrics, settings and publications until cancelled.
 
-        Raises Gap, NotReady and SettingsChanged. A failure ends the stream, so that PostgreSQL can shut down.
+        Raises Gap, NotReady and SettingsChanged. A failure also ends the replication stream, because an open
+        stream could keep PostgreSQL from shutting down.
         """
         metrics, connection, retried_s = self._metrics, self._connection, monotonic()
         while True:
@@ -143,7 +153,10 @@ class Watcher:
         await self.change_entry(name, lambda entry: replace(entry, reason=merged(entry.reason, reason)))
 
     async def keep(self, name: str, entry: Followed) -> bool:
-        """Record that a table was dropped and keeps its documents. Returns False if `entry` is stale."""
+        """Record that a PostgreSQL table was dropped, and that the ledger keeps the table's documents.
+
+        Returns False, and records nothing, if the table's settings no longer equal `entry`.
+        """
         async with self._lock:
             if self.settings.tables[name] != entry:
                 return False
@@ -277,7 +290,7 @@ def _without_files(settings: Settings) -> Settings:
 
 
 def _resumed(before: Settings, after: Settings) -> list[str]:
-    """The tables that were recorded before, and return to the stream after an absence."""
+    """The existing ledger tables whose PostgreSQL table is published again, or was replaced, in `after`."""
     return [
         name
         for name, each in before.tables.items()

@@ -35,7 +35,10 @@ class Yielded(DatabaseDown):
 
 @contextmanager
 def yielding(dsn: str) -> Iterator[Connection]:
-    """A connection that ends as soon as another session waits for it. Its use then raises Yielded."""
+    """Open a connection that is terminated as soon as it blocks another PostgreSQL session.
+
+    The `with` block then fails with Yielded when it uses the connection.
+    """
     is_over = Event()
     with closing(connect(dsn)) as connection, closing(connect(dsn)) as other, ThreadPoolExecutor(1) as pool:
         guard = pool.submit(_guard, other, connection, is_over)

@@ -23,7 +23,10 @@ class StatementCompiler(compiler.SQLCompiler):
     _grouping_parameters: frozenset[str] = frozenset()
 
     def visit_select(self, select_stmt: Any, *arguments: Any, **options: Any) -> str:
-        """Write the values in GROUP BY as literals: two question marks would make two expressions."""
+        """Compile a SELECT, with literals in place of the bind parameters of GROUP BY expressions.
+
+        Each `?` is a separate parameter, so the server would not match `SELECT x + ?` to `GROUP BY x + ?`.
+        """
         parts = [part for each in select_stmt._group_by_clauses for part in visitors.iterate(each)]
         kinds = {each.type._type_affinity for each in parts if isinstance(each, BindParameter)}
         # A column may repeat the expression with a parameter of its own.

@@ -90,7 +90,7 @@ class Connection:
         self._failed: ImplicitTransaction | None = None
         """The transaction whose commit has failed, until the next statement or rollback."""
         self._lock = threading.RLock()
-        """Threads that share the connection take turns, in one transaction."""
+        """Serializes the threads that share this connection. They all use the same transaction."""
         self.ledger = client.ledger(ledger)
         self.query_timeout_s = query_timeout_s
         self.closed = False

@@ -1,6 +1,6 @@
-"""SQLAlchemy's forms of the errors that have two classes of PEP 249.
+"""SQLAlchemy exceptions for the driver's errors that inherit from two PEP 249 exception classes.
 
-SQLAlchemy wraps an error in the first class only, so a program that catches the second would miss it.
+SQLAlchemy maps an error by its first base class only, so a program that catches the second would miss it.
 """
 
 from __future__ import annotations

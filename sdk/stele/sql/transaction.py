@@ -1,8 +1,8 @@
 """The implicit transaction of a DB-API connection.
 
-SQL tools open a transaction for every query, and keep it open. A node's transaction returns 10,000 rows at
-most, and ends when it is idle. So a transaction that has only read continues without the node's transaction,
-as a read-only snapshot.
+SQL tools open a transaction for every query, and keep it open. A server-side transaction returns 10,000 rows
+at most, and ends when it is idle. If it hits either limit before any write, the connection falls back to
+read-only queries of the same snapshot.
 """
 
 from __future__ import annotations
@@ -19,7 +19,10 @@ from stele.sql.errors import Error, NotSupportedError, TransactionRollbackError
 
 
 class ImplicitTransaction:
-    """Begins with its first statement. Its methods raise SteleError, and the errors of PEP 249."""
+    """A DB-API transaction, which the first statement starts without an explicit BEGIN.
+
+    Its methods raise SteleError, and the errors of PEP 249.
+    """
 
     def __init__(self, ledger: BlockingLedger) -> None:
         self._ledger = ledger

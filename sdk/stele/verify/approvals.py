@@ -1,4 +1,4 @@
-"""Check the signatures on revisions, for approval rules and for the reader."""
+"""Check that revisions have the signatures that a table's approval rules or the caller require."""
 
 from __future__ import annotations
 
@@ -157,7 +157,7 @@ class ApprovalHistory:
         self._known_references: References | None = None
         self._referring: list[Referring] = []
         self.tables: dict[str, Table] = {}
-        """The newest table of each name. Tables whose entry was not seen are absent."""
+        """The newest table of each name, among the tables defined in the blocks read so far."""
         self.keep_days: dict[str, int] = {}
         """The retention of every table seen, by id, even if another table has its name now."""
         self.opened_holds: dict[int, Hold] = {}
@@ -287,7 +287,7 @@ class ApprovalHistory:
             protection.check_approved(erasure.key, keys, written_at_us or 0, parse_time(header.at))
 
     def check_erasable(self, erasure: shape.Erasure, seq: int) -> None:
-        """Raise VerificationError if block `seq` erases contents on hold, or of a table that never was."""
+        """Raise VerificationError if block `seq` erases despite a legal hold, or in a nonexistent table."""
         if not self._may_exist(erasure.table):
             raise BrokenChain(f"block {seq} erases in table {erasure.table!r}, which was created by no block")
         with rules_checked(f"block {seq}"):

@@ -35,14 +35,14 @@ def table_of(name: str, entry: TableEntry, seq: int, prev_seq: int | None) -> Ta
 
 
 def check_change(before: Table, after: Table, seq: int) -> None:
-    """Check a change in block `seq`, apart from its signatures. Raises VerificationError."""
+    """Raise VerificationError if block `seq` makes a forbidden table change. Does not check signatures."""
     with rules_checked(f"block {seq}: table {before.id}"):
         changes.check_step(before, after, seq, Waiver.NONE)
 
 
 @contextmanager
 def rules_checked(where: str) -> Iterator[None]:
-    """Raise the errors of `stele.rules` as VerificationError."""
+    """A context manager that converts errors of `stele.rules` to VerificationError, prefixed by `where`."""
     try:
         yield
     except RuleBroken as error:

@@ -61,9 +61,9 @@ class Chain:
     ) -> None:
         """Start verifying the ledger with the hex id `ledger` at block `first_seq`.
 
-        `history`: remember every key, and old write times in the empty `replaced`. `signers`: signatures
-        required of revisions. `reread` fetches earlier blocks again. `new_rows`, `new_replay` and `store`
-        supply storage. State and index roots are recomputed only with `history` and if `first_seq` is 0.
+        With `history`, every key is tracked, and state and index roots are recomputed if `first_seq` is 0.
+        `replaced` must be empty, and collects the times of overwritten puts. Revisions must be signed by
+        `signers`. `reread` fetches earlier blocks again. `new_rows`, `new_replay` and `store` supply storage.
         """
         store = store or Store()
         self.ledger = ledger
@@ -84,7 +84,7 @@ class Chain:
         self.approvals = ApprovalHistory(ledger, signers, first_seq)
         self.approvals.ended_retentions = EndedRetentions(store)
         self.lifetimes = Lifetimes(self.approvals, store)
-        """Checks that no attachment or context is erased too early. Filled only with `history`."""
+        """With `history`, detects erasures of still-protected attachments and transaction metadata."""
         self.state = StateReplay(ledger, store) if history and first_seq == 0 else None
         self.indexes = IndexRoots(self.history, new_rows, new_replay) if self.history and self.state else None
         self._reread = reread
@@ -102,7 +102,7 @@ class Chain:
 
     @property
     def early_erasures(self) -> tuple[int, ...]:
-        """The erasure blocks that, after a time correction, fall before the end of a retention."""
+        """The blocks that erased data still under retention, as a later clock correction has revealed."""
         return self.approvals.ended_retentions.early(self.corrections)
 
     @property

@@ -76,7 +76,7 @@ def parse_checkpoint(note: str, trust: Trust, origin: str | None = None) -> Chec
 
 
 def policy_of(trust: Trust) -> TrustPolicy:
-    """A log's key alone becomes a policy without cosigners."""
+    """Convert `trust` to a TrustPolicy. A bare log key gives a policy that requires no cosigners."""
     if isinstance(trust, VerifierKey | TrustPolicy):
         return TrustPolicy((trust,)) if isinstance(trust, VerifierKey) else trust
     if not isinstance(trust, ClientPolicy):

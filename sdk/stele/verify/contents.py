@@ -1,4 +1,4 @@
-"""Check the contents of revisions, and read those of a table again for a new provable index."""
+"""Check revisions' contents against their hashes, and reread a table's documents to verify a new index."""
 
 from __future__ import annotations
 
@@ -35,9 +35,9 @@ def rereading(export: Callable[[int, int], Iterable[bytes]]) -> Reread:
 def current_contents(
     history: History, state: StateReplay, reread: Reread | None, table_id: str
 ) -> Iterator[tuple[str, Content | None]]:
-    """Each key of a table whose newest revision is a put, with its content if that is shown.
+    """Yield (key, content) of a table's undeleted documents; the content is None if it is unavailable.
 
-    Call it at a seal: the state map authenticates what is read. Raises VerificationError.
+    Call it at a seal block, whose state root authenticates the reread data. Raises VerificationError.
     """
     if reread is None:
         yield from ((key, None) for key, _ in history.newest_puts(table_id))

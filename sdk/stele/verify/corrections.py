@@ -21,9 +21,9 @@ Corrections: TypeAlias = tuple[tuple[int, str], ...]
 
 
 class EndedRetentions:
-    """The block of each erasure in a table with a retention, and the time at which that retention ended.
+    """A list of (erasure block, end of the erased data's retention period), to detect early erasures.
 
-    No entry can be dropped, because a correction may go back to any time. Each takes 16 bytes.
+    All pairs (16 bytes each) are kept, because a later block may set the ledger's clock back to any time.
     """
 
     def __init__(self, store: Store | None = None) -> None:

@@ -24,7 +24,7 @@ _WITHOUT_REVISION: Final[Mapping[TableState, Found]] = {
 
 
 class _Answer(msgspec.Struct):
-    """The members of an answer that are verified."""
+    """The JSON fields of a document read's response that are checked against its proof."""
 
     key: str
     version: Count

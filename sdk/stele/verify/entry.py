@@ -167,9 +167,9 @@ def history_facts(evidence: Evidence, entry: Entry, subject: Subject) -> tuple[F
 
 
 def older_facts(evidence: Evidence, entry: Entry, subject: Subject, after: Fact) -> tuple[Fact, ...]:
-    """The revisions just before `after`, newest first and without gaps.
+    """Verify and return the consecutive revisions in `entry.older`, newest first.
 
-    `after` was proved before.
+    They must directly precede the revision `after`, which the caller has already verified.
     """
     for member in (entry.successor, entry.revision, entry.state):
         _expect_absent(member, "successor, revision or state")

@@ -70,7 +70,7 @@ class WritingBlock(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class HoldTerms(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The details of a legal hold that the catalogue stores only as a hash, from the block that placed it.
 
-    `receipt` is 2, so that version 0.2.0 reports a newer format and asks for an upgrade.
+    The field `receipt` is a format version. Its value 2 makes release 0.2.0 ask for an upgrade.
     """
 
     receipt: Literal[2]
@@ -229,7 +229,7 @@ class _Rules:
             return open_hold(hold, shape.canonical(self._terms[hold.id]))[0]
 
     def describe(self, kept: Kept) -> str | None:
-        """The rule that keeps a document. Raises RuleUnproved."""
+        """Name the rule that blocked an erasure; None if its kind has no proof. Raises RuleUnproved."""
         if (kept.hold is not None) != (kept.by == "hold"):
             raise Malformed(f"kept document {kept.key!r}: `hold` belongs to a hold, and to nothing else")
         if kept.by not in PROVED_RULES:

@@ -1,4 +1,4 @@
-"""Erased revisions, accepted only if a later block names them."""
+"""Check that each revision marked as erased is listed by a later erasure block of the journal."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class Erasures:
         return [(*place, each) for place, each in versions.items()]
 
     def restore(self, erased: int, claims: Sequence[tuple[int, str, str, list[int]]]) -> None:
-        """Restore the count of erased revisions, and the saved result of `awaited_claims`."""
+        """Resume from saved state: the count of erased revisions, and those whose erasure is still ahead."""
         self.erased = erased
         for seq, table, key, versions in claims:
             for version in versions:

@@ -30,9 +30,9 @@ class Malformed(VerificationError):
 
 
 class UnknownForm(Malformed):
-    """Input with an unknown JSON member or kind, which may be newer or forged.
+    """Input with an unknown JSON member or kind.
 
-    Nothing has proved that the record is in the journal.
+    It may come from a newer release, or be forged: it has not been proved to be in the journal.
     """
 
 

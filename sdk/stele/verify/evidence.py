@@ -1,4 +1,4 @@
-"""The context of a signed checkpoint: seal, inclusion paths, and state map."""
+"""Verify blocks, inclusion paths and state map proofs against one signed checkpoint."""
 
 from __future__ import annotations
 
@@ -40,9 +40,9 @@ class Evidence:
         return check_state_proof(proof, place_of(self.ledger, table_id, key), self._state_root)
 
     def was_committed_by(self, seq: int, at: str, moment: str) -> bool:
-        """Whether block `seq` counts as committed by `moment`.
+        """Whether block `seq`, whose header has the time `at`, was committed at or before `moment`.
 
-        `at` is the time in its header.
+        That is also true if a later block set the ledger's clock back to `moment` or earlier.
         """
         if self._corrections is None:
             raise Incomplete("as of a time: no seal that names the corrections of the ledger's time")

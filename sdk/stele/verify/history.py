@@ -66,7 +66,7 @@ class History:
                 yield key, seq
 
     def restore(self, tables: Iterable[str]) -> None:
-        """Restore the tables of a journal read before. `restore_key` restores its keys."""
+        """Load the known tables from a saved verification. Load document keys with `restore_key`."""
         self._tables.update(tables)
 
     def restore_key(self, table: str, key: str, version: int, seq: int, put_at_us: int | None) -> None:

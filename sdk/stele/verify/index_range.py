@@ -98,9 +98,9 @@ class RangeVerifier:
         if request.group_fields > len(index.definition.fields):
             raise Malformed("request: group_fields", expected=f"<= {len(index.definition.fields)}")
         self.totals = [Total(0, 0)] * len(request.ranges) if index.root == _EMPTY_ROOT else []
-        """The count and sum of each range that is proved to its end."""
+        """The count and sum of each requested range that has been fully verified so far."""
         self.groups: list[Groups] = [{} for _ in request.ranges] if request.group_fields else []
-        """The group totals of each range. They are complete once the range is in `totals`."""
+        """For each range, the count and sum by group. Partial until the range is fully verified."""
         self.is_cut_short = False
         """Whether the request's limit has ended the proof, so that there may be more rows."""
         self._expected: list[tuple[str, bytes]] = []
@@ -134,7 +134,7 @@ class RangeVerifier:
         return rows
 
     def finish(self) -> None:
-        """Raise Incomplete if a node is missing."""
+        """Raise Incomplete if the proof has ended before covering all requested ranges."""
         self._check_intact()
         if not self.is_finished:
             raise Incomplete(f"the proof ends within range {len(self.totals)}")
@@ -261,7 +261,7 @@ def _summary(entries: int, units: int, hashed: bytes) -> bytes:
 
 
 def _cuts(bound: str, path: str) -> bool:
-    """Whether keys that begin with the path can lie on both sides of the bound."""
+    """Whether a range's endpoint `bound` splits the subtree of keys with the hex prefix `path`."""
     return bound.startswith(path) and bound != path
 
 

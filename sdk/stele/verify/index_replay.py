@@ -31,7 +31,7 @@ NewRows: TypeAlias = Callable[[], Rows]
 
 
 class Content(NamedTuple):
-    """A put whose commitment was checked."""
+    """A revision's content, already verified against the salted hash in its Merkle leaf."""
 
     leaf_hash: bytes
     salt: bytes
@@ -93,9 +93,9 @@ class IndexReplay:
     def keep_in(self, store: Store) -> None:
         """Choose where to store the keys of documents that cannot be indexed. Call it before `add`."""
         self._hidden = Map(store, None, str, bool)
-        """Documents whose content is not shown."""
+        """The keys of documents whose content is unavailable, such as erased or withheld content."""
         self.unfit = Map(store, None, str, bool)
-        """Unindexable documents. Valid only if overwritten in the same block, or if the build failed."""
+        """The keys of unindexable documents. Checking an index root fails while any remain."""
 
     def add(self, provable: Provable, key: str, content: Content | None) -> None:
         """Add a document to the index, which must not have it yet. None is erased or withheld content."""

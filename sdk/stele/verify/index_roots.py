@@ -20,7 +20,7 @@ from stele.verify.index_replay import Content, IndexReplay, NewReplay, NewRows
 from stele.verify.store import Map
 
 Contents: TypeAlias = Callable[[str], Iterable[tuple[str, Content | None]]]
-"""Given a table's id, each key whose newest revision is a put, with its content if that is shown."""
+"""A function from a table id to (key, content) of its undeleted documents; None for unavailable content."""
 
 _root_decoder = msgspec.json.Decoder(RootDocument)
 
@@ -53,7 +53,7 @@ class _Index:
     definition: IndexDefinition
     provable: Provable
     replay: IndexReplay | None = None
-    """The recomputed tree. If the table had documents before the index, None until a root is checked."""
+    """The index's recomputed Merkle tree. None until the first check if the table already had documents."""
     has_root: bool = False
     root: RootDocument | None = None
     """The index's root document as of the last seal; None if it is withheld."""

@@ -67,7 +67,7 @@ class KeyStatement:
 
 
 class RecordedStatement(NamedTuple):
-    """A valid statement with its signed note, and the block of the ledger of keys that contains it."""
+    """A verified change of a cluster's signing keys, with its signed note and its block in `$system`."""
 
     seq: int
     note: str
@@ -142,7 +142,7 @@ class KeyHistory:
         return statement
 
     def check(self, note: str) -> KeyStatement:
-        """Parse a statement, and check that it is allowed now. Raises VerificationError."""
+        """Parse a signed key change, and check it against the current keys. Raises VerificationError."""
         statement = KeyStatement.parse(split_note(note)[0])
         if statement.node_id is None:
             signers = self._check_log(statement)

@@ -33,7 +33,7 @@ class Lifetimes:
         self._rules = rules
         self.protection = rules.protection
         self._owners = Map(store, "owners", tuple[str, str], bytes)
-        """For each unerased file record or transaction context: the user revisions of its block, encoded."""
+        """Maps an unerased attachment or metadata record to the revisions written with it (MessagePack)."""
         self._erased = Map(store, "erased versions", tuple[str, str], list[tuple[int, int]])
         self.unkept_contexts = 0
         """How often transaction metadata was erased despite a hold or retention, as 0.2.0 allowed."""
@@ -54,7 +54,7 @@ class Lifetimes:
                 self._owners[leaf.table, leaf.key] = owners
 
     def erase(self, erasure: shape.Erasure, header: shape.Header) -> None:
-        """Record an erasure. Raises VerificationError if a file or context is erased too early."""
+        """Record an erasure. Raises VerificationError for a still-protected attachment or metadata record."""
         place, at_us = (erasure.table, erasure.key), parse_time(header.at)
         if self._kind(erasure.table) is None:
             if self._owners:

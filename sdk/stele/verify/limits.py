@@ -23,14 +23,14 @@ PATH_TEXT_LENGTH_MAX: Final = 2_732
 """The length of PATH_LENGTH_MAX 32-byte hashes in base64."""
 
 SEQ_MAX: Final = 2**53 - 1
-"""Counts are JSON numbers, which are not exact beyond this (RFC 7493)."""
+"""The largest block number or count accepted. Larger JSON integers are not exact (RFC 7493)."""
 
 HISTORY_REVISIONS_MAX: Final = 10_000
 """Revisions in the proof of a complete history."""
 
 RECEIPT_SIZE_BYTES_MAX: Final = 64 << 20
 ANSWER_RECEIPT_SIZE_BYTES_MAX: Final = 200 << 20
-"""The maximum size of a cosigned query receipt. Only rows and row types may exceed a normal receipt's."""
+"""The size limit of a cosigned query receipt. Without rows and row types, it must fit the normal limit."""
 
 CHECKPOINTS_CACHED_MAX: Final = 16
 """Cache of checkpoints whose signatures were verified."""

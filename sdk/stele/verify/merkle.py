@@ -83,7 +83,7 @@ def verify_consistency(
 def _consistent_roots(
     old_size: int, new_size: int, path: Sequence[bytes], old_root: bytes
 ) -> tuple[bytes, bytes]:
-    """Both roots computed from the path (RFC 9162 section 2.1.4.2)."""
+    """Compute (old root, new root) from a consistency proof (RFC 9162 section 2.1.4.2)."""
     # A complete old tree is a node of the new one. The path then begins with its root, which is not sent.
     hashes = [old_root, *path] if old_size & (old_size - 1) == 0 else list(path)
     if not hashes or not path:

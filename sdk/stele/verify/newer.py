@@ -1,7 +1,7 @@
-"""Tell the records of a newer version from tampering.
+"""Distinguish records that a newer Stele release wrote from tampered records.
 
-A record's hash does not depend on what its members mean. An unknown record is therefore newer if its hash
-leads to a trusted checkpoint, and tampered with if it does not.
+A record can be hashed without understanding its fields. So a record in an unknown format is from a newer
+release if its hash verifies against a trusted checkpoint. Otherwise it was tampered with.
 """
 
 from __future__ import annotations

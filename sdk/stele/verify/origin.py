@@ -26,5 +26,5 @@ class Origin(NamedTuple):
         return cls(cluster, name, None) if found is None else cls(cluster, found[1], found[2])
 
     def has_name_of(self, other: Origin) -> bool:
-        """Whether both are ledgers of the same name, of which the older one was deleted."""
+        """Whether these are different ledgers with one name, as when a ledger is deleted and recreated."""
         return self != other and self[:2] == other[:2]

@@ -44,7 +44,7 @@ class Group:
 
 @dataclass(frozen=True, slots=True)
 class FormerKeys:
-    """Keys of a cluster's log and replicas that were valid together, until the first one was replaced."""
+    """An earlier set of a cluster's log and replica keys, all of which were valid until `replaced_at`."""
 
     replaced_at: str
     log: VerifierKey
@@ -174,10 +174,10 @@ class TrustPolicy:
         return TrustPolicy(self.logs, witnesses, groups, quorum)
 
     def with_keys(self, former: FormerKeys) -> TrustPolicy | None:
-        """Copy the policy with a cluster's former keys; None if they cannot meet its quorum.
+        """Copy the policy, substituting a cluster's earlier keys; None if they cannot meet its quorum.
 
-        A rule "k of all replicas" becomes "k of the replicas in `former`". If there were n more replicas
-        then, k rises by n; it never falls. Without such a rule, each replica just gets its own former key.
+        A rule "k of all replicas" applies to the replicas in `former`. Each extra replica raises k by one (2
+        of 3 becomes 4 of 5); k never falls. Without such a rule, each replica just gets its own earlier key.
         """
         cluster = Origin.parse(former.log.name).cluster
         logs = [key for key in self.logs if Origin.parse(key.name).cluster == cluster]
@@ -203,7 +203,7 @@ class TrustPolicy:
             return None
 
     def replica_algorithm(self, origin: str) -> int:
-        """The strongest algorithm among the replicas' keys. Old keys are accepted only if they use it."""
+        """The strongest algorithm of the policy's replica keys. Rotated-out keys must match it to count."""
         return max((each.key.algorithm for each in self.of_replicas(origin).witnesses.values()), default=0)
 
     def check_quorum(self, signers: Iterable[VerifierKey]) -> None:

@@ -132,7 +132,7 @@ class ProofVerifier:
         origin: str | None = None,
         signers: Sequence[RequiredSigners] = (),
     ) -> None:
-        """Raises Unsigned if no log of the policy covers `origin`."""
+        """Create a verifier for one ledger. Raises Unsigned if `trust` has no key for the log `origin`."""
         policy = policy_of(trust)
         self.policy = policy if origin is None else policy.for_origin(origin)
         shape.decode_hex(ledger_id, 16, "ledger id")
@@ -171,7 +171,7 @@ class ProofVerifier:
     def revision(
         self, proof: object, table: str, key: str, version: int, moment: Moment | None = None
     ) -> Proven:
-        """Revision number `version`, or that it does not exist yet.
+        """Verify a proof of a document's revision `version`, or a proof that it does not exist yet.
 
         Works for dropped tables too. With a `moment`, the table is the one with this name then, and later
         revisions do not count.
@@ -200,9 +200,9 @@ class ProofVerifier:
         return found_table.proven(evidence.checkpoint, found)
 
     def history(self, proof: object, table: str, key: str) -> Proven:
-        """The newest revision of the key, and the earlier ones shown, without gaps.
+        """Verify a proof of a document's newest revision and of consecutive earlier revisions.
 
-        The history is complete if the last one is version 0.
+        The history is complete if the oldest revision returned is version 0.
         """
         evidence, parsed = self._open(proof)
         found_table = self._table(evidence, parsed, table, None)

@@ -29,7 +29,7 @@ class Place(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class PlacedLeaf(msgspec.Struct, forbid_unknown_fields=True):
-    """A revision of which only the leaf is included."""
+    """A revision's Merkle leaf and its inclusion proof, without the revision's content."""
 
     leaf: Leaf
     place: Place
@@ -38,7 +38,7 @@ class PlacedLeaf(msgspec.Struct, forbid_unknown_fields=True):
 class ShownErasure(msgspec.Struct, forbid_unknown_fields=True):
     """The erasure block that removed a revision's content.
 
-    Its header commits to the revision's name.
+    `info` lists the erased table, key and versions, and `header` has the hash of `info`.
     """
 
     header: Header
@@ -47,10 +47,10 @@ class ShownErasure(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class ShownRevision(msgspec.Struct, forbid_unknown_fields=True):
-    """A revision. `data` is present only for a put.
+    """A revision as it appears in a proof. `data` is present only for a put.
 
-    Without `salt`, its content was erased, which `erasure` proves, or is withheld. `place` may be absent if a
-    state proof already names the leaf.
+    `salt` is absent if the content is withheld, or erased (which `erasure` proves). `place` is the inclusion
+    proof of `leaf`, and may be absent if a proof of the state map already covers the leaf.
     """
 
     leaf: Leaf
@@ -61,10 +61,10 @@ class ShownRevision(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Entry(msgspec.Struct, forbid_unknown_fields=True):
-    """Revisions of one key: the one in question, its successor, and older ones.
+    """The part of a proof about one key: the requested `revision`, and `older` ones down to version 0.
 
-    `state` proves that `revision` is the newest one, `successor` that the next one came later. Without
-    `revision`, they prove that there was none. `older` has the revisions before it, down to version 0.
+    `state` proves that `revision` is the newest; `successor` proves that the next revision came after the
+    requested moment. If `revision` is absent, they prove that the key had no revision.
     """
 
     revision: ShownRevision | UnsetType = UNSET

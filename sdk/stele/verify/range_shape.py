@@ -81,9 +81,9 @@ class Inner(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Shown(msgspec.Struct, forbid_unknown_fields=True):
-    """Disclosed entry `at` of an index leaf: its `key` and salted revision hash `tag`, or its document.
+    """An index entry that a range proof reveals: either its `key` and salted hash `tag`, or its document.
 
-    `place` is an inclusion proof, which shows that the document was written before signatures were required.
+    `at` is its position in the leaf node. `place` proves that the document predates required signatures.
     """
 
     at: Count

@@ -91,9 +91,9 @@ _decode_buckets = msgspec.msgpack.Decoder(list[bytes]).decode
 
 
 def mark(chain: Chain, offset_bytes: int, digest: bytes) -> Mark:
-    """The state of a chain. Call it just before appending a seal.
+    """Capture a journal verifier's position, to resume there later. Call it just before a seal block.
 
-    The seal's line begins at `offset_bytes` of a file, which has this digest up to there.
+    `offset_bytes` is where the seal's line begins in the file, and `digest` hashes the bytes before it.
     """
     return Mark(
         size=chain.next_seq,
@@ -111,10 +111,10 @@ def mark(chain: Chain, offset_bytes: int, digest: bytes) -> Mark:
 
 
 def saved(chain: Chain, marked: Mark) -> Iterator[bytes]:
-    """Serialize a chain's verification state as chunks of bytes, for `restored`.
+    """Serialize a journal verifier's state as chunks of bytes, which `restored` reads back.
 
-    Take `marked`, append exactly one seal block, and then call this. Raises Malformed for a chain without
-    history, or one with further blocks.
+    Get `marked` from `mark`, append exactly one seal block, and then call this. Raises Malformed if more
+    blocks were appended, or if `chain` was created with `history=False`.
     """
     head = head_of(chain, marked, with_keys=True)
     if chain.history is None or chain.state is None:
@@ -129,9 +129,9 @@ def saved(chain: Chain, marked: Mark) -> Iterator[bytes]:
 
 
 def head_of(chain: Chain, marked: Mark, *, with_keys: bool = False) -> Head:
-    """Collect the verification state that is not in the chain's page store, for saving.
+    """Collect a journal verifier's in-memory state for saving: the part that is not in its paged `Store`.
 
-    Call it just after appending the seal that follows `marked`.
+    Get `marked` from `mark`, append exactly one seal block, and then call this.
     """
     if not (chain.history and chain.state and chain.indexes) or chain.next_seq != marked.size + 1:
         raise Malformed("a replay can only be saved just after the seal for which it was marked")
@@ -231,9 +231,9 @@ def _section(following: Callable[[], bytes], decode: Callable[[bytes], list[_Row
 
 
 def take_up(chain: Chain, head: Head) -> None:
-    """Load saved verification state into a new chain, which resumes just before a seal.
+    """Load saved state into the new journal verifier `chain`, which then resumes at a seal block.
 
-    The chain must already have the document keys as of that seal.
+    The caller must already have loaded the per-document state that was saved with `head`.
     """
     if chain.history is not None:
         chain.history.restore(head.tables)

@@ -75,16 +75,16 @@ class Erasure(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Correction(msgspec.Struct, forbid_unknown_fields=True):
-    """The previous time of a time correction, and its reason."""
+    """The details of a block that sets the ledger's clock back: the time before it, and the reason."""
 
     previous_at: str
     reason: str
 
 
 class Statement(msgspec.Struct, forbid_unknown_fields=True):
-    """A statement of the transaction.
+    """A PartiQL statement that a transaction ran, as recorded in its block.
 
-    It has the text without contents, and a digest of the text as sent.
+    `text` has `?` in place of each value. `digest` is a salted hash of the original text and parameters.
     """
 
     digest: str
@@ -135,7 +135,7 @@ class Revision(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Block(msgspec.Struct, forbid_unknown_fields=True):
-    """A block as served."""
+    """A journal block in the JSON form that the server returns."""
 
     header: Header
     info: Information
@@ -160,8 +160,8 @@ class ExportStart(msgspec.Struct, forbid_unknown_fields=True):
 class StateProof(msgspec.Struct, forbid_unknown_fields=True):
     """One bucket of the state map, and its path to the state root, in base64.
 
-    `empty` has a bit for each sibling, the first one's highest. A sibling without rows is omitted, because
-    its hash is known.
+    `empty` is a bitmap of the siblings without rows, most significant bit first. Their hashes are known, so
+    `siblings` omits them.
     """
 
     bucket_depth: Count

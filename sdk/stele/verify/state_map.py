@@ -162,7 +162,7 @@ def _check_root(node: bytes, path: int, siblings: bytes, state_root: bytes) -> N
 
 
 _Subtree = bytes | int
-"""A leaf's sorted rows, or the number of the page with an inner node's four hashes and subtrees."""
+"""A tree node: a leaf's sorted rows (bytes), or the number of the `Store` page with an inner node (int)."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_node = msgspec.msgpack.Decoder(tuple[list[bytes], list[_Subtree]]).decode
@@ -209,7 +209,7 @@ class StateReplay:
         self._store = store or Store()
         pages = self._store.extents["state"].pages
         self.is_resumed = bool(pages)
-        """Whether an earlier run stored tree nodes. Their hashes are then verified before they change."""
+        """Whether the tree comes from a saved verification. If so, nodes are checked before each update."""
         self._expected: dict[bytes, tuple[int, int] | None] = {}
         if not pages:
             pages.append(self._store.add(_encode((_EMPTY, b""))))

@@ -48,7 +48,7 @@ class Store:
     def __init__(self, budget_bytes: int = sys.maxsize, scratch: Store | None = None) -> None:
         self.budget_bytes, self._scratch = budget_bytes, scratch
         self.unpaged_bytes = budget_bytes // 8
-        """The remaining memory budget for maps that are still dicts, and not yet in pages."""
+        """The memory budget left for keeping maps as plain dicts. Beyond it, maps move to paged storage."""
         self.extents: defaultdict[str, Extent] = defaultdict(Extent)
         self._pages: list[bytes] = []
 
@@ -110,7 +110,7 @@ class _Directory:
         return self._pages[slot if slot < count else slot & mask >> 1]
 
     def find(self, hashed: bytes, default: int | None = None) -> int | None:
-        """The page of all keys with this hash. A new hash gets the page `default`, if that is given."""
+        """Look up the page number for a key hash. If the hash is new, store and return `default`, if any."""
         number = self._page_of(hashed)
         rows = self._store.read(number)
         at = rows.find(hashed)

@@ -86,7 +86,7 @@ class KeyReplay:
         self.standings: dict[int, Standing] = {}
         self.notes: list[str] = []
         self.lost: dict[str, str] = {}
-        """By node id, the time of the recovery that left the node out."""
+        """By node id, the time at which a disaster recovery removed the node from the cluster."""
         self.statements = self._history.recorded
         self.times: dict[int, str] = {}
         """The commit time of each block that records a key change, by block number."""
@@ -113,7 +113,7 @@ class KeyReplay:
     def is_own_succession(self, policy: TrustPolicy, outside: Iterable[VerifierKey] = ()) -> bool:
         """Whether a quorum of the policy's replicas are still members and signed their key changes.
 
-        True means that the new keys do not indicate forgery. It is not enough to trust them, because the
+        Use this only to distinguish key rotation from forgery. Do not trust the new keys because of it: the
         members may have changed. The keys of `outside` witnesses also count towards the quorum, provided that
         at least one replica counts.
         """
@@ -242,7 +242,7 @@ def _by_size(notes: Iterable[str]) -> dict[int, _Signed]:
 
 
 def _is_signed(text: str, lines: Iterable[str], policy: TrustPolicy, standing: Standing) -> bool:
-    """Whether the policy's quorum and log have signed this checkpoint. The log's key may be a successor."""
+    """Whether a checkpoint is signed by the policy's quorum, and by its log key or a later log key."""
     trust = replace(policy, logs=_logs_from(policy, standing), log_urls={})
     valid: dict[VerifierKey, str] = {}
     for line in dict.fromkeys(lines):  # One by one, so that a forged signature does not spoil the others.
@@ -305,7 +305,7 @@ def successor(policy: TrustPolicy, standing: Standing, given: TrustPolicy) -> Tr
 
 
 def _with_present_keys(witnesses: Mapping[str, Witness], standing: Standing) -> dict[str, Witness]:
-    """Copy `witnesses`, giving each replica its key in `standing`. Removed replicas keep their old key."""
+    """Copy a policy's cosigners, updating each replica to its current key. Removed replicas keep theirs."""
     taken = {each.key for each in witnesses.values()}
     found = dict(witnesses)
     for label, each in witnesses.items():

@@ -1,4 +1,4 @@
-"""The decisions of a witness (https://c2sp.org/tlog-witness), without I/O."""
+"""Decide whether a witness may cosign a checkpoint (https://c2sp.org/tlog-witness). Does no I/O."""
 
 from __future__ import annotations
 

@@ -11,7 +11,7 @@ from stele.wire.members import Response
 ONLY_READABLE = "changes() lists only the tables that you may read"
 """The start of the warning that `changes()` has left out unreadable tables.
 
-A listing that also has erasures and schema changes shows the warnings in `ActPage.omissions` instead.
+The CLI filters this warning out when it shows the equivalent warnings in `ActPage.omissions`.
 """
 
 FILES_UNMATCHED = "erased and unreadable files have no known table or key: search without these to list them"

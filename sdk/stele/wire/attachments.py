@@ -12,7 +12,7 @@ class Attachment(Response, frozen=True):
     """A file of a document. It was committed with `version` of the document, in block `seq`.
 
     `superseded`: a later file has or had the same name, or the key was created again since. `uncertain`:
-    it counts as superseded only because an erasure has not recorded which file the erased one had replaced.
+    the file counts as superseded only because a later file, now erased, may have had the same name.
     """
 
     id: Hex32
@@ -32,9 +32,10 @@ class Attachment(Response, frozen=True):
 
 
 class Attachments(Response, frozen=True):
-    """The files of a document by name; those of one name newest first.
+    """The files of a document, sorted by name. Files with the same name are listed newest first.
 
-    `erasure` is the newest block that has erased a version with files, whose names are no longer known.
+    `erasure` is the newest block that erased a version of the document that had files. The erased files are
+    not listed, because their names were erased too.
     """
 
     attachments: list[Attachment]

@@ -151,7 +151,10 @@ class DatabaseHead(Response, frozen=True):
 
 
 class JournalEnd(Response, frozen=True):
-    """The size and root of a journal. `number` counts the ledgers that the cluster has created."""
+    """The size and Merkle root of a ledger's journal.
+
+    `number` identifies the ledger: a cluster numbers its ledgers in order of creation.
+    """
 
     number: Count
     size: Count
@@ -159,7 +162,10 @@ class JournalEnd(Response, frozen=True):
 
 
 class JournalComparison(Response, frozen=True):
-    """The present ends of all journals, and whether the journals continue those of the request."""
+    """The current size and root of every journal.
+
+    `continues` says whether the journals extend the sizes and roots that the request gave.
+    """
 
     journals: list[JournalEnd]
     continues: bool

@@ -55,9 +55,9 @@ class QueryRows(Response, frozen=True):
     """The rows of a statement.
 
     `read_seq` is the block that was read, or that the statement created. `reads` has the keys of the
-    documents that were read, by table. `types` has the index of each row whose types differ from those of the
-    row before, and its types, or null. A query has `erased`: the number of erased documents in its tables as
-    of the block read, whatever its conditions. In `history()`, each erased version counts. `notices` are
+    documents that were read, by table. `types` has a pair of row index and types (or null) wherever the types
+    change from one row to the next. A query has `erased`: the number of erased documents in its tables as of
+    the block read, regardless of the WHERE clause. In `history()`, each erased version counts. `notices` are
     warnings that a correct statement can get.
     """
 
@@ -71,9 +71,10 @@ class QueryRows(Response, frozen=True):
 
 
 class AnswerSignatures(Response, frozen=True):
-    """One replica's signature lines for the `text` of its answer, which has counted `erased` documents.
+    """One replica's signatures on the result of a query.
 
-    `tables` has its signature lines for the list of the tables read.
+    `signatures` has the signature lines for `text`, and `tables` has those for the list of the tables read.
+    `erased` is the number of erased documents that the replica counted in those tables.
     """
 
     text: str

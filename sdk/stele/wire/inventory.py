@@ -25,7 +25,8 @@ class Inventory(Response, frozen=True):
 class StoredRevision(Response, frozen=True):
     """A revision without its content.
 
-    `erased` is the block that erased it. `has_context`: its transaction had a context, which may be erased.
+    `erased` is the block that erased it. `has_context` says that the application attached metadata (a
+    context) to the revision's transaction. That metadata may have been erased since.
     """
 
     key: str

@@ -13,7 +13,10 @@ from stele.wire.members import Always, Count, Hex32, Omitted, ReadSeq, Response,
 
 
 class CorrectedTime(Response, frozen=True):
-    """A correction of the time in block `seq`. Earlier blocks with a later time count as committed `at`."""
+    """A clock correction: block `seq` set the ledger's time back to `at`.
+
+    Earlier blocks that are dated after `at` are treated as if they were committed at that time.
+    """
 
     seq: Count
     at: Time
@@ -46,10 +49,11 @@ def copy_state(importing: bool, move: Move | None) -> str | None:
 class LedgerInfo(Response, frozen=True):
     """One ledger. `size` is the number of blocks in its journal.
 
-    `copy_id` distinguishes one that was imported or recovered from others with its `id`. While it is
-    `importing`, retention, holds and approval rules do not prevent its deletion. A moved ledger is
-    `erasing` while the answering node has unfinished erasures of it. `expiry_paused`: nothing expires
-    until an administrator resumes expiry. Only the response about a single ledger has these two.
+    An import or recovery keeps the ledger's `id`, and assigns a new `copy_id`. While the ledger is
+    `importing`, retention, holds and approval rules do not prevent its deletion. A ledger that has moved to
+    another cluster is `erasing` while the answering node has unfinished erasures of it. With `expiry_paused`,
+    nothing expires until an administrator resumes expiry. Only the response about a single ledger has
+    `erasing` and `expiry_paused`.
     """
 
     name: str
@@ -141,8 +145,8 @@ class TableInfo(Response, frozen=True):
     """One table. `id` is its name with the seq of the block that created it.
 
     `definitions` are the fields and checks of its `declaration` as in CREATE TABLE. After block
-    `write_once_seq`, no key has got a second revision. `warnings` name the rules that this request
-    has removed.
+    `write_once_seq`, no key has got a second revision. In the response to a change of the table, `warnings`
+    name the rules that the change has removed.
     """
 
     name: str

@@ -63,7 +63,10 @@ def as_sent(value: object) -> object:
 
 @cache
 def _members(kind: type) -> list[tuple[str, str, object]]:
-    """The attribute and JSON name of each member, and the value at which it is omitted."""
+    """List (attribute name, JSON name, default) for each field of the struct type `kind`.
+
+    A field that equals this default is left out of the JSON. It is NODEFAULT for fields that always appear.
+    """
     found = []
     for each in msgspec.structs.fields(kind):
         default = each.default if each.default_factory is NODEFAULT else each.default_factory()

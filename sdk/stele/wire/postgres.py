@@ -10,7 +10,7 @@ from stele.wire.members import Count, Omitted, ReadSeq, Response
 DIALECT: Final = "postgres"
 
 DEFAULT_ZONE: Final = "UTC"
-"""Requests and receipts omit this `time_zone`, because older nodes and verifiers refuse the member."""
+"""The default `time_zone`. Requests and receipts omit it, as older nodes and verifiers reject that field."""
 
 USER_HEADER: Final = "Stele-User"
 """The HTTP header with an unauthenticated client's percent-encoded `current_user`. Old nodes ignore it."""
@@ -116,7 +116,7 @@ _OF_RULE = {
 
 
 def sqlstate_of_problem(slug: str, status: int, rule: str | None) -> str:
-    """The SQLSTATE of a problem whose cause has none of its own."""
+    """Map an API error to a SQLSTATE. The fallback for errors that carry no specific SQLSTATE."""
     if slug == "constraint-violation":
         return _OF_RULE.get(rule or "", "23514")  # Other rules are the names of checks.
     if slug == "query-invalid" and rule is not None and rule in _OF_RULE:

@@ -13,11 +13,17 @@ TIMEOUT_S_MAX = 86_400
 """The longest query timeout that any node allows."""
 
 PROGRESS = "Stele-Progress"
-"""The header that asks for lines with `documents_read`. Older nodes ignore it."""
+"""The request header that adds progress lines, `{"documents_read": n}`, to a streamed query response.
+
+Older nodes ignore it.
+"""
 
 
 def extra_wait_s(timeout_s: float | None) -> float:
-    """How much longer than usual a client or proxy waits. A cosigned query may run twice."""
+    """The extra seconds that a client or proxy waits for the response to a query with this timeout.
+
+    The timeout counts double, because a query whose result replicas cosign may run twice.
+    """
     return 0.0 if timeout_s is None else 2 * (timeout_s or TIMEOUT_S_MAX)
 
 

@@ -64,7 +64,10 @@ def _serializer() -> Any:
 
 
 def _inlined(schema: Any, definitions: dict[str, Any]) -> Any:
-    """A JSON schema without references, which pydantic cannot resolve. A recursive one allows any value."""
+    """Inline each `$ref` of a JSON schema, because pydantic cannot resolve the references.
+
+    A recursive reference becomes `{}`, which allows any value.
+    """
     if isinstance(schema, list):
         return [_inlined(each, definitions) for each in schema]
     if not isinstance(schema, dict):

@@ -8,10 +8,11 @@ from stele.wire.members import Always, Count, Hex32, Omitted, ReadSeq, Response,
 
 
 class Hold(Response, frozen=True):
-    """A hold, which keeps contents until it is released.
+    """A legal hold, which prevents the erasure of contents until it is released.
 
     `id` is the block that placed it, `table_id` the table. The owners of `release_keys` release it by signing
-    `release_text`. A concealed hold has the `salt` of its commitment; receipts show a hold without it.
+    `release_text`. `salt` is present if the hold is concealed: the table's definition then has only a salted
+    hash of the hold's details. If there is no `salt`, receipts reveal the details.
     """
 
     id: Count
@@ -30,8 +31,8 @@ class TableRules(Response, frozen=True):
     """The retention periods and holds of a table.
 
     A revision's content is kept for at least `keep_days`. A document's contents are erased after
-    `erase_after_days` without a change. `holds` include those on dropped tables whose name this one has
-    taken, which have another `table_id`.
+    `erase_after_days` without a change. `holds` also lists the holds on dropped tables of the same name.
+    Those holds have a different `table_id`.
     """
 
     keep_days: int | None
@@ -42,7 +43,7 @@ class TableRules(Response, frozen=True):
 
 
 class ExpiryResumed(Response, frozen=True):
-    """The `ledgers` in which expiry was waiting, and runs again."""
+    """The `ledgers` in which the automatic erasure of expired documents was paused, and has resumed."""
 
     ledgers: list[str]
 
@@ -50,10 +51,11 @@ class ExpiryResumed(Response, frozen=True):
 class ErasureReplica(Response, frozen=True):
     """The progress of an erasure on one node.
 
-    `waiting_for` says what is pending: the block, clearing the Raft log, clearing the files, deleting copies
-    of the database that an operator has left (the node's alarms name them), or an answer.
-    `paused_until` is when the node resumes clearing, if it pauses after its previous pass.
-    `awaited_members` are the members for which the node keeps its log, or which clear their files first.
+    `waiting_for` names the pending step. `block`: the node must apply the erasure's block. `log`, `files`: it
+    must purge the contents from its Raft log, or its database files. `copies`: an operator must delete copies
+    of the database, which the node's alarms name. `answer`: the node has not responded.
+    If the node is resting between two purges, `paused_until` is when it resumes.
+    `awaited_members` are the members for which the node keeps its log, or which purge their files first.
     """
 
     id: str

@@ -76,9 +76,9 @@ class TransactionStatus(Response, frozen=True):
 
 
 class ApprovalState(Response, frozen=True):
-    """The state of a request.
+    """The state of a request for the approval of a change.
 
-    It needs `missing` more signatures, or was committed as block `seq`.
+    `missing` is the number of signatures still needed. `seq` is the block that committed the change.
     """
 
     id: Hex32
@@ -88,10 +88,11 @@ class ApprovalState(Response, frozen=True):
 
 
 class Begun(Response, frozen=True):
-    """The answer to the request that opens a transaction.
+    """The response to the request that opens a transaction.
 
-    If that had a first read, `result` or `problem` is the response to it. `idempotency_key` confirms
-    the request's key. With `committed`, the key has committed that transaction, and this one is its replay.
+    If the request included a first read, `result` has the read's result, or `problem` has its error.
+    `idempotency_key` confirms the request's key. If a transaction was already committed with that key,
+    `committed` describes the earlier commit, and the new transaction is a replay of it.
     """
 
     session: Hex32
