@@ -48,9 +48,10 @@ decode_leaf = msgspec.json.Decoder(Leaf).decode
 
 
 class NativeRevision(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True, rename="camel"):
-    """A leaf with its content. Only users' documents have a `table_id`, which is QLDB's.
+    """A revision that was written through Stele's API: its encoded Merkle leaf and its JSON content.
 
-    `salt` is in hex. An erased revision has the leaf's commitment as `data_hash`, and no salt.
+    `table_id` is the table's id in QLDB's format, set only for users' documents. `salt` is in hex. An erased
+    revision has no salt, and `data_hash` then holds the leaf's commitment (the salted hash of the content).
     """
 
     leaf: str

@@ -1,7 +1,7 @@
-"""Reconstruct Amazon QLDB's block from the imported block of Stele.
+"""Reconstruct the original Amazon QLDB block from a block imported into Stele.
 
-The information of an imported block has QLDB's block as Ion text, without the documents. These are normal
-revisions, so that they can be erased. Combined, they have QLDB's hashes.
+The imported block's metadata holds the QLDB block as Ion text, without its documents. The documents are
+stored as normal revisions, so that they can be erased. Putting them back reproduces QLDB's hashes.
 """
 
 from __future__ import annotations

@@ -100,7 +100,7 @@ def _next_level(hashes: Sequence[bytes]) -> list[bytes]:
 
 
 def _range_root(start: int, end: int, read: HashReader) -> bytes:
-    """Hash of leaves [start, end). `start` must be a multiple of every complete subtree inside."""
+    """The root hash of leaves [start, end). `start` must be aligned to the largest power of 2 that fits."""
     pieces = []
     while start < end:
         level = (end - start).bit_length() - 1

@@ -25,7 +25,7 @@ class TooLarge(Refusal):
 
 
 class TryLater(Refusal):
-    """The same request may succeed later. Senders drop their records after most other statuses."""
+    """A temporary failure. It uses HTTP 503, because log shippers do not retry most other statuses."""
 
     def __init__(self, message: str) -> None:
         super().__init__(HTTPStatus.SERVICE_UNAVAILABLE, message)

@@ -86,7 +86,7 @@ def _objects(line: bytes) -> Iterator[bytes]:
 def _unwrapped(text: bytes, paths: Sequence[str]) -> Iterator[bytes]:
     """Yield the records in the arrays at `paths`, as in `{"Records": […]}`, or else the whole text.
 
-    If the wrapper has other content, it follows the records, with its arrays emptied.
+    If the enclosing object has other members, yield it as a last record, with those arrays replaced by `[]`.
     """
     scanner, records, wrapper = Scanner(text), Texts(), bytearray()
     copied_to, has_content = 0, False

@@ -1,4 +1,4 @@
-"""Turns the records of a body at the path / into documents."""
+"""Convert JSON log records, posted to the receiver's root URL, into documents."""
 
 from __future__ import annotations
 

@@ -27,14 +27,14 @@ WAITING_SIZE_BYTES_MAX = 24 << 20
 RECORDS_MAX = 20_000
 """The most records that a receiver of version 0.4.0 accepts in a request."""
 ENVELOPE_FIELDS_MAX = 200_000
-"""The most fields that an OTLP request may have outside its log records, before a per-record allowance."""
+"""The base limit on an OTLP request's fields outside its log records. Each record raises the limit."""
 REPEATED_SIZE_BYTES_MAX = 64 << 20
-"""The most bytes of resources and scopes to copy into a request's records, before per-record allowances."""
+"""The base limit on the bytes of shared OTLP metadata (resource, scope) copied into a request's records."""
 ENVELOPE_FIELDS_PER_RECORD = 10
 REPEATED_PER_RECORD_SIZE_BYTES = 4 << 10
-"""The extra bytes of copied resource and scope data that an OTLP request is allowed per log record.
+"""The amount by which each log record in an OTLP request raises REPEATED_SIZE_BYTES_MAX.
 
-The limit on fields outside records has such an allowance too, so neither limit caps the record count.
+ENVELOPE_FIELDS_MAX grows likewise, so that neither limit caps the number of records.
 """
 
 WRITING_REQUESTS_MAX = 8
@@ -58,9 +58,12 @@ FIELD_SIZE_BYTES_MAX = 64 << 10
 READABLE_SIZE_BYTES_MAX = 256 << 10
 READABLE_MEMBERS_MAX = 1_000
 READABLE_DEPTH_MAX = 3
-"""The nesting limit when a record that cannot be decoded whole is read member by member."""
+"""The deepest JSON nesting from which to salvage fields when a log record cannot be decoded whole."""
 INDEXED_SIZE_BYTES_MAX = 256
-"""If a node refuses a record as too large to index, larger fields remain only in the record's raw content."""
+"""The largest field to keep after a node refuses a log record as too large to index.
+
+Larger fields remain only in the record's raw content.
+"""
 DEPTH_MAX = JSON_DEPTH_MAX - 5
 """The nesting limit of a record. A batch request wraps each document in five more levels."""
 

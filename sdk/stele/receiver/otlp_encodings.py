@@ -123,11 +123,11 @@ class Encoding:
         raise NotImplementedError
 
     def time_ns(self, record: bytes) -> int:
-        """The time of a record that cannot be decoded, or 0."""
+        """Extract just the timestamp of a log record, even if full decoding fails. Returns 0 if unknown."""
         raise NotImplementedError
 
     def request_of(self, resource: Group, scope: Group, record: bytes) -> bytes:
-        """A request with this record alone."""
+        """Encode an OTLP export request that contains only `record`, under its resource and scope."""
         raise NotImplementedError
 
     def status(self, message: str) -> bytes:

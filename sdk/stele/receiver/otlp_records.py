@@ -80,7 +80,7 @@ def _readable(encoding: Encoding, resource: Group, scope: Group, encoded: bytes)
 
 
 def _spans_time(encoding: Encoding) -> bool:
-    """Whether the first and the last record have different times."""
+    """Whether the first and last log records of the OTLP request in `encoding` differ in timestamp."""
     records = encoding.records
     return bool(records) and encoding.time_ns(next(iter(records))) != encoding.time_ns(records.last())
 

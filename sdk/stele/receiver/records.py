@@ -169,12 +169,15 @@ class KeyRules:
         return hmac.digest(self.secret, content, "sha256")[:_DIGEST_SIZE_BYTES].hex()
 
     def key_by_content(self, time: datetime | None, content: bytes) -> str:
-        """Derive a document key from a record's time and content hash. For records that carry an id."""
+        """Derive a document key from a log record's time and content hash.
+
+        Used for records that contain an id: only then does equal content imply a duplicate.
+        """
         return (UNTIMED_PREFIX if time is None else time_prefix(time) + "-") + self.digest(content)
 
 
 def key_by_position(time: datetime, batch_id: str, position: int) -> str:
-    """A key that keeps the order of a batch among equal times."""
+    """Build the document key `time-batch-position`. A batch's records with equal times keep their order."""
     number = f"{position:05d}" if position < 10**5 else f"x{position:07d}"
     return f"{time_prefix(time)}-{batch_id}-{number}"
 

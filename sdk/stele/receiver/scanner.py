@@ -17,7 +17,7 @@ _up_to_bracket = re.compile(rb'(?:[^"\[\]{}]++|' + _STRING + rb")*+[\[\]{}]", re
 
 
 class Scanner:
-    """A position in a text. Methods raise Malformed."""
+    """A cursor that steps through JSON text without decoding it. Methods raise Malformed."""
 
     def __init__(self, text: bytes) -> None:
         self._text, self.position = text, 0

@@ -1,4 +1,7 @@
-"""Commits records. The table is write-once, so it refuses each key that it ever had, also an erased one."""
+"""Commit received log records to the destination table.
+
+The table is write-once, so it refuses duplicate keys, even if the earlier document was erased.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,7 @@ _CONTENT_REFUSED = ("constraint-violation", "unique-violation", "index-value-too
 
 
 class Writing:
-    """The writes of one request. Methods raise Refusal and SteleError."""
+    """Commits one request's log records in chunks. Methods raise Refusal and SteleError."""
 
     def __init__(self, destination: Destination, token: str | None, metrics: Metrics) -> None:
         self._destination, self._table, self._token = destination, destination.table, token
@@ -157,9 +160,10 @@ class Writing:
             )
 
     def _transaction(self, records: list[Record]) -> Write:
-        """Build a transaction that stores the records, and fails if one was stored under its 0.4.0 key.
+        """Build a transaction that stores the records.
 
-        Each `former_key` must be unchanged since the table's creation, which detects erased keys too.
+        Version 0.4.0 gave some records a different key, `former_key`. To prevent duplicates, the transaction
+        fails if such a key was written at any time since the table's creation, even if it was erased.
         """
         puts = [Put(self._table, record.key, msgspec.Raw(record.document)) for record in records]
         unused = [Unchanged(self._table, record.former_key) for record in records if record.former_key]
@@ -173,7 +177,11 @@ def _is_duplicate(error: SteleError) -> bool:
 
 
 def _without_refused(document: bytes, error: SteleError) -> dict[str, object]:
-    """The fields of a refused document, except the field that the node names, or those too long to index."""
+    """Return the fields of a refused document, without those that caused `error`.
+
+    After an index size error, drop all long fields. Otherwise drop the field that the error names, or
+    return {} if no such field is found.
+    """
     fields = readable_fields(document)
     if error.slug == "index-value-too-large":
         return {

@@ -97,7 +97,7 @@ class Changes:
         return table is not None and (table.id, table.entry.state) != (table_id, "active")
 
     def named(self, table_id: str) -> str:
-        """Name a table in the report by its id, because several tables may have had its name."""
+        """A table's label in the report, such as "dropped table cars@1". Ids are unique, unlike names."""
         if table_id in self.system_tables:
             return f"system table {table_id}"
         return f"{'dropped ' if self._is_dropped(table_id) else ''}table {table_id}"
@@ -161,7 +161,10 @@ class Changes:
         return None
 
     def _of_statement(self, seq: int, leaf: shape.Leaf, document: bytes) -> str:
-        """Validate and describe a change of signing keys. Export verification skips its signatures."""
+        """Describe a change of signing keys, after checking the signatures on the change.
+
+        The check is needed here because verifying the export does not include it.
+        """
         try:
             statement = self._keys.replay(seq, leaf.table, leaf.op, document)
         except VerificationError:

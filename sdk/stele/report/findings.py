@@ -59,7 +59,7 @@ class Event(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Listing(msgspec.Struct):
-    """The first events of a kind, and their total number."""
+    """A list in a report, such as of erasures: the first LISTED_MAX events, and the total count."""
 
     events: list[Event] = []
     count: int = 0
@@ -123,7 +123,10 @@ class JournalReport(msgspec.Struct, kw_only=True):
     corrections: Corrections = ()
     """The (number, time) of each block in the whole journal that corrects the ledger's clock."""
     early_erasures: tuple[int, ...] = ()
-    """The blocks in the whole journal that, by the corrected clock, erased before a retention ended."""
+    """The blocks, anywhere in the journal, that erased content before its retention ended.
+
+    Such an erasure shows up when the ledger's clock ran ahead and was later set back.
+    """
     unkept_contexts: int = 0
     """How many transaction contexts (application metadata) were erased despite a hold or retention.
 
@@ -153,11 +156,14 @@ class JournalReport(msgspec.Struct, kw_only=True):
     """What outside timestamps prove. Set only for the ledger that the report is about."""
     erasures: Listing = msgspec.field(default_factory=Listing)
     erased_parts: ErasedParts = msgspec.field(default_factory=ErasedParts)
-    """The erased parts of attached files in the reporting period. `erasures` lists the files' documents."""
+    """A summary of the erasures of attachment chunks and manifests in the reporting period.
+
+    The documents that owned the attachments are listed individually in `erasures`.
+    """
     later_erasures: Listing = msgspec.field(default_factory=Listing)
     """Erasures after the period, of contents that were written in it."""
     erased_documents: dict[str, int] = {}
-    """By the id of a user's table, the documents that `erasures` and `later_erasures` concern."""
+    """Maps each user table's id to the number of distinct documents in `erasures` and `later_erasures`."""
     time_corrections: Listing = msgspec.field(default_factory=Listing)
     """All corrections of the ledger's clock. Not filtered by date, since the leader can choose any date."""
     changes: Listing = msgspec.field(default_factory=Listing)
@@ -166,9 +172,9 @@ class JournalReport(msgspec.Struct, kw_only=True):
     In the cluster's own ledgers: changes of keys, tokens and grants.
     """
     recoveries: Listing = msgspec.field(default_factory=Listing)
-    """Only of `$system`: recoveries of the cluster, which can lose acknowledged writes.
+    """The cluster's disaster recoveries, which can lose acknowledged writes. Set only for `$system`.
 
-    Includes those outside the period, because a recovery from an old backup loses blocks of any later time.
+    Includes recoveries outside the reporting period: restoring an old backup can lose that period's blocks.
     """
     key_names: list[str] = []
     """Only of `$system`: the names of the keys that the log and its replicas have ever had."""
@@ -191,7 +197,7 @@ class Report(msgspec.Struct, kw_only=True):
 
     journal: JournalReport
     importing: bool = False
-    """Whether the server says that the ledger's import is unfinished. Its rules then do not protect it."""
+    """Whether the server reports an unfinished import, during which table rules do not protect the data."""
     copy_id: str = ""
     """The id of this copy of the ledger, if the server says that the ledger was imported or recovered.
 
@@ -212,7 +218,10 @@ class Report(msgspec.Struct, kw_only=True):
 
     @property
     def has_predecessor(self) -> bool:
-        """Whether this ledger reuses a deleted ledger's name. Its log key's name then has a ledger id."""
+        """Whether this ledger reuses a deleted ledger's name.
+
+        In that case, the name of the checkpoint signing key includes a ledger id.
+        """
         return Origin.parse(self.journal.log_key.partition("+")[0]).ledger_id is not None
 
     @property
@@ -406,7 +415,7 @@ def _signers(block: shape.Block) -> list[str]:
 
 
 def _shown(line: bytes) -> str:
-    """Describe an invalid block as served; empty if it cannot be parsed."""
+    """Summarize the export line of a block that failed verification; "" if it cannot be parsed."""
     try:
         block = shape.decode(_block_decoder, line, "block")
     except Malformed:
@@ -436,10 +445,10 @@ def _note_late_erasure(
 def _note_erasure(
     found: JournalReport, block: shape.Block, changes: Changes, shown: int | None, *, is_later: bool = False
 ) -> None:
-    """Add an erasure block to the report.
+    """Add an erasure block to the report. `is_later` means that it follows the reporting period.
 
-    `shown` counts the revisions that are marked as erased by this block. It is None for an erasure during the
-    export, which may have read some contents before they were erased.
+    `shown` is how many revisions the export marks as erased by this block. Pass None if the erasure happened
+    during the export: revisions exported before the erasure are not marked, so the count would be too low.
     """
     header, info = block.header, block.info
     if isinstance(info.erasure, shape.Erasure):

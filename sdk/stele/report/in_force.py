@@ -60,11 +60,14 @@ class InForce:
         self._open: dict[str, dict[_Stated, tuple[Place, Side]]] = {}
         """By the name of the table, its rules with the blocks that set them."""
         self._former: list[Rule] = []
-        """The retentions of tables whose names were reused. These retentions never end."""
+        """The retention rules of dropped tables whose names were reused. They stay in force."""
         self.unlisted = 0
 
     def append(self, table: Table, place: Place, side: Side) -> None:
-        """Record which rules begin or end with the next entry of the catalogue."""
+        """Record which rules and holds begin or end with `table`, the next version of a table definition.
+
+        `place` is the block that wrote it. `side` is "before", "within" or "after" the reporting period.
+        """
         before = self._open.get(table.entry.name, {})
         now = {each: before.get(each, (place, side)) for each in _stated(table)}
         self._open[table.entry.name] = now
@@ -81,7 +84,7 @@ class InForce:
                 self.unlisted += 1
 
     def rules(self) -> list[Rule]:
-        """The rules of the period, by table and then by age."""
+        """The table rules and holds in force during the reporting period, by table and oldest first."""
         lasting = [
             _rule(each, since)
             for rules in self._open.values()

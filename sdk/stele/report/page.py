@@ -20,7 +20,7 @@ _pages = Environment(
 
 
 def page(report: Report, check: str = "") -> str:
-    """Render the file. `check` is the command that verifies the report's signature, if it is signed."""
+    """Render a report as HTML. `check` is the command that verifies the report's signature, if any."""
     return make_visible(_pages.get_template("page.html").render(report=report, check=check))
 
 

@@ -109,10 +109,13 @@ class Coverage:
         self._authors: dict[str, Authority] = {}
         self.found = Timestamps(checked=bool(authorities))
         self.fault = ""
-        """The first timestamp that is not of this journal, or not of a trusted authority."""
+        """The error message for the first timestamp that does not match the journal or is untrusted."""
 
     def append(self, seq: int, at: str, root: Callable[[], bytes], *, is_of_period: bool) -> None:
-        """Process the next block. `root` computes the root of the journal that ends with it."""
+        """Advance to block `seq`, and check the timestamps taken when it was the journal's last block.
+
+        `root` computes the root hash at that point. `is_of_period`: the block is in the reporting period.
+        """
         if is_of_period:
             self.found.blocks += 1
             self._waiting = [*self._waiting[:1], (seq, at)]

@@ -13,9 +13,9 @@ from stele.verify.store import Map
 
 
 class TableChanges(msgspec.Struct, frozen=True):
-    """A table's revisions in the period. `puts` is the sum of `inserts` and `overwrites`.
+    """A table's write counts in the reporting period. `puts` is `inserts` plus `overwrites`.
 
-    Those of the table `$tables` are changes of tables and their rules.
+    For the catalogue table, `$tables`, the writes are changes to table definitions and rules.
     """
 
     table: str
@@ -29,14 +29,17 @@ class TableChanges(msgspec.Struct, frozen=True):
 
 
 class Writes:
-    """Counts revisions. It remembers the deleted keys: a leaf does not say what its predecessor was."""
+    """Counts inserts, overwrites and deletes per table.
+
+    It tracks deleted keys, because a revision alone does not show whether it re-inserts or overwrites.
+    """
 
     def __init__(self) -> None:
         self._deleted = Map(spilled_store().scratch, None, tuple[str, str], bool)
         self._counts: Counter[tuple[str, str]] = Counter()
 
     def append(self, leaf: shape.Leaf, *, is_counted: bool) -> None:
-        """Process the next revision of the journal."""
+        """Classify the next revision as insert, overwrite or delete, and count it if `is_counted`."""
         place = leaf.table, leaf.key
         if leaf.op == "delete":
             kind = "delete"

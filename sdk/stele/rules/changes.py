@@ -102,7 +102,7 @@ def check_step(before: Table | None, after: Table, seq: int, waived: Waiver) -> 
 
 
 def differences(old: TableEntry, new: TableEntry) -> list[str]:
-    """The names of the changes between two entries of a table."""
+    """List what differs between two versions of a table's definition, as in `["retention", "hold 7"]`."""
     return [
         *["state"] * (new.state != old.state),
         *["retention"] * (new.retention != old.retention),
@@ -114,7 +114,10 @@ def differences(old: TableEntry, new: TableEntry) -> list[str]:
 
 
 def released_holds(old: TableEntry, new: TableEntry) -> list[Hold]:
-    """The legal holds that `old` has and `new` lacks, except those replaced by a copy with hidden terms."""
+    """The legal holds that are released between table definitions `old` and `new`.
+
+    A hold is not released if it is merely replaced by a copy that conceals its author, reason and scope.
+    """
     return [each for each in old.holds if each not in new.holds and not is_replaced(each, new.holds)]
 
 
@@ -143,7 +146,7 @@ def rules_to_agree(
 
 
 def is_former(table: Table, other_id: str, was_created: Callable[[str], object]) -> bool:
-    """Whether an id is that of an earlier table with this name, which a hold may name."""
+    """Whether `other_id` identifies an earlier table with `table`'s name. Legal holds may cover those."""
     return other_id != table.id and is_id_of(other_id, table.entry.name) and bool(was_created(other_id))
 
 

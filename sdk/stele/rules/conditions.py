@@ -211,7 +211,7 @@ def _sum(path: Sequence[str], fields: Sequence[Field]) -> Evaluate:
 
 
 def condition_text(condition: Condition, fields: Sequence[Field], quote: Quote = quoted) -> str:
-    """A condition as in CHECK (…). Raises DeclarationInvalid for a sum of undeclared fields."""
+    """Format a CHECK condition as SQL. Raises DeclarationInvalid if a SUM's path is not in `fields`."""
 
     def inner(operand: Condition, *bare: str) -> str:
         text = condition_text(operand, fields, quote)

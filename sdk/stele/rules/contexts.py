@@ -14,7 +14,9 @@ SOURCE_POSITION: Final = "position"
 
 
 def is_content(table_id: str, key: str, op: str, *, counts_position: bool = False) -> bool:
-    """Whether a revision is user data: a put, by default other than the saved replication position.
+    """Whether a revision holds user data, as every put does but a deletion does not.
+
+    The put that saves a PostgreSQL source's replication position counts only with `counts_position`.
 
     While such a revision is unerased, its transaction's context (application metadata) is kept. Separately,
     a hold or retention on any kind of revision protects the context (`system.check_context_free`).

@@ -43,7 +43,10 @@ _Convert = Callable[[Any], Any]
 
 
 def stored_payload(declaration: Declaration, payload: bytes) -> bytes:
-    """Convert canonical JSON to its declared types' formats. Returns `payload` if it would grow too large."""
+    """Rewrite the values of a canonical JSON document in the storage formats of their declared types.
+
+    Returns `payload` unchanged if the result would exceed the document size limit.
+    """
     convert = _converter(declaration)
     if convert is None or convert(document := _decode(payload)) is document:
         return payload

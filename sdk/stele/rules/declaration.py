@@ -24,9 +24,9 @@ CONDITION_DEPTH_MAX = 16
 CONDITION_TERMS_MAX = 1_000
 """Operators, fields and literals in all checks of a table."""
 CONDITION_SUMS_MAX = 8
-"""Sums in all checks of a table: each takes a pass through an array."""
+"""The most SUM() calls in all of a table's CHECK constraints. Each call scans an array of the document."""
 CONDITION_FACTORS_MAX = 8
-"""The most factors in one product, whose digits grow with each factor."""
+"""The most factors in one multiplication in a CHECK constraint. This bounds the digits of the result."""
 KEY_FIELDS_MAX = 8
 REFERENCES_MAX = 32
 DEFAULT_LENGTH_MAX = 1_000
@@ -79,7 +79,10 @@ class Field(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     """
 
     def notes(self, name: NoteName) -> list[str]:
-        """All values of the annotation `name`. Annotations are `/* name value */` prefixes of `default`."""
+        """The field's metadata values of the kind `name`, such as the names of its "unique" constraints.
+
+        They are stored as comments before the default expression: `/* unique email_key */ NULL`.
+        """
         return [value for each, value in split_notes(self.default)[0] if each == name]
 
     def note(self, name: NoteName) -> str:
@@ -87,7 +90,7 @@ class Field(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
         return next(iter(self.notes(name)), "") if self.default else ""
 
     def with_note(self, name: NoteName, *values: str) -> Field:
-        """Copy the field with its extra property `name` set to the non-empty `values`."""
+        """Copy the field, replacing its metadata of the kind `name` with `values`, except empty strings."""
         notes, expression = split_notes(self.default)
         kept = [each for each in notes if each[0] != name]
         return replace(self, default=join_notes(kept + [(name, each) for each in values if each], expression))
@@ -98,7 +101,7 @@ class Field(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
         return split_notes(self.default)[1]
 
     def with_default(self, expression: str) -> Field:
-        """The field with another default and the same notes."""
+        """Copy the field with a new default expression, keeping the metadata comments in `default`."""
         return replace(self, default=join_notes(split_notes(self.default)[0], expression))
 
     @property
@@ -162,7 +165,10 @@ class Declaration(
 
     @property
     def released_form(self) -> Declaration:
-        """A copy for protocol 12, which knows no keys, references, products, subtypes or defaults."""
+        """Copy the schema without the features that nodes of protocol version 12 do not support.
+
+        Drops primary and foreign keys, checks that multiply, PostgreSQL subtypes and defaults.
+        """
         checks = tuple([each for each in self.checks if not _has_product(each.condition)])
         return Declaration(tuple([each.released_form for each in self.fields]), checks, self.closed)
 

@@ -12,7 +12,7 @@ from stele.rules.declaration import Condition, Declaration, Field, folded, path_
 _LISTED_MAX = 20
 
 Rules = dict[str, str]
-"""Maps a rule's text without its constraint name, for comparing, to the text to show."""
+"""A table's rules as SQL. Keys omit constraint names, so they can be compared; values are for display."""
 
 
 def removal_warnings(table: str, before: Declaration | None, after: Declaration | None) -> list[str]:
@@ -31,7 +31,7 @@ def ignored_warnings(what: str, wanted: Rules, found: Rules) -> list[str]:
 def column_warnings(name: str, wanted: Declaration, found: Declaration) -> list[str]:
     """Warn if an existing field differs from its definition in ADD COLUMN IF NOT EXISTS.
 
-    `wanted` has all fields, but only the constraints of the added field.
+    `found` is the current schema. `wanted` is the requested schema, without the other fields' constraints.
     """
     constraints = rules_in(found).items() - rules_in(Declaration(found.fields)).items()
     return ignored_warnings(f"field {name}", rules_in(wanted) | dict(constraints), rules_in(found))
@@ -42,7 +42,10 @@ def ignored(what: str, facts: str) -> str:
 
 
 def rules_in(declaration: Declaration | None, *, write_once: bool = False, with_types: bool = True) -> Rules:
-    """The rules of a table. `with_types` includes its options, and its types in Stele's dialect."""
+    """List a table's fields, constraints and options as SQL fragments, for comparing two schemas.
+
+    Field types (in Stele's dialect) and the `closed` option are included only if `with_types` is set.
+    """
     declared = declaration or Declaration()
     fields = declared.fields
     texts = [text for each in fields for text in _field_rules(each, quoted(each.name), with_types)]

@@ -44,7 +44,7 @@ def _unfit(field: Field, fact: str) -> _Violation:
 
 
 class DocumentRules:
-    """A declaration, prepared for many documents. Get one from `rules_of`."""
+    """A table schema, compiled to validate and convert documents. Get one from `rules_of`."""
 
     def __init__(self, declaration: Declaration) -> None:
         _check_fields(declaration.fields)

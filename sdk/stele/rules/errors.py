@@ -34,7 +34,7 @@ class RuleBroken(Exception):
 
 
 class ApprovalsMissing(RuleBroken):
-    """Too few approvers of `rule` have signed. `ask` is the subcommand that asks them."""
+    """An operation lacks signatures that `rule` requires. The hint suggests `stele approval <ask>`."""
 
     def __init__(self, rule: ApprovalRule, missing: int, what: str, ask: str) -> None:
         names = ", ".join(each.partition("+")[0] for each in rule.approvers)
@@ -83,4 +83,4 @@ class Waiver(Flag):
     ERASURE_ON_HOLD = auto()
     EARLY_ERASURE = auto()
     SYSTEM_DOCUMENTS = auto()
-    """Transaction metadata or a file part is written twice, or a file is erased while its owner remains."""
+    """Tolerate rewritten transaction metadata or file parts, and attachments erased before their revision."""

@@ -29,7 +29,10 @@ _note_at = re.compile(rf"/\* ({_ANY_FORM}) \*/ ", re.ASCII).match
 
 
 def split_notes(default: str) -> tuple[list[Note], str]:
-    """Split `/* name value */ … expression` into (annotations, expression). A filler NULL becomes ""."""
+    """Split `/* name value */ … expression` into ([(name, value), …], expression).
+
+    A bare NULL after such comments means that there is no default, and is returned as "".
+    """
     notes: list[Note] = []
     place = 0
     while found := _note_at(default, place):

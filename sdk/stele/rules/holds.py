@@ -1,4 +1,6 @@
-"""Conceal the terms (author, reason, scope) of legal holds, as receipts show a table's entry to outsiders.
+"""Conceal the terms (author, reason, scope) of legal holds.
+
+Receipts include a table's catalogue entry, and would otherwise reveal these terms to outsiders.
 
 The catalogue entry has only a placeholder hold with a salted hash of the terms. The terms and the salt are in
 the metadata ("information") of the block that placed the hold. Placeholder and metadata use formats that
@@ -53,13 +55,19 @@ def is_concealed(hold: Hold) -> bool:
 
 
 def replaced_id(hold: Hold) -> int | None:
-    """If `hold` is a placeholder that hides the terms of an earlier, public hold, the id of that hold."""
+    """The id of the legal hold that `hold` replaces, or None.
+
+    A hold stored in clear text can be replaced by a copy that stores only a hash of author, reason and scope.
+    """
     found = _parse_reason(hold.reason) if hold.key == _NO_KEY else None
     return int(found[1]) if found and found[1] else None
 
 
 def is_replaced(hold: Hold, staying: Iterable[Hold]) -> bool:
-    """Whether `staying` has a copy of `hold` with hidden terms. Removing `hold` then needs no signatures."""
+    """Whether one of the remaining legal holds, `staying`, is a concealed (hashed) copy of `hold`.
+
+    The data then stays protected, so removing `hold` needs no signatures.
+    """
     return any(replaced_id(each) == hold.id for each in staying)
 
 
@@ -71,7 +79,10 @@ def conceal(hold: Hold, salt: str, replaces: int | None = None) -> Hold:
 
 
 def opening_of(hold: Hold, salt: str) -> bytes:
-    """Encode a hold's hidden terms and salt as block metadata (JSON), without the block's own `by` member."""
+    """Encode a legal hold's author, reason, scope and salt as JSON metadata for the block that places it.
+
+    The result omits the block's own author (`by`).
+    """
     terms = canonicalize(msgspec.to_builtins(_Terms(hold.by, hold.reason, hold.key, hold.prefix)))
     return canonicalize({"statements": [{"digest": salt, "text": _VERB + terms.decode()}]})
 
@@ -84,7 +95,10 @@ def stands_for(recorded: Hold, hold: Hold, salt: str | None) -> bool:
 
 
 def open_hold(stand_in: Hold, information: bytes) -> tuple[Hold, str]:
-    """Recover (real hold, salt) from a placeholder hold and its block's metadata. Raises RuleBroken."""
+    """Recover a legal hold from `stand_in`, which has only a salted hash of its author, reason and scope.
+
+    `information` is the metadata of the block that placed the hold. Returns (hold, salt). Raises RuleBroken.
+    """
     try:
         (opening,) = msgspec.json.decode(information, type=_Information).statements
         terms = msgspec.json.decode(opening.text.removeprefix(_VERB), type=_Terms)

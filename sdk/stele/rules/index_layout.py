@@ -50,7 +50,7 @@ class Layout:
         self.declared = {place: each for place, each in enumerate(found) if each and _types(each)}
         """The fields whose key encoding depends on the declaration, by position in the index."""
         self.types = {place: _types(each) for place, each in self.declared.items()}
-        """The types that affect the keys. Two declarations with equal `types` give the same keys."""
+        """The declared types of the indexed fields, by position. Equal `types` give equal index keys."""
         names = list(dict.fromkeys([ION, *(path[0] for path in paths)]))
         self._decode_members = _decoder_of(names)
         self._getters = [attrgetter(_member(names.index(path[0]))) for path in paths]
@@ -142,7 +142,7 @@ class Document:
         return True
 
     def may_have_ion_number(self, path: tuple[str, ...]) -> bool:
-        """Whether `$ion` may say that a text in a field is a number."""
+        """Whether the string at `path` may encode a number, given the document's Ion type annotations."""
         if ION not in self._members:
             return False
         entry = self._members[ION]

@@ -63,7 +63,10 @@ def _fits(key: str) -> bool:
 
 
 def check_key(declaration: Declaration, key: str, document: Mapping[str, Any]) -> None:
-    """Check the key of a valid document in its stored form. Raises ConstraintViolated."""
+    """Raise ConstraintViolated unless `key` is the key derived from the document's primary key fields.
+
+    `document` must be in its stored form, and must already satisfy the schema.
+    """
     names = declaration.primary_key
     if not names or (len(names) == 1 and document[names[0]] == key and "%" not in key):
         return  # A valid key has no other character that needs an escape.

@@ -1,4 +1,4 @@
-"""Whether a table may take a name. Only the leader checks this, so journals need not obey it."""
+"""Check whether a table may take a name. The leader enforces this; journal verification does not."""
 
 from __future__ import annotations
 

@@ -84,7 +84,7 @@ class _Column:
 
 
 class Provable:
-    """A provable index, prepared for many documents. Get one from `provable_of`."""
+    """Computes the entries of documents in one provable index. Get an instance from `provable_of`."""
 
     def __init__(self, definition: IndexDefinition, declaration: Declaration | None) -> None:
         name = definition.name
@@ -97,7 +97,7 @@ class Provable:
         self.types = [
             (each.path, each.field.type, each.field.scale) for each in (*self._columns, self._sum) if each
         ]
-        """The types that affect the entries. Two declarations with equal `types` give the same entries."""
+        """(path, type, scale) of each indexed or summed field. Equal `types` give equal index entries."""
 
     def entry(self, key: str, document: Document) -> tuple[bytes, int]:
         """A document's (key in the index's tree, summed field as an integer). Raises RuleBroken."""

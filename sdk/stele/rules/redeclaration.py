@@ -1,4 +1,7 @@
-"""Preserve the properties that a table's new declaration cannot state, such as defaults."""
+"""Carry defaults, subtypes and constraint metadata over from a table's old schema to its new schema.
+
+Stele's dialect has no syntax for these properties, so a schema change would otherwise lose them.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""References between tables: the keys that a document needs, and what a referenced table refuses."""
+"""Foreign keys: find the keys that a document references, and check changes to referenced tables."""
 
 from __future__ import annotations
 

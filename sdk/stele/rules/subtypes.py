@@ -1,4 +1,4 @@
-"""The types of PostgreSQL that a declared field remembers. Journals depend on these rules.
+"""Subtypes: PostgreSQL column types that refine a field's Stele type. Journals depend on these rules.
 
 A bigint is a DECIMAL(19, 0), because JSON numbers lack its range. A numeric without precision keeps the scale
 of each value. A bpchar is stored without its padding, and a timestamp without time zone as if it were in UTC.
@@ -46,7 +46,7 @@ _is_uuid = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}").fullmatch
 
 
 def is_well_formed(field: Field) -> bool:
-    """Whether a field's subtype, length and digits fit its other members."""
+    """Whether a field's PostgreSQL subtype matches its base type, and allows its `length` and `digits`."""
     if not field.subtype:
         return not field.length and field.digits is None
     length_max = LENGTH_MAX if field.subtype in ("varchar", "bpchar") else 0

@@ -1,7 +1,7 @@
 """System tables: their names, and when attached files and transaction metadata in them may be erased.
 
-Nodes create these tables when they are first needed, and alone write to them. They hold ordinary documents,
-so every verifier can check them. A user's table from an earlier release can have the name of one.
+Nodes create these tables on first use, and clients cannot write to them. They hold ordinary documents, so
+every verifier can check them. A user's table from an earlier release may have a system table's name.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ def is_roots_name(name: str) -> bool:
 
 
 def is_counters_name(name: str) -> bool:
-    """Whether a system table with this name has the counters of columns."""
+    """Whether `name` is a name for the system table that holds the counters of identity columns."""
     return re.fullmatch(f"{COUNTERS_TABLE}(_[1-9][0-9]*)?", name) is not None
 
 
@@ -61,7 +61,7 @@ def system_kind(table: str, is_marked: bool) -> SystemKind | None:
 def kind_of_id(table_id: str, newest: Table | None) -> SystemKind | None:
     """What the system table `table_id` holds, such as "contexts"; None for a user's table.
 
-    `newest` is the latest table with the name in `table_id`. It suffices: system tables are never replaced.
+    `newest` is the latest table of the same name. A system table is never replaced, so it must be `newest`.
     """
     return system_kind(table_id, newest is not None and newest.entry.system and newest.id == table_id)
 
@@ -86,19 +86,22 @@ class Owner(NamedTuple):
 
 
 class Facts(Protocol):
-    """Lookups in a journal's state just before an erasure."""
+    """The journal state needed to decide whether an attachment or transaction metadata may be erased.
+
+    All lookups see the state just before the erasure.
+    """
 
     def owners(self, table_id: str, key: str) -> Iterable[Owner] | None:
         """The revisions that this transaction metadata or file manifest belongs to; None if never written."""
 
     def is_live(self, table_id: str, key: str) -> bool:
-        """Whether document `key`, which tracks a file upload, has been written and not erased."""
+        """Whether the record of an attachment's upload, stored under `key`, exists and is not erased."""
 
     def is_erased(self, owner: Owner) -> bool: ...
 
     @property
     def protection(self) -> Callable[[str], Protection]:
-        """A function from a table id to the table's erasure rules, with hidden hold terms revealed."""
+        """A function from a table id to its erasure rules, with concealed legal holds in clear text."""
 
     def newest(self, table_id: str) -> Table | None:
         """The newest table with the same name as table `table_id`."""

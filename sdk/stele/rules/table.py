@@ -59,15 +59,17 @@ class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     released_by: tuple[Signature, ...] = ()
     """The signatures that approve the release of a legal hold, if this revision releases one."""
     released_in: str | None = None
-    """The `copy_id` of the ledger for which the signatures in `released_by` were made."""
+    """The id of the ledger copy for which a hold's release was signed. Imports and recoveries change it."""
     declaration: Declaration | None = None
     write_once_seq: int | None = None
     """The block after which a key of the table gets no second revision."""
     system: bool = False
     """Whether it is one of the tables in `stele.rules.system`."""
     counters: bool = False
-    """Whether this is the system table of counters. The entry omits `system`, because older verifiers refuse
-    unknown system tables. Older verifiers thus see a user's table; older nodes refuse the entry.
+    """Whether this is the system table that holds the counters of identity columns.
+
+    `system` stays false for this table, because older verifiers refuse unknown system tables. They treat it
+    as a user's table instead. Older nodes refuse the entry.
     """
 
     def __post_init__(self) -> None:
@@ -113,9 +115,10 @@ class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True):
         return tuple([each for each in self.holds if each.table_id == former])
 
     def number(self, seq: int, prev_seq: int | None) -> int | None:
-        """The block that created the table, given the blocks of this revision and the previous one.
+        """The number of the block that created the table; None if it cannot be determined.
 
-        `created_seq` defaults to `seq`, or to `prev_seq` for a dropped table (docs/internals/decisions.md).
+        If the entry does not store the number, it is `seq`, the block that wrote this entry. For a dropped
+        table it is `prev_seq`, the block of the previous entry (docs/internals/decisions.md).
         """
         if self.created_seq is not None:
             return self.created_seq

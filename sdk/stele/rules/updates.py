@@ -22,7 +22,7 @@ from stele.rules.errors import ConstraintViolated
 from stele.rules.values import kind_of, number_in
 
 Path = tuple[str, ...]
-"""Exact names, from the document to a field."""
+"""The path to a nested field as case-sensitive field names, such as `("address", "city")`."""
 
 FIELDS_MAX = 100
 """The most fields that one update may name."""
@@ -64,9 +64,10 @@ def fault_of(change: Change) -> str | None:
 
 
 def updated(declaration: Declaration | None, payload: bytes, change: Change) -> bytes:
-    """Apply a change that passes `fault_of`. Returns the stored form. Raises ConstraintViolated.
+    """Apply remove, set and add operations to a JSON document, and return the JSON to store.
 
-    The caller checks the result against the declaration.
+    The caller must validate `change` first (`fault_of`), and check the result against the declaration.
+    Raises ConstraintViolated.
     """
     document = _decode(payload)
     for path in change.remove:

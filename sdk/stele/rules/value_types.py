@@ -29,7 +29,10 @@ _is_number = re.compile(r"[+-]?(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][+-]?[0-9]
 
 @lru_cache(DECLARATIONS_CACHED)
 def declared_types(declaration: Declaration | None) -> Types:
-    """The types in the documents of a table. Do not change the result."""
+    """Map a schema's decimal and time fields to type names, as in `{"born": "date"}`; None if it has none.
+
+    The result is cached, so do not modify it.
+    """
     return None if declaration is None else _of_members((each.name, each) for each in declaration.fields)
 
 

@@ -111,9 +111,9 @@ def _of_type(field: Field, value: Any) -> Any:
 
 
 def typed_value(field: Field, value: Any) -> Any:
-    """The Decimal, date or datetime in UTC that a value of such a field stands for.
+    """Convert the value of a DECIMAL, DATE or TIMESTAMP field to a Decimal, date or UTC datetime.
 
-    Other values are unchanged, also those that do not fit: they were written before the declaration.
+    Values of other fields are returned unchanged. So are invalid values, which predate the schema.
     """
     read = _READERS.get(field.type)
     if read is None:

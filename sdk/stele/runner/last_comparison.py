@@ -23,7 +23,7 @@ class LastComparison:
         """Load or create the metrics file now, so alerts fire even if `source compare` never finishes."""
         self._path, self._ledger = path, ledger
         self._values: dict[str, float] = {}
-        """Each sample's value, keyed by its `result` label, or by metric name if it has no such label."""
+        """The Prometheus values to write, keyed by `result` label, or by metric name if there is none."""
         try:
             for family in text_string_to_metric_families(path.read_text("utf-8")):
                 for sample in family.samples:
@@ -39,7 +39,10 @@ class LastComparison:
         self._write()
 
     def record(self, result: str) -> None:
-        """Write a comparison's result. Only the result "equal" updates the time of the last match."""
+        """Write the result of comparing PostgreSQL with the ledger to the metrics file.
+
+        Only the result "equal" updates the time of the last match.
+        """
         self._values |= {each: each == result for each in RESULTS}
         if result == "equal":
             self._values[_EQUAL_AT] = time.time()

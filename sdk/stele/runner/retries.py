@@ -52,9 +52,10 @@ async def retrying(
     logger: logging.Logger,
     timeout_s: float = float("inf"),
 ) -> Result:
-    """Repeat `attempt` until it returns or raises a lasting error.
+    """Retry `attempt` with back-off until it returns or raises a permanent error.
 
-    Raises a temporary error once `position` has stood still through failures for `timeout_s`.
+    After `timeout_s` of failures without progress, the temporary error is raised. A change in the value of
+    `position()` counts as progress.
     """
     failed_at, deadline_s, wait_s = object(), 0.0, 0.0
     while True:

@@ -55,7 +55,10 @@ def seq_of(position: str | None) -> int:
 
 
 def is_of_context(erasure: ErasedVersions) -> bool:
-    """Whether the erased table is named like the contexts table. It may still be a user's table."""
+    """Whether an erasure is in `_stele_contexts`, the system table of transaction metadata.
+
+    Only the name is checked, so a user's table of that name matches too.
+    """
     return erasure.table == CONTEXTS_TABLE
 
 

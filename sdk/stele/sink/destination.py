@@ -48,7 +48,7 @@ class Destination(Protocol):
     batch_size_bytes: int
 
     def open(self, ledger: Ledger, tables: tuple[str, ...]) -> AbstractAsyncContextManager[Progress]:
-        """Connect, and return the checked progress."""
+        """Connect, and yield the saved position to resume from, validated against `ledger` and `tables`."""
 
     async def write(self, ledger: Ledger, changes: Sequence[RawChange]) -> None:
         """Store the next changes, and then their stream position.

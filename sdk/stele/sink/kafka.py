@@ -1,4 +1,4 @@
-"""A Kafka topic. It needs the extra `kafka`."""
+"""A sink destination that publishes changes to a Kafka topic. Requires the package extra `kafka`."""
 
 from __future__ import annotations
 

@@ -73,7 +73,10 @@ class PositionFile:
                 self._save(replace(self._progress, position=(await anext(changes)).position))
 
     def _own_progress(self) -> _Saved:
-        """The saved progress. If the destination has changed, `first_seq` skips the blocks already sent."""
+        """The saved progress, adjusted for the current destination.
+
+        If the destination has changed, `first_seq` becomes the first block that the new destination gets.
+        """
         saved = self._progress
         if saved.destination == self._destination:
             return saved

@@ -177,8 +177,9 @@ class Publication(msgspec.Struct, frozen=True, array_like=True):
 class Scope(NamedTuple):
     """Selects the tables whose definitions are read from PostgreSQL's catalogue, with their descendants.
 
-    If `members` is true, all tables in `publications` are selected too. Of a partition, only the definitions
-    of columns excluded from replication are read: by name (`excluded`) or by oid * 2048 + attnum (`columns`).
+    If `members` is true, all tables in `publications` are selected too.
+    For partitions, only the columns that are excluded from replication are read. `excluded` lists such
+    columns by name, and `columns` lists them as `oid * 2048 + attnum`.
     """
 
     oids: Collection[int] = ()
@@ -249,7 +250,10 @@ class Catalogue:
         return [each for each in self.descendants(oid) if each.is_partition]
 
     def sees(self, xid: int) -> bool:
-        """Whether this catalogue reflects committed transaction `xid`. The stream can be ahead."""
+        """Whether committed transaction `xid` was visible when this catalogue was read.
+
+        The replication stream can deliver a transaction before queries see it.
+        """
         _, end, running = self.snapshot.split(":")
         is_earlier = 0 < (int(end) - xid) % _XIDS < _XIDS // 2
         return is_earlier and all(int(each) % _XIDS != xid for each in running.split(",") if each)

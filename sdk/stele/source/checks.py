@@ -1,4 +1,4 @@
-"""Check that a database is ready for a source, and return the fixes as SQL."""
+"""Check that PostgreSQL is set up for replication into a ledger, and return the fixes as SQL."""
 
 from __future__ import annotations
 
@@ -131,5 +131,5 @@ def is_wal_bounded(connection: Connection) -> bool:
 
 
 def comment(text: str) -> str:
-    """An SQL comment of one line, even if a name has line breaks."""
+    """Format `text` as a one-line SQL comment, replacing line breaks with spaces."""
     return "-- " + " ".join(text.split())

@@ -100,7 +100,10 @@ class _Readiness(NamedTuple):
 
 
 async def compare(ledger: Ledger, dsn: str, *, key_secret: bytes | None = None, wait_s: float) -> Comparison:
-    """Compare the followed tables. Raises Unavailable if the source does not catch up within `wait_s`."""
+    """Compare the replicated PostgreSQL tables with their copies in the ledger.
+
+    Raises Unavailable if replication does not catch up within `wait_s`.
+    """
     with database_errors(), closing(connect(dsn)) as connection:
         return await _Run(ledger, same_server(dsn, connection), connection, key_secret, wait_s).run()
 
@@ -292,7 +295,10 @@ def _classify(look: _Readiness, catalogue: Catalogue, name: str, known: Followed
 
 
 def _is_same(first: Followed | None, second: Followed | None) -> bool:
-    """Whether two saved states of a table are equal. None equals a table that is not in the ledger."""
+    """Whether two saved replication states of a table are equal.
+
+    A missing state (None) matches any state whose table has not been recorded in the ledger.
+    """
     if first is None or second is None:
         return not any(each and each.is_recorded for each in (first, second))
     return first == second
@@ -301,7 +307,7 @@ def _is_same(first: Followed | None, second: Followed | None) -> bool:
 def _last_commit(connection: Connection, settings: Settings, lsn: int) -> int | None:
     """The commit LSN of the last transaction before `lsn` that the slot has yet to send. Raises Gap.
 
-    The position alone cannot tell: WAL also grows while the source is stopped and its tables do not change.
+    A saved position below `lsn` does not imply unsent changes: other activity also advances the WAL.
     """
     with _copy_of(connection, settings.slot) as copy:
         start_lsn = (slots.find_slot(connection, copy) or slots.Slot(0, False, False, 0)).confirmed_lsn
@@ -329,7 +335,8 @@ def _copy_of(connection: Connection, slot: str) -> Iterator[str]:
 class _JournalCutoff:
     """Finds the journal block at which a comparison with a PostgreSQL snapshot must stop.
 
-    That is the first block with a change after the snapshot. `settings` are the source's settings before it.
+    That is the first block with a change newer than the snapshot. The attribute `settings` holds the last
+    replication settings that were saved before that block.
     """
 
     def __init__(self, before: State, lsn: int) -> None:

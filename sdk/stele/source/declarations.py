@@ -53,7 +53,10 @@ async def relax(ledger: Ledger, name: str, table: Table) -> None:
 
 
 async def complete(ledger: Ledger, name: str, table: Table) -> None:
-    """Declare missing columns and update the types. Call this after the documents are reconciled."""
+    """Add `table`'s new columns to the schema of ledger table `name`, and record their PostgreSQL types.
+
+    Call this after the documents have been resynchronized with PostgreSQL's rows.
+    """
     current = (await ledger.table(name)).declaration or Declaration()
     fields = {each.name: each for each in current.fields}
     for each in table.declaration.fields:

@@ -185,7 +185,7 @@ class Differences:
         self.rows[name] = rows
 
     def add_recorded(self, revisions: Iterable[Recorded]) -> None:
-        """Add revisions of the ledger, each key's oldest first."""
+        """Load revisions as the ledger's side of the comparison. Pass each key's revisions oldest first."""
         rows = []
         for name, key, is_put, stored in revisions:
             is_marked = stored is not None and erasures.is_marked(stored)
@@ -200,12 +200,15 @@ class Differences:
             self._database.executemany("INSERT INTO ledger VALUES (?, ?, ?, ?, ?, ?)", rows)
 
     def row_keys(self) -> list[str]:
-        """The keys of the snapshot's rows."""
+        """The document keys of the PostgreSQL rows loaded for this comparison."""
         with file_errors(_WHAT):
             return [key for (key,) in self._database.execute("SELECT key FROM snapshot")]
 
     def forget_unread(self) -> None:
-        """Drop the differences that have no PostgreSQL row. Call this after `find` on a partial read."""
+        """Stop reporting ledger documents for which no PostgreSQL row was loaded.
+
+        Call this after `find` if only some rows were read, so that the unread rows do not look deleted.
+        """
         with file_errors(_WHAT):
             self._database.execute("DELETE FROM found WHERE place IS NULL")
 
@@ -216,7 +219,8 @@ class Differences:
     async def find(self, ledger: Ledger, entries: dict[str, Followed]) -> None:
         """Compute the differences between the loaded PostgreSQL rows and ledger documents.
 
-        First load the erasures of other ledger tables that recorded the same rows (`Followed.relatives`) too.
+        The caller must also have loaded the erasures of other ledger tables that held the same rows
+        (`Followed.relatives`).
         """
         database = self._database
         with file_errors(_WHAT):
@@ -257,9 +261,9 @@ class Differences:
 def _sort_key(
     reason: Reason | None, digest: bytes | None, data: bytes | None, partition_oid: int | None
 ) -> bytes:
-    """A sort key that pairs the rows of an insert-only table with their documents.
+    """A content-based sort key, used to match an insert-only table's rows with equal ledger documents.
 
-    It ignores `reason.fields`, which are expected to differ. Rows of new partitions sort last.
+    It ignores the columns that are expected to differ (`reason.fields`). Rows of new partitions sort last.
     """
     if reason is None or data is None:
         return digest or b""

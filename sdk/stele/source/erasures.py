@@ -27,7 +27,10 @@ _decode = msgspec.json.Decoder(dict[str, Any]).decode
 
 
 class Past(NamedTuple):
-    """Whether a ledger table has revisions, and whether any table that recorded its rows has erasures."""
+    """Whether a mirrored ledger table has any revisions, and any erasures.
+
+    Erasures in other ledger tables that once held the same PostgreSQL rows count too.
+    """
 
     has_revisions: bool
     has_erasures: bool
@@ -53,7 +56,10 @@ def is_marked(data: bytes) -> bool:
 
 
 def with_marks(data: bytes, recorded: bytes) -> bytes:
-    """Copy the erasure marks of `recorded` to the document `data`, and null the marked values."""
+    """Return the new document `data`, without the values that are erased in its stored version, `recorded`.
+
+    Each field that `recorded` marks as erased is set to null, and is marked as erased again.
+    """
     document, before = _decode(data), _decode(recorded)
     marked = _marked(before)
     if marked - document.keys():  # The column may have another name now.

@@ -1,4 +1,4 @@
-"""Codecs from the server's own conversions, for the encodings that Python reads differently or not at all."""
+"""Build text codecs by querying PostgreSQL, for encodings that Python lacks or decodes differently."""
 
 from __future__ import annotations
 

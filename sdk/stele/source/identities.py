@@ -103,9 +103,10 @@ def _without_table(entry: Followed) -> Followed:
 
 
 def _successor(name: str, entry: Followed, table: Definition, before: Entries) -> Followed:
-    """Let `entry` inherit from the ledger tables that mirrored `table`'s rows before.
+    """Return the replication state `entry`, extended from the ledger tables that held `table`'s rows before.
 
-    It gets their excluded columns, and lists them as `relatives`, so that their erasures apply to it too.
+    Columns that those tables excluded from replication stay excluded. The tables are added to `relatives`,
+    so that rows erased there are not restored.
     """
     excluded, relatives = {*entry.excluded}, [*entry.relatives]
     is_known = any(each.has_had(table.oid) for each in before.values())
@@ -125,11 +126,10 @@ def _successor(name: str, entry: Followed, table: Definition, before: Entries) -
 
 
 def _is_copy(table: Definition, other: Followed) -> bool:
-    """Whether `table` looks like a copy of `other`, judging by column names.
+    """Guess from column names whether `table` is a copy of the replicated table `other`.
 
-    A copy has one of the columns that `other` excludes, and over half of the columns that `other` replicates.
-
-    The catalogue has no trace of CREATE TABLE … LIKE, or of a partition that was detached unseen.
+    A copy has over half of `other`'s replicated columns, and a column that `other` keeps out of the ledger.
+    A guess is needed because PostgreSQL keeps no record of CREATE TABLE … LIKE, or of a detached partition.
     """
     return any(each.name in other.excluded for each in table.attributes) and _resembles(table, other)
 
@@ -148,9 +148,11 @@ def _resembles(table: Definition, other: Followed) -> bool:
 
 
 def _with_shared_rows(catalogue: Catalogue, entries: Entries, before: Entries) -> Entries:
-    """Propagate excluded columns from parents to inheriting tables, and from new partitions to their root.
+    """Return `entries` with column exclusions propagated between tables that share rows.
 
-    The root also remembers the ledger tables that used to mirror those partitions, so their erasures apply.
+    A column that is kept out of the ledger for a parent is also kept out for inheriting tables. A newly
+    attached partition passes its exclusions to its root table. The root also records the partition's former
+    ledger table, so that rows erased there are not restored.
     """
     result = dict(entries)
     present = {each.oid: name for name, each in entries.items()}

@@ -74,7 +74,10 @@ class Metrics(RunMetrics):
         self._gauge("gap", "1 if changes are missing, until a reconcile.", self._read_gap)
 
     async def flush(self) -> None:
-        """After a gap, wait for one more scrape, so that the alert fires although the source exits."""
+        """If replication has lost changes, wait for one more Prometheus scrape before the process exits.
+
+        Otherwise the alert on the loss could not fire.
+        """
         for _ in range(round(GAP_SCRAPE_WAIT_S / _POLL_S) if self.has_gap else 0):
             is_scraped = self._is_gap_scraped
             await asyncio.sleep(_POLL_S)  # Also after the scrape, whose response is still being sent.

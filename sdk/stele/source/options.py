@@ -164,7 +164,7 @@ class _EntryEditor:
         return name
 
     def _entry(self, table: str) -> str:
-        """The ledger table name for a PostgreSQL table. Adds an entry if the table has none."""
+        """The ledger table name for a PostgreSQL table. Adds the table to the settings if it is new."""
         if (found := self._catalogue.by_name.get(table)) is None or found.is_partition:
             for name, each in self.entries.items():  # It was dropped, renamed or attached since a start.
                 if table in each.names:

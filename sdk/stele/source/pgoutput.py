@@ -41,7 +41,7 @@ class Begin(msgspec.Struct, frozen=True, gc=False):
 
 
 class Commit(msgspec.Struct, frozen=True, gc=False):
-    """The end of a transaction, whose commit record lies between the two LSNs."""
+    """The end of a transaction. Its commit record in the WAL runs from `commit_lsn` to `end_lsn`."""
 
     commit_lsn: int
     end_lsn: int
@@ -113,7 +113,10 @@ class LogicalMessage(msgspec.Struct, frozen=True):
 
 
 class Origin(msgspec.Struct, frozen=True):
-    """A transaction's replication origin. Its commit time comes from the session, not the server."""
+    """The message that names a transaction's replication origin.
+
+    The commit time of such a transaction is supplied by the writing session, not by the server's clock.
+    """
 
     name: str
 

@@ -1,4 +1,7 @@
-"""The source for PostgreSQL: checks, set-up, copy, stream and reconcile, repeated after failures."""
+"""Replicate PostgreSQL tables into a ledger.
+
+Checks and sets up the database, copies the rows, streams changes and repairs differences, with retries.
+"""
 
 from __future__ import annotations
 
@@ -82,7 +85,7 @@ class Source:
             raise
 
     def notify(self, text: str) -> None:
-        """Report a lasting condition once."""
+        """Send a warning to the observer, unless the same text was already sent."""
         if text not in self._notices:
             self._notices.add(text)
             self.observer.warn(text)
@@ -102,7 +105,10 @@ def _check_reconciled(state: State) -> None:
 
 
 class _Run:
-    """One attempt to run a source. It lasts while one connection holds the slot's advisory lock."""
+    """One attempt to replicate PostgreSQL into the ledger.
+
+    It lasts as long as one connection holds the advisory lock that guards the replication slot.
+    """
 
     _recorder: Recorder
     _watcher: Watcher

@@ -78,7 +78,10 @@ def reason_of(catalogue: Catalogue, settings: Settings) -> Reason | None:
 
 
 def states(catalogue: Catalogue, settings: Settings) -> dict[str, Published]:
-    """Each publication's OID, version, owner and LSN, to be saved. Omits those altered to publish less."""
+    """Each publication's OID, version, owner and LSN, to be saved in the settings.
+
+    Omits publications whose options no longer publish all the changes that replication needs.
+    """
     found = {}
     for name, each in catalogue.publications.items():
         known = settings.publications.get(name)
@@ -109,7 +112,7 @@ def changes(catalogue: Catalogue, settings: Settings, wanted: Mapping[int, str])
 
 
 def preparation(catalogue: Catalogue, settings: Settings, name: str) -> list[str]:
-    """The statement that creates a publication or restores its operations, if it needs one."""
+    """The SQL that creates publication `name` or resets its `publish` options; [] if it is correct."""
     options = f"(publish = '{_operations(settings, name)}', publish_via_partition_root = true)"
     if (found := catalogue.publications.get(name)) is None:
         return [f"CREATE PUBLICATION {name} WITH {options};"]
@@ -154,7 +157,10 @@ def apply(connection: Connection, change: Change) -> bool:
 
 
 def _is_unchanged(connection: Connection, table: Definition) -> bool:
-    """Whether the name, key, indexes and parents still match `table`, so the intended table was locked."""
+    """Whether the table's name, key, indexes and parents in PostgreSQL still match `table`.
+
+    Tables are locked by name, so a concurrent rename could have put the lock on a different table.
+    """
     found = read_catalogue(connection, Scope(oids=[table.oid])).tables.get(table.oid)
     return found is not None and all(
         getattr(found, each) == getattr(table, each)

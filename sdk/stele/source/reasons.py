@@ -48,7 +48,10 @@ class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
         return self.texts == PARTITION_WRITTEN.texts and not self.explains_deletes
 
     def after(self, other: Reason) -> Reason:
-        """This reason, with `hold` changed from "held" to "lifted" if `other` is a user's request."""
+        """Return this reason to resynchronize a table, unblocked if `other` is a user's explicit request.
+
+        A resynchronization is blocked ("held") when it could restore erased rows.
+        """
         return replace(self, hold="lifted") if (self.hold, other.cause) == ("held", "request") else self
 
     def __str__(self) -> str:
@@ -64,7 +67,7 @@ PARTITION_REMOVED = Reason("schema", ("a partition was detached or dropped",), e
 
 
 def whole(cause: Cause, text: str) -> Reason:
-    """Build a reason to resynchronize a table that treats every row difference as expected."""
+    """Build a reason to resynchronize a table. Under this reason, any row is expected to differ."""
     return Reason(cause, (text,), explains_all=True)
 
 
@@ -108,7 +111,7 @@ def of_fields(text: str, fields: Collection[str], key: Collection[str]) -> Reaso
 
 
 class ColumnShape(msgspec.Struct, frozen=True, array_like=True):
-    """A column in a `Shape`.
+    """The saved state of a PostgreSQL column, used to detect schema changes.
 
     `type` is a hash of the type's definition, and `version` the transaction that altered the column.
     """
@@ -119,9 +122,9 @@ class ColumnShape(msgspec.Struct, frozen=True, array_like=True):
 
 
 class PartitionShape(msgspec.Struct, frozen=True, array_like=True):
-    """A partition in a `Shape`.
+    """The saved state of a PostgreSQL partition, used to detect schema changes.
 
-    `excluded` has the numbers of its excluded columns. `version` changes whenever it is attached.
+    `excluded` has the numbers of the columns that are not replicated. `version` changes with each ATTACH.
     """
 
     excluded: tuple[int, ...]
@@ -199,10 +202,11 @@ def _of_partitions(before: Shape, after: Shape) -> Iterator[Reason]:
 
 
 def withholding(before: Shape, after: Shape, names: Collection[str]) -> Reason | None:
-    """If an excluded column was altered, a reason to withhold suspect columns until the table is resynced.
+    """Keep a column that is excluded from replication from reaching the ledger under another name.
 
-    It lists the `names` that an excluded column may have had between the two table definitions, because
-    replication messages identify columns only by name. A name can pass between columns only if both changed.
+    Replication messages identify columns only by name. If an excluded column was altered between `before` and
+    `after`, it may have had any of `names`, except those of unchanged or key columns. Returns a Reason that
+    withholds the possible names until the table is resynchronized, or None if there are none.
     """
     if before.excluded.items() <= after.excluded.items():
         return None

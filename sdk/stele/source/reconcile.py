@@ -46,7 +46,7 @@ _NAME_TYPES = (24, 2202, 2203, 2204, 2205, 2206, 3734, 3769, 4089, 4096, 4191)
 
 
 class Reconciler:
-    """Reconciles pending tables, and adds the number of differences of each kind to `counts`."""
+    """Resynchronizes ledger tables with a PostgreSQL snapshot, and tallies the differences in `counts`."""
 
     def __init__(
         self,
@@ -73,7 +73,10 @@ class Reconciler:
         return self._due_s <= monotonic()
 
     async def run(self, stream: Stream | None) -> None:
-        """Reconcile the tables that are due. Without a stream, this creates the slot. Raises Gap."""
+        """Resynchronize the pending tables with PostgreSQL, except those that are backing off.
+
+        Creates the replication slot if `stream` is None. Raises Gap if changes may have been lost.
+        """
         settings, now_s = self._watcher.settings, monotonic()
         # Only a table that was published before the snapshot began has all later changes in the stream.
         due = {

@@ -281,7 +281,10 @@ class Binder:
             raise self.wrong(f"{quoted(node.text)} can mean {fields}: write which", node)
 
     def check_table(self, name: Name, tables: Iterable[str]) -> None:
-        """Record the use of a table. Refuse a name that matches several only when case is ignored."""
+        """Record that the statement uses table `name`.
+
+        Raises QueryInvalid if the name is ambiguous: `cars`, when the tables are `Cars` and `CARS`.
+        """
         same = [each for each in tables if name.matches(each)]
         self.collection_tables.update(same)
         if len(same) > 1 and name.text not in same:

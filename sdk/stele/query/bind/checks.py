@@ -68,7 +68,7 @@ def check_comparison(binder: Binder, node: Operation | Like | In, scope: Scope) 
 
 
 def check_condition(binder: Binder, node: Node, scope: Scope) -> None:
-    """Check an operand of AND and OR."""
+    """Check that an operand of AND or OR can be a condition, unlike the 2 in `a = 1 OR 2`."""
     if isinstance(node, (Name, Path)):
         check_sides(binder, (node,), scope)
     is_value = (isinstance(node, Operation) and node.operator in _NO_BOOLEAN) or (
@@ -120,7 +120,10 @@ def check_prefix(binder: Binder, table: Name, field: str, scope: Scope) -> None:
 
 
 def check_field(binder: Binder, table: Name, field: Name, scope: Scope) -> None:
-    """In a write, refuse `t.k` if `t` is not in FROM, or if `BY k` gives the document key the same name."""
+    """In a write, refuse the path `t.k` if it is ambiguous or `t` is not in FROM.
+
+    After `FROM t BY k`, the path could mean either the document's key or a field named `k`.
+    """
     check_prefix(binder, table, quoted(field.text), scope)
     variable = scope.variable(table)
     if (
@@ -191,7 +194,10 @@ def check_sides(binder: Binder, operands: Sequence[Node], scope: Scope) -> None:
 
 
 def unclear_names(binder: Binder, operands: Sequence[Node], scope: Scope) -> list[Name]:
-    """The unqualified names in a subquery's comparison of fields; none if it uses an outer variable."""
+    """Find unqualified names in a subquery's comparison that may be meant for the outer query.
+
+    Returns [] if fewer than two operands read fields, or if an operand already refers to the outer query.
+    """
     own, around = scope.documents()
     if (
         not binder.dialect.reports_mistakes

@@ -60,7 +60,10 @@ def column_named_by(key: GroupKey, columns: Sequence[Column]) -> Column | None:
 
 
 def is_constant(key: Node) -> bool:
-    """Whether a sort or group key is a constant other than TRUE, FALSE or NULL, which are used on purpose."""
+    """Whether a sort or group key is a constant, and thus probably a mistake.
+
+    TRUE, FALSE and NULL do not count, because people write `ORDER BY NULL` deliberately.
+    """
     if isinstance(key, Literal_):
         return key.value is not None and type(key.value) is not bool
     return not any(outermost(key, (Name, Aggregate, Window, Select)))

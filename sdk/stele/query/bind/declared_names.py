@@ -45,7 +45,10 @@ class DeclaredNames:
                 self._is_outer[name.at] = False
 
     def name(self, node: Name, scope: Scope, role: Role) -> Node:
-        """Resolve a name by the declarations. Raises QueryInvalid for a field that closed tables lack."""
+        """Resolve a name using the tables' schemas.
+
+        Raises QueryInvalid for an unknown field if the tables are closed (allow only declared fields).
+        """
         variable = scope.variable(node)
         if role is Role.PREFIX and (hidden := scope.hidden(node)) is not None:
             return replace(node, inferred=hidden.type)

@@ -41,7 +41,10 @@ class Dialect:
     """Integers, decimals and floats are distinct types. CAST truncates, and AVG of integers is a decimal."""
 
     overloads_operators: bool = True
-    """Binary operators get special handling and checks for row, literal and whole-document operands."""
+    """Whether an operator's meaning depends on its operands' syntax: `(a, b) < (1, 2)` compares rows.
+
+    This also enables checks for misused literals and whole documents as operands.
+    """
 
     compares_rows: bool = True
     """`(a, b)` before IN is compared column by column, and not as an array."""
@@ -63,7 +66,7 @@ class Dialect:
     # Access paths.
 
     searches_ranges: bool = True
-    """Indexes and joins serve `<` and `>`, too."""
+    """Whether index and join lookups use range conditions (`<`, `>`) as well as equalities."""
 
     counts_reads: bool = False
     """A run reports how many rows it has read, so COUNT(*) reads them all."""
@@ -86,7 +89,10 @@ class Dialect:
     """An operand of a wrong type is an error. Otherwise, the result is MISSING."""
 
     refuses_mixed_types: bool = False
-    """Comparing different types is an error. To raise it, indexes and joins also return other types."""
+    """Whether comparing values of different types is an error.
+
+    Index and join lookups must then also read values of other types, to fail as a full scan would.
+    """
 
     refuses_missing: bool = False
     """A field, element or collection that is not there is an error."""
@@ -152,9 +158,9 @@ class Dialect:
         return typed(compute, message) if self.refuses_wrong_types else compute
 
     def comparing(self, compute: Callable[..., Value]) -> Callable[..., Value]:
-        """Wrap an operator or function that compares its arguments.
+        """Wrap a comparison to fail on arguments of different types, which could never be equal.
 
-        If types are checked, it fails for values of several types, which are never equal.
+        Returns `compute` unchanged if this dialect does not refuse wrong types.
         """
         if not self.refuses_wrong_types:
             return compute
@@ -203,4 +209,4 @@ POSTGRES = Dialect(
     keeps_last_extreme=True,
     checks_aliases=False,
 )
-"""For the trees of stele.query.postgres, which has resolved all names and types."""
+"""The dialect for PostgreSQL statements, whose names and types stele.query.postgres has already resolved."""

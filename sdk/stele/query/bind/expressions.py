@@ -146,7 +146,7 @@ class ExpressionBinder:
         return tree.Coerced(node, at=node.at, inferred=Type("STRING", scale=given.scale))
 
     def _check_argument(self, given: Type, expected: Type, what: str, node: Node) -> None:
-        """Report a declared value that cannot be converted to the expected type."""
+        """Report an argument of `what` whose type, known from a schema, cannot convert to `expected`."""
         is_wrong = given.kind in _COLLECTIONS or (
             expected.kind in NUMBERS if given.kind == "BOOL" else expected is BOOL
         )

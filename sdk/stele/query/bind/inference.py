@@ -37,7 +37,7 @@ ARITHMETIC = words("+ - * / % MOD ABS SUM AVG ROUND CEIL CEILING FLOOR")
 
 
 def type_of(node: Node) -> Type:
-    """The type of a bound expression. A query with one column stands for the value in it."""
+    """The type of a bound expression. A one-column subquery has the type of its column."""
     if isinstance(node, Literal_):
         return of_value(plain(node.value))
     if isinstance(node, Parameter):
@@ -121,7 +121,10 @@ def row(fields: dict[str, Type], spread: Sequence[Type] = ()) -> Type:
 
 
 def of_cast(node: Cast, operand: Type) -> Type:
-    """The result type of CAST. It is a declared decimal or time only if the operand is."""
+    """The result type of CAST.
+
+    A decimal or timestamp result counts as schema-typed (`is_declared`) only if the operand has that type.
+    """
     kind = declared_kind(node.type)
     if kind == "DECIMAL":
         precision, scale, *_ = (*node.arguments, 0) if node.arguments else (operand.precision, operand.scale)

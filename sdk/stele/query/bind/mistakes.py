@@ -136,7 +136,7 @@ def misspelt(name: Name, holders: Sequence[Type]) -> str:
 
 
 def is_decided(left: Type, right: Type) -> bool:
-    """Whether Mistakes has checked the types of a comparison, so that its values need no check."""
+    """Whether a schema lets a comparison's types be checked up front, so that no per-row check is needed."""
     return any(
         own.is_declared and (other.kind != "ANY" or other.parameter is not None)
         for own, other in ((left, right), (right, left))
@@ -146,7 +146,8 @@ def is_decided(left: Type, right: Type) -> bool:
 def is_ordering(node: Node) -> bool:
     """Whether `node` is `<`, `<=`, `>`, `>=` or BETWEEN.
 
-    With these operators, an invalid date would silently drop all rows. With `=`, it may stand for "no date".
+    With these operators, an invalid date is an error: `day < '0000-00-00'` would silently drop all rows.
+    With `=`, it is only a warning, because the value may be a placeholder for "no date".
     """
     return isinstance(node, Operation) and node.operator in ("<", "<=", ">", ">=", "BETWEEN")
 

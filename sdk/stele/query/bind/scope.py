@@ -135,7 +135,7 @@ class Scope:
         return self.hidden(name) is not None
 
     def hidden(self, name: Node) -> Variable | None:
-        """The variable that the name would mean without GROUP BY, if that hides it."""
+        """The variable called `name` that GROUP BY has taken out of scope, or None."""
         for group, _, before in self.groups():
             if not isinstance(name, Name) or self.binds_within(name, group, or_there=True):
                 return None

@@ -27,9 +27,9 @@ _Columns = tuple[tree.Column, ...] | tree.Star | tree.OnlyValue | tree.Pivot
 _Write = TypeVar("_Write", tree.Insert, tree.Update, tree.Delete)
 
 _ALMOST_SAME = 0.8
-"""The similarity to a declared field's name at which an inserted field's name counts as misspelt.
+"""How similar (0 to 1) an inserted field's name must be to a declared name to be reported as a typo.
 
-Reads use a lower threshold, because their false warnings are dropped once a document has the field.
+Queries can use a lower threshold, because they withdraw the warning if some document has the field.
 """
 
 WIDENINGS_MAX = 32
@@ -304,7 +304,10 @@ class _StatementBinder:
         return replace(node, value=value, place=self.expressions.optional(node.place, scope))
 
     def _target(self, target: tree.Name | tree.Path, scope: Scope) -> Type:
-        """The type of the field that an edit changes. The write itself refuses what a closed table lacks."""
+        """The declared type of the field that an UPDATE changes, or ANY. Notes likely typos.
+
+        If the table forbids undeclared fields, the error comes later, when the document is written.
+        """
         root, *steps = (target.root, *target.steps) if isinstance(target, tree.Path) else (target,)
         variable = scope.variable(root)
         if variable is None and isinstance(root, tree.Name):
@@ -344,7 +347,10 @@ class _StatementBinder:
 
 
 def _of_any_level(type_: Type) -> Type:
-    """Strip the known literal and parameter from a type. They hold only for a recursion's initial rows."""
+    """Generalize the type of a recursive query's initial rows to all levels of the recursion.
+
+    A Type can record the literal or parameter that its value came from. Later rows have other values.
+    """
     return structs.replace(
         type_,
         text=None,

@@ -65,7 +65,7 @@ def excluding(compiler: Compiler, paths: Sequence[Path], value: Evaluate, scope:
 
 
 def _all_variables(compiler: Compiler, scope: Scope, star: Node) -> Evaluate:
-    """Compile `*`: the fields of documents, and other variables by name."""
+    """Compile `SELECT *`: documents expand to their fields; other variables become one column each."""
     parts = [(each.name, each.slot, each.has_fields) for each in scope.levels[0] if each.is_in_star]
     if len(parts) == 1 and parts[0][2]:
         slot = parts[0][1]
@@ -117,7 +117,7 @@ def _columns(compiler: Compiler, columns: tuple[Column, ...], scope: Scope) -> E
 
 
 def _without_prefix(node: Node, scope: Scope) -> Node:
-    """Simplify `x.z` to `z` if `x` is the query's only variable with fields."""
+    """Simplify `x.z` to `z` if an unqualified `z` could only be a field of `x`."""
     match node:
         case Path(root, (Field(name), *steps)) if scope.variable(name) is None:
             if with_fields(scope.levels[0]) == (scope.variable(root),):
@@ -199,7 +199,7 @@ def _names(step: Node, name: str) -> bool:
 
 
 def _is_at(step: Node, place: int) -> bool:
-    """Whether a step of the path leads to the element at this place."""
+    """Whether a path step, such as `[2]` or `[*]`, selects the array element at index `place`."""
     if isinstance(step, Index) and isinstance(step.key, Literal_):
         return type(step.key.value) is int and step.key.value == place
     return isinstance(step, Each) and not step.of_object

@@ -86,7 +86,7 @@ from stele.query.values.static_types import coercion, with_scale
 from stele.query.values.wrong_types import check_single, typed
 
 _FAILING = (Call, Case, Cast, In, Like, Object)
-"""Expressions whose evaluation can fail, besides operations."""
+"""Node types whose run-time errors get a source position added. Operators are handled separately."""
 
 
 class Uses(NamedTuple):
@@ -291,7 +291,7 @@ class Compiler:
         return compute
 
     def object_of(self, pairs: Iterable[tuple[Value, Value]], node: Node) -> dict[str, Value]:
-        """An object, without fields whose names are not strings."""
+        """Build an object from (name, value) pairs. Non-string names are skipped, or fail in strict mode."""
         fields = []
         for given, value in pairs:
             name = self.dialect.stored(given)

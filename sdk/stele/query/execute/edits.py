@@ -40,12 +40,15 @@ _Edit = Step
 """A function (document, current row) -> edited document."""
 
 _Place = Step
-"""Resolves one step of a path to the name or index in the value that it is applied to."""
+"""A compiled path step: a function from (object or array, row) to the field name or index to edit."""
 
 
 class Editor:
     def __init__(self, compiler: Compiler, node: Update | Delete, slot: int, scope: Scope) -> None:
-        """Prepare to compile `node`'s edits. `slot` is the row position after the document and its key."""
+        """Prepare to compile the edits of an UPDATE or DELETE.
+
+        A row is a tuple of variable values. `slot` is the first index after the target document and its key.
+        """
         self._compiler = compiler
         self.binder = compiler.binder
         self.dialect = compiler.dialect
@@ -54,7 +57,7 @@ class Editor:
         """The row position where the read-only variables of joined tables begin; None without a join."""
 
         self._nested: dict[int, list[tuple[_Place, Node]]] = {}
-        """The positions of elements in nested collections, by the slot of their variable."""
+        """For `FROM t, t.list AS x`: maps the row index of `x` to its compiled path in the document."""
         for each in node.nested if isinstance(node, Update) else ():
             self._nested[slot] = self._places_of_elements(each, slot + 1, scope)
             slot += 2 if each.key is None else 3
@@ -328,9 +331,9 @@ class Editor:
     def _found(
         self, document: Value, places: list[tuple[_Place, Node]], row: Row
     ) -> tuple[list[str | int], Value]:
-        """Resolve a path to its names and indexes and its value, to keep `$ion` up to date.
+        """Follow a compiled path. Returns (its field names and array indexes, the value there or MISSING).
 
-        Returns an empty path for documents without `$ion`.
+        Used to update `$ion`, the member that records Ion types. Without that member, the path is empty.
         """
         path: list[str | int] = []
         if self.dialect.has_exact_values or not isinstance(document, dict) or ION not in document:

@@ -115,7 +115,7 @@ def _by_value(distance: Callable[[Partition], Any], order: Sort, whole: Partitio
         return 1, exact.copy_negate() if order.descending else exact
 
     def rank(keys: Sequence[Any]) -> tuple[Any, ...]:
-        """A key for bisection, which puts other types before or after the numbers."""
+        """A row's key for binary search. Non-numbers go to the end at which ORDER BY puts them."""
         kind, *value = keys[0]
         if kind == NUMBER:
             return place_of(value[0])

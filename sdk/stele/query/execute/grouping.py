@@ -145,9 +145,9 @@ def _identities(values: Sequence[Value]) -> object:
 def accumulator_of(
     binder: Binder, node: Aggregate, scope: Scope, compute: Compute
 ) -> Callable[[], Accumulator] | None:
-    """The factory of an aggregate's incremental accumulator.
+    """Return a factory of accumulators that compute the aggregate incrementally.
 
-    None if the aggregate needs all its values, and in statements that write or are over Ion.
+    Returns None if the aggregate needs all values at once, or if the statement writes or uses Ion values.
     """
     function = node.function
     if binder.dialect.has_exact_values or binder.dialect.refuses_mixed_types or function == "STRING_AGG":

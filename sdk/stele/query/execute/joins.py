@@ -34,7 +34,7 @@ class _HashTable(NamedTuple):
 
 
 class Bound(NamedTuple):
-    """A condition such as `right = left` or `right < left`. `name` is the name of the right side."""
+    """A join condition `right <operator> left`. `name` labels the right expression in EXPLAIN."""
 
     operator: str
     left: Evaluate

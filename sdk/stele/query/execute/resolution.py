@@ -90,7 +90,10 @@ def contested_value(binder: Binder, node: Name, meaning: Contested) -> Evaluate:
 
 
 class Ranged(NamedTuple):
-    """What a source of FROM ranges over: a Table, or a value that depends on these `slots` of a row."""
+    """A compiled FROM expression.
+
+    `value` computes the table or collection to iterate. `slots` are the row indexes that `value` reads.
+    """
 
     value: Evaluate
     slots: frozenset[int]
@@ -192,7 +195,7 @@ class FieldName:
         return None if is_unmatched else MISSING
 
     def _check_meaning(self, row: Row, meaning: Variable | str) -> None:
-        """Raises EvaluationFailed if the name had another meaning for an earlier row."""
+        """Raise EvaluationFailed if this name resolved to another variable or table in an earlier row."""
         if self._has_meanings:
             before = row[0].built.setdefault(self, meaning)
             if before is not meaning:
@@ -206,7 +209,10 @@ class FieldName:
 
 
 def _other_meaning(meaning: Variable | WholeTable) -> tuple[Evaluate, str]:
-    """The fallback for a name that is not a field, and its description for errors."""
+    """Compile a name as a variable or a table, for documents that have no field of that name.
+
+    Returns (the function that reads the value, a description for error messages).
+    """
     if isinstance(meaning, Variable):
         return itemgetter(meaning.slot), f"the document, x in FROM {quoted(meaning.name)} AS x"
     table, is_collection = meaning
@@ -238,7 +244,10 @@ def resolved_field(variable: Variable, name: Name) -> Evaluate:
 
 
 def table_prefix(binder: Binder, root: Evaluate, node: Path, variable: Variable) -> Evaluate:
-    """Wrap the root of `table.field` to fail if the document also has a path `table.field`."""
+    """Wrap `root`, which evaluates the `t` of `t.a`, to fail if the path is ambiguous.
+
+    The path is ambiguous if a document of table `t` itself has a field `t` that contains `a`.
+    """
     table, first = node.root, node.steps[0]
     if not isinstance(table, Name) or not isinstance(first, Field) or variable.is_named(first.name):
         return root
@@ -282,7 +291,10 @@ def index_step(binder: Binder, node: Index, key: Evaluate) -> Step:
 
 
 def followed(node: Path, root: Evaluate, steps: Sequence[Step], absent: Value) -> Evaluate:
-    """Combine a compiled root and steps into a path. A null root gives `absent`."""
+    """Build the evaluator of a path such as `a.b[0]` from its compiled `root` (a) and `steps` (.b, [0]).
+
+    A null root gives `absent`. A path with a wildcard gives a bag of all matches.
+    """
     first_each = next((n for n, each in enumerate(node.steps) if isinstance(each, Each)), len(steps))
     before, behind = steps[:first_each], list(zip(node.steps, steps, strict=True))[first_each:]
 

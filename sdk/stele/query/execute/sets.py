@@ -14,7 +14,10 @@ from stele.query.values.timestamps import Timestamp
 
 
 def alike_rows(lefts: list[Value], rights: list[Value]) -> Sequence[list[Value]]:
-    """Coerce strings on both sides, in columns that also hold times or declared decimals."""
+    """Make the two inputs of a set operation comparable, and return (left rows, right rows).
+
+    If a column holds timestamps or DECIMAL field values, its strings are parsed as that type.
+    """
     converters = {
         name: as_time if type(value) is Timestamp else as_number
         for each in (*lefts, *rights)

@@ -18,7 +18,7 @@ from stele.query.values.number_texts import MISORDERED, are_misordered, are_mixe
 from stele.query.values.order import NUMBER, TEXT, Key, order_key, sort_key
 
 Keyed = tuple[list[Any], Any]
-"""The sort keys, and the value."""
+"""An item to sort, as (its sort keys, the item)."""
 
 _ABSENT_KEY = order_key(None)
 

@@ -11,13 +11,16 @@ from stele.query.values.model import MISSING, Value, is_known, plain
 
 
 class Strict:
-    """The additional checks of strict mode."""
+    """Wraps compiled expressions for strict mode, in which a missing field or element is an error."""
 
     def __init__(self, binder: Binder) -> None:
         self.failed = binder.failed
 
     def field(self, evaluate: Evaluate, slots: Sequence[int], node: Name) -> Evaluate:
-        """Wrap a field read to fail if the field is missing, unless all `slots` are null or missing."""
+        """Wrap a field read to fail if the field is missing.
+
+        `slots` are the row indexes of the documents searched. If all are null or missing, nothing fails.
+        """
 
         def present(row: Row) -> Value:
             found = evaluate(row)

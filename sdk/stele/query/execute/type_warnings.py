@@ -33,7 +33,7 @@ TypeWarning = Callable[[Row, str], None]
 """Reports a type problem for a row, as a warning or an error."""
 
 Watch = Callable[[Row, Value, Value], None]
-"""Examines the operands of a comparison, of which one has a type in WATCHED."""
+"""A callback (row, left, right) that warns of a misleading comparison with a string or timestamp."""
 
 WATCHED = frozenset((str, Timestamp))
 

@@ -31,7 +31,7 @@ _Compile = Callable[[Window, Sequence[Evaluate], Frames, Compiler], _Compute]
 
 
 class _Function(NamedTuple):
-    """A function with `least` to `most` arguments."""
+    """A window function's compiler, and its minimum and maximum number of arguments."""
 
     compile: _Compile
     least: int = 0

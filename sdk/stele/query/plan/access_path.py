@@ -43,10 +43,11 @@ class Ordered(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """A way to read a table. `index` is None for the documents' keys.
+    """An access path: a full scan, a lookup by document key, or a search of `index`.
 
-    `ranges` are None for all documents; they may depend on `slots` of the row of earlier sources. `text`
-    describes the terms used, as in `year>?`. `is_ordered`: documents arrive in the required order.
+    `ranges` computes the key ranges to read, or is None to read everything. It may use values of tables that
+    were joined earlier, at the row indexes `slots`. `text` shows the conditions used, as in `year>?`.
+    `is_ordered` means that the documents arrive in the required order.
     """
 
     index: Index | None = None

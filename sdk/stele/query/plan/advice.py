@@ -24,9 +24,9 @@ class Advice(msgspec.Struct, frozen=True):
 
 
 def advise(observed: Sequence[Observed], indexes: Mapping[str, Sequence[Index]], since: str) -> list[Advice]:
-    """Recommend changes to each table's `indexes` from the statements `observed`.
+    """Recommend indexes to create or drop, based on the `observed` statements.
 
-    Missing indexes come first, sorted by the documents that they would have saved.
+    Missing indexes come first, sorted by how many document reads each would have avoided.
     """
     missing = _missing(observed, indexes)
     advice = [

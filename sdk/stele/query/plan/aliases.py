@@ -32,16 +32,19 @@ _ELEMENT = Name("an element", is_quoted=True, scoped=True, text="an element")
 
 
 class AliasCheck:
-    """Warns of column aliases that are used as fields. `plan` compiles its probe queries."""
+    """Warns when a SELECT alias is used in a clause, such as WHERE, that reads it as a field name.
+
+    `plan` compiles the extra queries that check whether any document has such a field.
+    """
 
     def __init__(self, binder: Binder, plan: Callable[[Select, Scope], Values]) -> None:
         self._binder = binder
         self._plan = plan
 
     def checked(self, node: Select, others: object, rows: Rows, scope: Scope) -> Rows:
-        """Wrap `rows` to warn of aliases used as fields in ON, LET, WHERE or `others`.
+        """Wrap `rows` to warn of SELECT aliases used in ON, LET, WHERE or the expressions `others`.
 
-        Further documents are read only if the first row lacks the field.
+        A real field may share an alias's name. The tables are searched for it only if the first row lacks it.
         """
         dialect, holders = self._binder.dialect, with_fields(scope.levels[0])
         # In strict mode a missing field is an error already.

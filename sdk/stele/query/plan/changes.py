@@ -42,9 +42,9 @@ from stele.rules.declaration import folded
 
 
 class Change(NamedTuple):
-    """A changed document: MISSING when deleted.
+    """One write that a statement makes. `document` is the new content, or MISSING for a deletion.
 
-    `key` is None for a new document without one. `returned` has the row of RETURNING, if there is one.
+    `key` is None if a new document has no key yet. `returned` holds the RETURNING row, if any.
     """
 
     table: str
@@ -64,11 +64,11 @@ Updated = Callable[[Change, Change], Value]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Merge(Insert):
-    """An INSERT with ON CONFLICT handling: the callback `resolve` turns the proposed rows into changes.
+    """An INSERT with ON CONFLICT. The callback `resolve` turns the proposed rows into changes.
 
-    `target` and `excluded` each define variables for a document and its key. In RETURNING, `target` is the
-    new document. In the DO UPDATE expression, `updated`, it is the stored document, and `excluded` is the
-    proposed one. `related` names the other tables that constraint checks read.
+    `updated` is the DO UPDATE expression. `excluded` binds the proposed document and its key.
+    `target` binds the stored document and its key in DO UPDATE, but the resulting document in RETURNING.
+    `related` names the other tables that constraint checks read.
     """
 
     target: Source
@@ -80,7 +80,7 @@ class Merge(Insert):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CheckedUpdate(Update):
-    """An UPDATE whose changes pass through its dialect's `check`, which needs the `related` tables."""
+    """An UPDATE with constraint checks. `check` validates the changes, and reads the `related` tables."""
 
     check: Callable[[Iterable[Change], Row], Iterator[Change]] = field(compare=False)
     related: tuple[Name, ...]

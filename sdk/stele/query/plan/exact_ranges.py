@@ -54,7 +54,7 @@ class Column(NamedTuple):
 
 @dataclass(frozen=True, eq=False)
 class _Predicate:
-    """A comparison of the index's field at `place`."""
+    """The condition `field <operator> operand`. `place` is the field's position in the index."""
 
     place: int
     operator: str
@@ -140,7 +140,10 @@ class IndexMatch:
         return partial(self._ranges, alternatives) if all(map(_is_prefix, alternatives)) else None
 
     def _reads_absent(self, alternatives: _Alternatives) -> bool:
-        """Whether a lookup may read documents that lack a field in WHERE, an error in strict mode."""
+        """Whether an index lookup may return documents that lack a field which WHERE tests.
+
+        In strict mode, evaluating WHERE on such a document is an error.
+        """
         tests = [test for each in alternatives for test in each if not self._columns[test.place].is_required]
         return any(len(alternatives) > 1 or each.operator in _READING_ABSENT for each in tests)
 
@@ -261,7 +264,7 @@ def _declared(declaration: Declaration, steps: Steps) -> Column | None:
 
 
 def _is_prefix(tests: Sequence[_Predicate]) -> bool:
-    """Whether all fields before the last tested one have an equality."""
+    """Whether the conditions use a prefix of the index: `=` on every field before the last field tested."""
     return _equal_places(tests).issuperset(range(max([each.place for each in tests], default=0)))
 
 
@@ -303,9 +306,9 @@ def _held(field: Field, value: Value, *, takes_texts: bool) -> tuple[Value, int]
 
 
 def _matching(field: Field, pattern: Value) -> _Keys:
-    """The key range for `LIKE 'prefix%'`.
+    """The index key range for `LIKE 'prefix%'`. Raises _Inexact for other patterns.
 
-    Raises _Inexact for other patterns, and for any backslash: writes must refuse one before `_` or `%`.
+    A backslash also raises _Inexact, because a write must still fail if a backslash precedes `_` or `%`.
     """
     if field.type != "STRING" or type(pattern) is not str or "\\" in pattern:
         raise _Inexact

@@ -35,7 +35,7 @@ class Reading:
         return create_index(self.table, self.wanted) if self.wanted else None
 
     def text(self, name: str) -> str:
-        """The step as text. `name` is the variable's name."""
+        """The EXPLAIN line for this table read, such as `SCAN cars AS c`. `name` is the table's alias."""
         source = self.table if name == self.table else f"{self.table} AS {name}"
         if self.totals is not None:
             step = f"TOTAL {source} USING PROVABLE INDEX {self.totals.name}"
@@ -86,7 +86,7 @@ class Steps:
 
     @contextmanager
     def left_out(self) -> Iterator[None]:
-        """Discard steps added within the block: they are listed already, in another form."""
+        """Discard the EXPLAIN lines added inside the `with` block, for work that is already listed."""
         rows, readings = len(self._rows), len(self.readings)
         yield
         del self._rows[rows:], self.readings[readings:]

@@ -22,7 +22,7 @@ _FIRST_DAY = datetime(1, 1, 1, tzinfo=UTC)
 
 
 def encoded_values(group: bytes) -> list[bytes]:
-    """Split the beginning of a key into its encoded values."""
+    """Split `group`, a prefix of an index key, into one encoded value per field."""
     found = []
     while group:
         size_bytes = scalars_size_bytes(group, 1)

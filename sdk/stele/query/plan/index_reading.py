@@ -123,7 +123,11 @@ def _is_by_value(field: Ordered, fields: Sequence[IndexField]) -> bool:
 def _warn(
     row: Row, field: str, place: int, wanted: Sequence[Range], read: Callable[[Sequence[Range]], Documents]
 ) -> None:
-    """Warn, as a scan would, if the field holds numeric strings. Reads one index entry per execution."""
+    """Warn that an index search for a number skips numeric strings such as "12", if `field` has any.
+
+    A full scan gives the same warning. `place` is the field's position in the index, and `wanted` the ranges
+    searched. Reads one index entry per execution.
+    """
     equal = next((each.equal[:place] for each in wanted if len(each.equal) >= place), None)
     if equal is None or (_warn, field) in row[0].built:
         return
@@ -193,7 +197,10 @@ class _OrderedReader:
         return found if is_quoted(field.steps) else structs.replace(found, has_other_case=False)
 
     def _strays(self, wanted: Sequence[Range], contents: Contents) -> Iterator[_Pair]:
-        """Yield the documents whose index position is unrelated to their sort position."""
+        """Yield the documents that the index orders differently from ORDER BY.
+
+        An example is an Ion number that is stored, and thus indexed, as a string.
+        """
         steps, place = self._first.steps, self._first.place
         if contents.has_other_case:
             folded = tuple([(name, False) for name, _ in steps])

@@ -56,7 +56,10 @@ class Chain(NamedTuple):
         return None
 
     def scope(self, order: Sequence[int], before: Scope) -> Scope:
-        """Extend `before` with the joined variables: listed in SQL order, but stored in rows in `order`."""
+        """Return the scope `before`, extended with the variables of the joined tables.
+
+        The variables are listed as written in FROM, but their row indexes follow the join order, `order`.
+        """
         found: dict[int, list[Variable]] = {}
         width = before.width
         for place in order:

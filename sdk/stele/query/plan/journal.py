@@ -64,7 +64,7 @@ def walk_of(
     descending: bool,
     authors: Authors | None = None,
 ) -> Walk:
-    """A walk that finds all changes which meet the conditions, and possibly others."""
+    """Compute the range and filters of a journal scan. It finds all matching changes, and maybe more."""
     first, last = _places(terms, row)
     for arms in alternatives:
         firsts, lasts = zip(*[_places([*terms, *arm], row) for arm in arms], strict=True)
@@ -78,7 +78,7 @@ def _places(terms: Sequence[Term], row: Row) -> tuple[Place, Place]:
 
 
 def _integers(terms: Sequence[Term], column: str, row: Row) -> tuple[int, int]:
-    """The least and the greatest value that a column may have."""
+    """The inclusive (minimum, maximum) that the conditions `terms` allow for the integer `column`."""
     spans = ranges.intersection(_spans(terms, column, "number", row), [ranges.like_type(0)])
     low, high = (bisect_left(range(INTEGER_MAX), each, key=order_key) for each in ranges.hull(spans))
     return low, high - 1

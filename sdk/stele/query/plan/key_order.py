@@ -35,7 +35,10 @@ def place_of(scope: Scope) -> Place | None:
         return tuple([key if type(key := row[slot]) is str else "" for slot in slots])
 
     def after_first(row: Row) -> tuple[int | str, ...]:
-        """The sort key if the first source is not a table: its arrival order, then document keys."""
+        """A row's sort key when the first FROM item is not a table, and so has no document keys.
+
+        The key is the sequence number of that item's element, followed by the joined documents' keys.
+        """
         before, number = row[0].built.get(after_first, (None, 0))
         number += row[own[0].slot] is not before
         row[0].built[after_first] = row[own[0].slot], number

@@ -54,7 +54,11 @@ class ProvableTable(Table):
         get: Callable[[str], Documents],
         subtotals: Subtotals = lambda index, ranges, fields: None,
     ) -> None:
-        """Take callbacks to read index ranges (`entries`), scan (`read`) and look up a key (`get`)."""
+        """Create a table from callbacks that fetch its data.
+
+        `entries` reads index ranges, `read` scans the table, and `get` looks up a document key. `total`
+        counts and sums index ranges, and `subtotals` does so per group.
+        """
         super().__init__(read, get, total=total, subtotals=subtotals)
         self._declaration = declaration
         self._entries = entries
@@ -62,7 +66,11 @@ class ProvableTable(Table):
     def accessed(
         self, access: Access, row: Row, first: FirstRows | None, watched: Container[str]
     ) -> Documents:
-        """Read the documents of an access path through the provable indexes."""
+        """Read the documents of an access path through the provable indexes.
+
+        `first` gives exact ranges and a row limit, if the query needs only the first rows. `watched` names
+        the fields for which to warn of numbers stored as strings.
+        """
         arms = access.arms or (access,)
         index = arms[0].index
         if any(each.index != index for each in arms):
@@ -101,9 +109,10 @@ def _sorted(access: Access, documents: Documents) -> Documents:
 
 
 def _as_indexed(place: Sequence[Any], texts: Sequence[int]) -> Sequence[Any]:
-    """The prefix of a sort key by which the index is sure to be ordered.
+    """Cut the sort key `place` to the prefix on which index order and ORDER BY are sure to agree.
 
-    It ends before the first string with a leading digit, which may be a time.
+    `texts` are the positions of string fields. The cut is at the first string that starts with a digit:
+    ORDER BY may sort such a string as a timestamp, whereas the index sorts it as text.
     """
     for number in texts:
         if (TEXT, "0") <= place[number] < (TEXT, ":"):

@@ -93,8 +93,8 @@ class QueryPlanner:
     ) -> None:
         """Create a planner for one statement.
 
-        It uses the indexes of AS OF tables only with `reads_former_indexes`. Otherwise, it builds an
-        alternative plan with a planner that has this flag, and the choice is made at run time.
+        `reads_former_indexes` allows index lookups on AS OF tables. By default, such a query is planned
+        twice, with and without those indexes, and one plan is chosen at run time.
         """
         former = {name for name, each in past_tables.items() if each.moments and indexes.get(name)}
         present = {name: each for name, each in indexes.items() if name not in former}

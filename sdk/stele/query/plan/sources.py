@@ -80,10 +80,11 @@ class Needs(NamedTuple):
 class Wishes(NamedTuple):
     """The conditions, order and hints that a query pushes down to a FROM item.
 
-    `may_stop`: if rows arrive in `order`, only the first ones are needed. `is_kept`: the rows are cached, so
-    must not depend on other sources. `is_for_all`: the source is read again for each row of a full scan.
-    `first`: the expressions that filter or sort a single table. Other fields need to be decoded only for the
-    rows that remain (stele.query.values.projection).
+    `may_stop`: the query can stop early if the rows arrive sorted by `order`.
+    `is_kept`: the rows are cached, so they must not depend on other FROM items.
+    `is_for_all`: the item is read again for each row of a full scan.
+    `first`: the expressions that filter or sort a single table. The fields that they use are decoded first,
+    and the remaining fields only for the selected rows (stele.query.values.projection).
     """
 
     where: tuple[Condition, ...] = ()
@@ -356,7 +357,7 @@ class SourcePlanner:
         return Found(rows, access.slots, access.is_ordered, not found, totals)
 
     def _journal(self, node: Source, table: str, terms: Terms, inner: Scope, wishes: Wishes) -> Found:
-        """Plan `changes()`."""
+        """Plan `FROM changes()` as a journal scan whose range and direction follow WHERE and ORDER BY."""
         found, alternatives = terms.of(wishes.where), terms.alternatives(wishes.where)
         descending = is_descending(order_of(terms, wishes.order, inner, may_stop=wishes.may_stop))
         used = self.used_fields.get(table, WHOLE)
@@ -371,7 +372,10 @@ class SourcePlanner:
         return Found(rows, frozenset(), descending is not None, not found)
 
     def _with_key(self, table: str, terms: Sequence[Term]) -> list[Term]:
-        """Add a primary key lookup to `terms`, except for history(), whose rows may predate that key."""
+        """Add a lookup by document key if the conditions `terms` fix the whole primary key.
+
+        Skipped for history(), whose revisions may have been written before the primary key was declared.
+        """
         past = self._past_tables.get(table)
         return with_key_term(terms, None if past and past.is_history else self.binder.declarations.get(table))
 
@@ -384,7 +388,7 @@ class SourcePlanner:
         return [IndexMatch(each, declaration, self.compiler, terms, scope) for each in provable]
 
     def _terms(self, node: Source, table: str, own: Sequence[Variable]) -> Terms:
-        """Build the finder of indexable conditions for the source with the variables `own`."""
+        """Create the object that finds indexable conditions on a FROM item. `own` are its variables."""
         past = self._past_tables.get(table)
         of_revisions = past is not None and (past.is_history or past.is_committed)
         return Terms(
@@ -515,9 +519,9 @@ class SourcePlanner:
         return joins.LookedUp(lookups, kept(whole.rows, sides), table)
 
     def _early(self, conditions: Sequence[Condition], start: int, end: int, low: int) -> list[Evaluate]:
-        """Compile the conditions that can filter as soon as the slots [start, end) are bound.
+        """Compile the conditions that can be applied early, at one step of a join.
 
-        Their highest slot is in that range, and they use no slot below `low`.
+        The step fills `row[start:end]`. A condition must read from that part, and only from `row[low:end]`.
         """
         found = [self.compiler.tracked(*each) for each in conditions]
         return [
@@ -608,7 +612,7 @@ def _are_tables(sources: Sequence[Source], scope: Scope) -> bool:
 
 
 def _usable(terms: Sequence[Term], is_alone: bool) -> list[Term]:
-    """The terms, without those that depend on other sources if `is_alone`."""
+    """Filter indexable conditions: a table read on its own (`is_alone`) cannot use other tables' values."""
     return [each for each in terms if not (is_alone and each.slots)]
 
 
@@ -631,7 +635,10 @@ def _binding(node: Source, elements: Callable[[Row], Iterable[Element]]) -> Rows
 
 
 def _with_documents(node: Source, row: Row, pairs: Documents) -> Iterable[Row]:
-    """Extend `row` with each document, and its key for BY. An AT variable is MISSING."""
+    """Yield a copy of `row` per document, extended with the variables of `FROM t AS x AT i BY k`.
+
+    `x` is the document. If present, `k` is its key, and the position `i` is always MISSING.
+    """
     if node.place is not None:
         return _binding(node, lambda row: ((each, MISSING, key) for key, each in pairs))(row)
     if node.key is not None:

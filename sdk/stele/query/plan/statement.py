@@ -58,10 +58,13 @@ class Plan:
     parameters: int
     evaluate: Evaluate
     query: Query | None = None
-    """None for an expression, and for a statement that writes."""
+    """The planned query; None if the statement is a bare expression or a write."""
 
     past_tables: Mapping[str, Callable[[Row], Past]] = field(default_factory=dict)
-    """For each AS OF, history() or similar source, by internal name: a function that tells what to read."""
+    """Maps the internal name of each AS OF, history() or similar FROM item to a function.
+
+    At run time, the function returns the table and the point or range of history to read.
+    """
 
     changes: Changes | None = None
     schema_change: SchemaChange | CompoundChange | None = None
@@ -90,7 +93,10 @@ class Plan:
     """A CREATE TABLE IF NOT EXISTS whose table exists."""
 
     def sources(self, parameters: Sequence[Value], context: RunContext) -> tuple[Past, ...]:
-        """The tables on which a finished run depends, even if its access path has read no document."""
+        """The tables, current or historical, on which the result of a finished execution depends.
+
+        Includes tables in which a lookup found no document. `context` is that execution's context.
+        """
         row, past = (Run({}, parameters, context),), self.past_tables
         names = self.from_tables | context.whole_tables
         return tuple([past[name](row) if name in past else Snapshot(name) for name in names])
@@ -159,13 +165,14 @@ def plan(
     is_draft: bool = False,
     uses_v1_rules: bool = False,
 ) -> Plan:
-    """Compile a statement for these tables. Raises QueryInvalid.
+    """Compile a statement. Raises QueryInvalid.
 
-    It may read only `tables`, and change only `writable`, by default all of them. `indexes` are those of each
-    table. `literals` defines the literals, by default those of JSON. `dropped` tables can be read as of the
-    past. `strict`: a wrong type or a missing field is an error. `declarations` may have those of past tables,
-    by their names in `past_sources`. `is_draft`: they are not known yet, and the plan cannot run.
-    `uses_v1_rules` is as in Dialect.
+    The statement may read only `tables`, and change only `writable` (default: all). `dropped` tables can be
+    read as of the past. `literals` defines how literals are read (default: as JSON). With `strict`, a wrong
+    type or a missing field is an error. `uses_v1_rules` is as in Dialect.
+
+    `indexes` and `declarations` (schemas) are keyed by table name. Historical schemas use the names that
+    `past_sources` returns. Set `is_draft` if the schemas are not known yet; such a plan cannot run.
     """
     tree, parameters, past_tables = parse(text, literals)
     scope = Scope(tuple(tables))
@@ -205,7 +212,10 @@ def plan(
 def past_sources(
     text: str, tables: Iterable[str], literals: Literals | None = None, *, dropped: Iterable[str] = ()
 ) -> Mapping[str, Callable[[Row], Past]]:
-    """The past states that a statement reads, whose declarations `plan` needs. Raises QueryInvalid."""
+    """Find a statement's AS OF, history() and similar FROM items, whose schemas `plan` needs.
+
+    Maps each item's internal name to a function that returns the table and time to read. Raises QueryInvalid.
+    """
     reader = Binder(text, Dialect.of(literals))
     return _past(parse(text, literals).past_tables, reader, Steps(), Scope(tuple(tables)), dropped)
 

@@ -54,7 +54,7 @@ class Condition(NamedTuple):
 class FieldPath(NamedTuple):
     """A reference, in a condition, to a field of the table being planned.
 
-    `is_exact` means that the reference has no fallback meaning in documents that lack the field.
+    `is_exact` is false if, where a document lacks the field, the name may mean something else, like a table.
     """
 
     names: tuple[str, ...]
@@ -71,8 +71,8 @@ class Term(NamedTuple):
     `values` computes the lookup values of an equality, and `spans` the intervals of a range condition.
     `slots` are the row positions of the previously joined values that these functions read.
 
-    A write must fail if a document's value cannot be compared with the condition's, so it must read such
-    values too. For an equality, `others` computes their intervals; for a range, `spans` includes them.
+    A write with `WHERE a = 5` must fail if some `a` is a string, so it also reads the index intervals of
+    incomparable types. `others` computes these intervals for an equality; `spans` includes them for a range.
     """
 
     path: tuple[str, ...]
@@ -90,9 +90,9 @@ ALTERNATIVES_MAX = 50
 
 
 class Terms:
-    """Finds the indexable conditions on one source of FROM.
+    """Finds the indexable conditions on one FROM item.
 
-    The source's variables begin at slot `own`. `key` is the variable of its document key.
+    `own` is the index of the item's document in the row tuple. `key` is the variable for the document's key.
     """
 
     def __init__(
@@ -103,7 +103,10 @@ class Terms:
         *,
         of_revisions: bool = False,
     ) -> None:
-        """Set `of_revisions` if rows are revisions: the document is `data`, and its key `metadata.id`."""
+        """Prepare to find conditions on the document at row index `own`, or on its key variable `key`.
+
+        Set `of_revisions` if rows are revisions: the document is `data`, and its key `metadata.id`.
+        """
         self._compiler = compiler
         self._own = own
         self._dialect = compiler.dialect
@@ -119,7 +122,8 @@ class Terms:
     def _of_tested_type(self, term: Term, conditions: Sequence[Condition]) -> Term:
         """Narrow an index lookup in a write to the type that an IS condition requires.
 
-        Writes normally read other types too, to raise type errors. `a IS INT AND a = 5` cannot raise one.
+        A write with `a = 5` also reads the entries where `a` is not a number, in order to raise a type error.
+        With `a IS INT AND a = 5`, no such error is possible.
         """
         for node, scope in conditions if self._finds_others else ():
             if not isinstance(node, IsType) or (value := types.example(node.type)) is None:
@@ -306,7 +310,10 @@ class Terms:
         yield _range(field, f"{self._name(field)} LIKE ?", slots | others, spans)
 
     def _alternatives(self, node: Operation, scope: Scope) -> Iterator[Term]:
-        """Find `a = 1 OR a = 2`, with or without other conditions on each side."""
+        """Yield one combined index condition for each field that every branch of an OR restricts.
+
+        For example, `(a = 1 AND b = 3) OR a = 2` yields the equivalent of `a IN (1, 2)`.
+        """
         first, *others = [list(self._terms(each, scope)) for each in chain(node)]
         for one in first:
             same = [next((each for each in terms if each.path == one.path), None) for terms in others]
@@ -367,7 +374,7 @@ def _absent(field: FieldPath) -> Callable[[Row, IndexField], Matches]:
 
 
 def _of_type(find: Spans, example: Value) -> Spans:
-    """Restrict the spans of `find` to values with the type of `example`."""
+    """Wrap `find`, which computes index intervals, to cover only values of the same type as `example`."""
 
     def spans(row: Row, held: IndexField) -> list[Span]:
         return ranges.intersection(find(row, held), held.like_type(example))

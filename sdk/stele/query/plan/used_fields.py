@@ -43,7 +43,7 @@ _NO_MEMBER = ""
 """A last path component meaning that the query needs the field itself, but none of its nested fields."""
 
 _Use = tuple[Name | Source, tuple[str, ...]]
-"""A name or the variable of a source, and the fields that are read from it."""
+"""One read by a query, as (the identifier or FROM item that is read, the field names that follow it)."""
 
 
 def used_fields(query: Node, scope: Scope) -> Mapping[str, Paths]:

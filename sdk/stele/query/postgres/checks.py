@@ -119,7 +119,10 @@ def _term(
 def _rounds_harmlessly(
     name: str, term: Condition, fields: Mapping[str, Field], compared: Sequence[tree.Node]
 ) -> bool:
-    """Whether the routine casts to a float, and its rounding cannot change the result of a comparison."""
+    """Whether function `name` is a cast to float whose rounding cannot change a comparison's result.
+
+    `term` is the cast's argument, `fields` the table's columns, and `compared` the comparison's operands.
+    """
     if (found := _to_float(name)) is None:
         return False
     (whole, scale), is_double = _digits(term, fields), found[2] != "real"

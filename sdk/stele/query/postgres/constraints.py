@@ -37,7 +37,7 @@ CHECK_VIOLATION = "23514"
 
 
 class Unique(NamedTuple):
-    """A unique index on columns, or the key of the documents."""
+    """A uniqueness constraint, enforced by a unique index or, if `is_key`, by the document key."""
 
     name: str
     columns: tuple[str, ...]
@@ -134,7 +134,7 @@ class Constraints:
         return Failed(NOT_SUPPORTED, f"{relation} cannot hold this row: {error.fact}")
 
     def holder(self, unique: Unique, valid: Valid, row: Row) -> tuple[str, Value] | None:
-        """The stored document with which a new one conflicts in a unique index."""
+        """Find the stored (key, document) that the new row `valid` duplicates in a unique index, if any."""
         documents: run.Table = row[0].tables[self.table.name]
         if (mark := mark_of(unique, valid.typed)) is None or not self.table.may_read:
             return None

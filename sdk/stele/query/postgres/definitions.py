@@ -36,7 +36,7 @@ _TEXTS = ("text", "varchar")
 
 
 def definition(text: str, tables: Iterable[Table]) -> tuple[SchemaSteps, str]:
-    """The steps and the command tag of a statement. Raises QueryInvalid."""
+    """Parse CREATE, ALTER or DROP into (schema changes to run, command tag). Raises QueryInvalid."""
     parser = _Parser(text, tables)
     steps, tag = parser.statement()
     parser.finish()

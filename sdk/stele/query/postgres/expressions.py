@@ -16,7 +16,10 @@ from stele.query.syntax import tree
 
 EXPRESSIONS_FREE = 10_000
 EXPRESSIONS_PER_CHARACTER = 2
-"""Limits the expanded statement. BETWEEN, CASE and WITH copy expressions, exponentially if nested."""
+"""How many expression nodes a statement may expand to per character of its text, beyond EXPRESSIONS_FREE.
+
+BETWEEN, CASE and WITH copy expressions, exponentially if nested.
+"""
 
 
 def joined(operator: str, conditions: Sequence[tree.Node]) -> tree.Node:

@@ -18,7 +18,10 @@ from stele.query.postgres.types import Type
 from stele.query.values.decimals import DIGITS_MAX, is_numeric
 
 DIGITS = {"float4": 6, "float8": 15}
-"""Significant digits in a cast to numeric. With more before the point, a float prints with an exponent."""
+"""The significant digits that each float type keeps in a cast to numeric.
+
+A float with more integer digits than this is printed with an exponent.
+"""
 
 _SINGLE = struct.Struct("f")
 _BITS = {"float4": 24, "float8": 53}

@@ -73,7 +73,7 @@ from stele.query.values.routines import Routine
 from stele.rules.declaration import folded
 
 _Entry = tuple[str, str, Compute]
-"""The names, the types and the computation of a function."""
+"""An SQL function, as (space-separated names, type signature as text, implementation)."""
 
 _ARGUMENTS_MAX = 100
 _WHOLE_HOURS = re.compile(r"T[0-9:.]+[+-][0-9]{2}(?!:)")
@@ -409,7 +409,7 @@ def call(name: str, arguments: Sequence[Typed], at: int = 0) -> Typed:
 def default_call(name: str) -> Typed:
     """Resolve a function without arguments in a DEFAULT, including gen_random_uuid().
 
-    Only a DEFAULT may be random: the engine may evaluate other expressions once, or several times per row.
+    Random functions are allowed only here, because other expressions may not run exactly once per row.
     """
     if name == "gen_random_uuid":
         return Typed(Call.of(Routine(name, lambda: str(uuid.uuid4())), ()), UUID)

@@ -13,9 +13,10 @@ from stele.query.syntax import tree
 def group_keys(
     given: Sequence[tree.Node], uses: object, own: Namespace, at: int
 ) -> tuple[tree.GroupKey, ...]:
-    """The keys of GROUP BY, and the columns in `uses` that depend on a primary key among them.
+    """Return the GROUP BY keys `given`, plus the used columns that a grouped primary key determines.
 
-    Raises Invalid for any other column of `own` outside keys and aggregates.
+    `uses` holds the expressions evaluated after grouping, and `own` the query's FROM items. Raises Invalid if
+    any other column of those items is used outside the keys and aggregates.
     """
     keys, variables = dict.fromkeys(given), own.variables
     for node in _ungrouped(uses, set(given), variables, is_nested=False):

@@ -77,7 +77,7 @@ def at_path(text: str, path: Sequence[str | None]) -> str | None:
 
 
 def as_text(text: str | None) -> str | None:
-    """The result of `->>`."""
+    """Convert a JSON value to SQL text as `->>` does: unquote a string, and turn null into None."""
     first = (text or "null").lstrip(_SPACES)[0]
     return None if first == "n" else json.loads(text or "") if first == '"' else text
 

@@ -55,7 +55,7 @@ def inner(value: Value) -> Value:
 
 
 def _mapped(convert: Callable[[Value], Value], value: Value, depth: int = 0) -> Value:
-    """Convert the scalars and the names in a value."""
+    """Copy a JSON value, applying `convert` to every scalar and object key in it."""
     if depth > _DEPTH_MAX:
         raise Failed(LIMIT_EXCEEDED, f"jsonb is nested more than {_DEPTH_MAX} levels deep")
     if type(value) is dict:

@@ -17,13 +17,17 @@ def key_name(table: str, declaration: Declaration | None) -> str:
 
 
 def noted_names(declaration: Declaration | None, note: NoteName) -> set[str]:
-    """Collect the values of the column annotation `note` from all columns of a table.
+    """Collect one kind of constraint metadata, `note`, from all columns of a table.
 
-    Examples are the names of deferred foreign keys, or of unique constraints (whose indexes may be gone).
+    For example, "deferred" gives the names of deferred foreign keys, and "unique" the names of unique
+    constraints (whose indexes may be gone).
     """
     return {name for each in (declaration.fields if declaration else ()) for name in each.notes(note)}
 
 
 def noted_actions(declaration: Declaration | None, name: str) -> list[str]:
-    """The column annotation "<actions> <name>" of foreign key `name`, as a list of at most one item."""
+    """The stored ON UPDATE and ON DELETE actions of foreign key `name`, or [] if none are stored.
+
+    The only item has one letter per action and then the name, as in `["ac orders_fk"]`.
+    """
     return [each for each in noted_names(declaration, "actions") if each.partition(" ")[2] == name]

@@ -80,7 +80,10 @@ def column(stored: Typed, field: Field, unfit: Node) -> Typed:
 
 
 def with_texts_set_aside(cast: Typed) -> Typed:
-    """Make a replicated column's cast to text also return values, such as NaN, kept in `_postgres`."""
+    """Make `column::text` on a replicated column also return values that its field cannot hold.
+
+    Such a value, for example NaN, is stored as null, with its text in the document's `_postgres` member.
+    """
     match cast.node:
         case Call(_, (Call(_, (_, _), routine=_MirrorRead() as reading),), routine=Routine() as write) if (
             cast.type == TEXT

@@ -24,7 +24,7 @@ BITS = {"int2": 16, "int4": 32, "int8": 64}
 NOT_FINITE = re.compile(r"[+-]?(?:nan|inf|infinity)", re.ASCII | re.IGNORECASE).fullmatch
 
 EXACT = Context(prec=5 * DIGITS_MAX, Emin=MIN_EMIN, Emax=MAX_EMAX, rounding=ROUND_HALF_UP)
-"""Wide enough for any result of two numbers within the limits."""
+"""A decimal context with enough precision for arithmetic on two numbers within the DIGITS_MAX limit."""
 
 _SIGNIFICANT_DIGITS = 16
 """The minimum number of significant digits in a quotient or square root."""
@@ -33,7 +33,7 @@ _SCALE_MAX = 1000
 """The maximum scale of a quotient or square root."""
 
 _GROUP_DIGITS = 4
-"""PostgreSQL computes with digits to the base 10,000, which shows in the scales that it chooses."""
+"""Decimal digits per base-10,000 digit of PostgreSQL's numeric. Its result scales depend on this base."""
 
 _ROUNDING_PLACES_MAX = 2000
 _TOO_LONG = f"a number with more than {DIGITS_MAX} digits before or after the point"
@@ -129,7 +129,7 @@ def fitted(precision: int, scale: int, value: Decimal) -> Decimal:
 
 
 def _leading(value: Decimal) -> tuple[int, int]:
-    """The weight and the value of the first digit to the base 10,000."""
+    """The (exponent, value) of a number's leading digit in base 10,000: 123456 gives (1, 12)."""
     weight = value.adjusted() // _GROUP_DIGITS if value else 0
     return weight, int(value.copy_abs().scaleb(-weight * _GROUP_DIGITS, EXACT))
 

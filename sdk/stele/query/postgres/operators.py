@@ -263,7 +263,7 @@ def compared_types(left: Typed, right: Typed, at: int, name: str = "=") -> tuple
 
 
 def comparable(left: Typed, right: Typed, at: int = 0, name: str = "=") -> tuple[Typed, Typed]:
-    """Both sides as values that the engine compares as PostgreSQL does."""
+    """Convert both operands so that the query engine's comparison gives PostgreSQL's result."""
     first, second = compared_types(left, right, at, name)
     return _for_comparison(left, first, second), _for_comparison(right, second, first)
 

@@ -35,7 +35,7 @@ class _State(NamedTuple):
 
 
 _Part = Callable[[int], int]
-"""Adds the states of a part of the pattern before the given state, and returns the first."""
+"""Builds a subpattern's NFA states: takes the state to go to after a match, and returns the start state."""
 
 
 class _Automaton:

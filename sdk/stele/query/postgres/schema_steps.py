@@ -19,7 +19,10 @@ ABSENT = "$absent"
 EMPTY = "$empty"
 """The name of ALTER TABLE's temporary check that a table is empty when it gets a column with a default."""
 _KEPT = "$kept"
-"""The name of the temporary check that dropped columns are empty, in write-once or approval-bound tables."""
+"""The name of a temporary CHECK constraint, which ensures that the columns being dropped hold no values.
+
+It is used in tables that are write-once or require approvals.
+"""
 
 _REFUSALS = {
     ABSENT: (
@@ -71,7 +74,10 @@ class Redeclare(msgspec.Struct, frozen=True, tag=True):
     tested: Declaration | None
     write_once: bool | None = None
     follows_changes: bool = False
-    """Whether the statement's changes are committed, and this step only marks indexes as constraints."""
+    """Whether earlier steps have already committed the statement's changes, so it must not be retried.
+
+    This last step then only records which unique indexes belong to UNIQUE constraints.
+    """
 
     def applied(self, current: Declaration | None) -> Declaration | None:
         """Return the new declaration. Raises QueryInvalid if the table changed after planning."""
@@ -94,7 +100,10 @@ class Redeclare(msgspec.Struct, frozen=True, tag=True):
         return replace(self, tested=replace(tested, fields=(*tested.fields, *dropped), checks=checks))
 
     def refusal(self, rule: str, field: str) -> tuple[str, str] | None:
-        """The SQLSTATE and message if `rule` is a Stele-only limit of ALTER TABLE; otherwise None."""
+        """Explain a violated `rule` if PostgreSQL would allow this ALTER TABLE but Stele does not.
+
+        Returns (SQLSTATE, message), or None for any other violation.
+        """
         types = [
             (each.subtype, each.type)
             for declaration in filter(None, (self.before, self.after))
@@ -120,7 +129,10 @@ Step = CreateTable | CreateIndex | DropIndex | DropTable | Redeclare | Restart
 
 
 class SchemaSteps(msgspec.Struct, frozen=True, tag=True):
-    """Changes that make one block each, in order. A new index is ready before the next step."""
+    """The schema changes of one DDL statement, each committed in order as its own journal block.
+
+    A new index is fully built before the next step starts.
+    """
 
     steps: tuple[Step, ...] = ()
     warnings: tuple[str, ...] = ()

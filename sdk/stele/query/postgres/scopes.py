@@ -1,4 +1,4 @@
-"""The names that are visible at a point of a statement, and what they are in the engine's tree."""
+"""Name resolution for PostgreSQL statements: the tables and columns in scope, and their expressions."""
 
 from __future__ import annotations
 

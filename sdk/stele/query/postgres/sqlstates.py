@@ -25,7 +25,7 @@ class Invalid(QueryInvalid):
 
 
 class Unparsable(Invalid):
-    """The text does not follow the grammar. SQLSTATE 42601 is also that of other errors."""
+    """A syntax error. It has its own class because other errors share SQLSTATE 42601."""
 
     def __init__(self, message: str, at: int) -> None:
         super().__init__("42601", message, at)

@@ -305,7 +305,10 @@ def _described(
 
 
 def _past(analyzer: QueryAnalyzer) -> dict[str, Callable[[Row], Past]]:
-    """Map each historical table in FROM to a function that resolves it from the text parameters."""
+    """Map each historical FROM item, such as AS OF, to a function that returns the table and time to read.
+
+    The function first parses the statement's parameters, which arrive as text.
+    """
     if not analyzer.past_tables:
         return {}
     compiler, scope = _planner(analyzer, {}).compiler, EngineScope(tuple(analyzer.tables))

@@ -217,7 +217,10 @@ class Table(Node):
 
 @dataclass(frozen=True, slots=True)
 class PastTable(Node):
-    """`history(table, moments)`, `changes(moments)` or `table AS OF …`. `text` is its name in the plan."""
+    """A historical FROM item: `history(table, …)`, `changes(…)` or `table AS OF …`.
+
+    `moments` are the arguments that select points in history. The planner uses `text` as the table's name.
+    """
 
     name: Identifier
     kind: Literal["HISTORY", "CHANGES", "SEQ", "TIME", "SOURCE"]

@@ -384,7 +384,10 @@ class TableDraft:
 
 
 def _noted(declared: Declaration, note: NoteName, added: Mapping[str, str]) -> Declaration:
-    """Record constraints as `note` annotations on columns. `added` maps each text to its column's name."""
+    """Copy a schema, adding constraint metadata of the kind `note` to its columns.
+
+    `added` maps each value to store, such as a constraint's name, to the column that gets it.
+    """
     fields = [
         each.with_note(note, *each.notes(note), *[name for name in added if added[name] == each.name])
         for each in declared.fields
@@ -420,7 +423,7 @@ def _columns(condition: Condition) -> set[str]:
 def _tested(declared: Declaration, added: Sequence[Field]) -> Declaration:
     """The schema that existing documents must satisfy before columns are added.
 
-    If a new column has a default, the table must be empty. Otherwise no document may have a value for one.
+    No document may already have a value in a new column. A new column with a default needs an empty table.
     """
     if any(each.plain_default for each in added):
         return without_documents(EMPTY, added[0])

@@ -127,7 +127,7 @@ def character(code: int) -> str:
 
 
 def like_pattern(pattern: str, escape: str = "\\") -> str:
-    """A pattern for the engine, where a backslash comes only before `%`, `_` and itself."""
+    """Rewrite a LIKE pattern so that backslash is its escape, used only before `%`, `_` and backslash."""
     if len(escape) > 1:
         raise Failed("22025", "invalid escape string: it must be empty or one character")
     parts, characters = [], iter(pattern)

@@ -117,7 +117,7 @@ def to_instant(zone: tzinfo, value: Timestamp) -> Timestamp:
 
 
 def beyond_offsets(side: int, value: Timestamp) -> Timestamp:
-    """The time a day earlier (`side` -1) or later (1), which bounds its local time in every zone."""
+    """Shift a timestamp a day back (`side` -1) or forward (1), which is more than any time zone offset."""
     clock, span = clock_of(value), timedelta(days=1)
     return timestamp(
         min(clock, datetime.max - span) + span if side > 0 else max(clock, datetime.min + span) - span
@@ -178,7 +178,7 @@ def write(name: str, zone: tzinfo, value: Timestamp) -> str:
 def _with_offset(zone: tzinfo, clock: datetime) -> str:
     """Format a UTC time in `zone`, with its offset.
 
-    The first and last instants, which often stand for "always", can fall in the local years 0 and 10000.
+    Handles the local years 0 and 10000, since applications use extreme timestamps for open-ended ranges.
     """
     years = {1: _CYCLE_YEARS, date.max.year: -_CYCLE_YEARS}.get(clock.year, 0)
     aware = shown(zone, clock.replace(clock.year + years))
@@ -187,7 +187,7 @@ def _with_offset(zone: tzinfo, clock: datetime) -> str:
 
 
 def with_digits(digits: int, value: Timestamp) -> Timestamp:
-    """Round the seconds. Ties go away from the year 2000."""
+    """Round seconds to `digits` decimals. Halves round away from PostgreSQL's epoch, 2000-01-01."""
     unit_us, since_us = 10 ** (SECOND_DIGITS - digits), (clock_of(value) - _POSTGRES_EPOCH) // MICROSECOND
     size_us = (abs(since_us) + unit_us // 2) // unit_us * unit_us
     return timestamp(moved(_POSTGRES_EPOCH, size_us if since_us >= 0 else -size_us))

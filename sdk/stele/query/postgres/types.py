@@ -120,7 +120,7 @@ class Type(NamedTuple):
 
     @property
     def is_opaque(self) -> bool:
-        """Whether the dialect knows only the texts of its values, and not which of them are equal."""
+        """Whether values of this type, such as xml, can be shown as text but not compared."""
         return self.element.name in ("xml", "record", "other")
 
     @property
@@ -248,7 +248,7 @@ def of_field(field: Field) -> Type:
 
 
 def field_of(type_: Type, at: int) -> Field:
-    """The field for which `of_field` gives this type. Raises Invalid if there is none."""
+    """The field definition that stores a column of PostgreSQL type `type_`. Raises Invalid if none can."""
     found = _FIELDS.get(type_.element.name)
     match type_.name, type_.arguments:
         case "json", _:
@@ -277,7 +277,7 @@ def with_oid(oid: int, modifier: int) -> Type:
 def mirroring_field(type_: Type) -> Field:
     """The field type that stores a replicated PostgreSQL column of type `type_`.
 
-    It has no `subtype`, whose extra restrictions would refuse values that the field must hold.
+    `Field.subtype` stays unset: it turns on stricter validation, which would refuse some replicated values.
     """
     if type_.is_array:
         return Field("ARRAY", items=mirroring_field(type_.element))
@@ -297,7 +297,7 @@ def mirrors_text(type_: Type) -> str:
 
 
 def of_column(field: Field) -> Type:
-    """The type with which a field is read: that of the column which it mirrors, if any."""
+    """A field's PostgreSQL type in queries. A replicated field has its source column's type."""
     if not field.mirrors:
         return of_field(field)
     name, *arguments = field.mirrors.rstrip(")").replace("(", ",").split(",")

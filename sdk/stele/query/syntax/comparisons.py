@@ -71,7 +71,7 @@ def is_row(node: Node) -> bool:
 
 
 def is_one_parameter(node: Node) -> bool:
-    """Whether the right side of IN is `(?)`. The parser makes a one-item row for nothing else."""
+    """Whether the right side of IN is `(?)`, the only IN list that is parsed as a one-item row."""
     return isinstance(node, Collection) and node.is_row and len(node.items) == 1
 
 
@@ -160,7 +160,10 @@ def among(element: Node, collection: Node, at: int) -> Node:
 
 
 def _row_among(element: Collection, rows: list[Collection], at: int) -> Node:
-    """`(a, b) IN ((1, 2), (3, 4))`, preceded by `a IN (1, 3)`, which an index can answer."""
+    """Build an IN test of rows, with a redundant test of the first column so that an index can be used.
+
+    `(a, b) IN ((1, 2), (3, 4))` becomes `a IN (1, 3) AND (a, b) IN ((1, 2), (3, 4))`.
+    """
     if any(len(each.items) != len(element.items) for each in rows):
         raise ValueError("IN needs rows of the same length")
     columns = [alike(*each) for each in zip(element.items, *[row.items for row in rows], strict=True)]

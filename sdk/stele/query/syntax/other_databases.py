@@ -14,7 +14,7 @@ from stele.query.syntax.tokens import spans
 from stele.rules.declaration import folded
 
 HINTED_LENGTH_MAX = 1_000
-"""Longer statements, in characters, get no hint."""
+"""The longest statement, in characters, whose error may get a hint about other databases' syntax."""
 
 UPSERT = "write INSERT INTO t VALUE {…} AT 'key' ON CONFLICT DO NOTHING, REPLACE EXCLUDED or UPDATE EXCLUDED"
 IN_PARTS = " LIMIT 1000, until its answer is empty"

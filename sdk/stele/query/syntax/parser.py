@@ -222,7 +222,7 @@ class _StatementParser(QueryParser, DefinitionParser):
         return Update(source, edits, where, limit, order=order, others=others, at=at)
 
     def update_from(self) -> Node:
-        """`FROM t, t.list AS each … WHERE … SET …`"""
+        """Parse an update that starts with FROM: `FROM t, t.list AS each … WHERE … SET …`."""
         at = self.need("FROM").at
         source = self.table_source(alone=False)
         nested: list[Source] = []

@@ -37,9 +37,10 @@ def _alter(table: str, actions: Sequence[str]) -> list[str]:
 
 
 def _alterations(declaration: Declaration, field: Field, new: str) -> tuple[list[str], list[str]]:
-    """The ALTER TABLE actions to run before and after the UPDATE that moves the values.
+    """The ALTER TABLE actions that rename `field` to `new`, as (before, after).
 
-    Constraints that can refuse an absent field come after.
+    An UPDATE between the two lists moves the values. Constraints that could fail while the new field is
+    still empty, such as NOT NULL, are added afterwards.
     """
     before, after = [f"ADD COLUMN {quoted(new)} {type_text(field, quoted)}"], []
     if field.not_null:

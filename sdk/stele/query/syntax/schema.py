@@ -16,8 +16,9 @@ from stele.rules.declaration import Declaration
 class Index(msgspec.Struct, frozen=True):
     """An index. `fields` are paths in the document, such as `address.city`.
 
-    `contents` says which kinds of values each field has, if known. `is_watched`: a transaction reads the
-    index. A `provable` index has the count of each range, and the total of the field `sum`.
+    `contents` says which kinds of values each field has, if known. `is_watched` is set when the index is read
+    inside a transaction, which tracks the ranges read. A `provable` index has the count of each range, and
+    the total of the field `sum`.
     """
 
     name: str
@@ -99,9 +100,9 @@ class CreateTable(msgspec.Struct, frozen=True, tag=True):
 
 
 class AlterTable(msgspec.Struct, frozen=True, tag=True):
-    """ALTER TABLE, kept as text because its names depend on the table's declaration.
+    """An ALTER TABLE statement, kept as text because resolving field names needs the table's schema.
 
-    `declarations.altered` parses `statement` again. `write_once` is None if the statement does not set it.
+    It is parsed again once the schema is known. `write_once` is None if the statement does not set it.
     """
 
     table: str

@@ -54,7 +54,7 @@ _Item = TypeVar("_Item")
 
 
 class _NamedQuery(NamedTuple):
-    """A common table expression. `size` counts it and the WITH queries inlined in it.
+    """A common table expression. `size` is 1 plus the number of WITH queries inlined in it.
 
     `is_closed`: it is defined at the top level, so it cannot refer to the query that uses it.
     """
@@ -168,7 +168,10 @@ class QueryParser(Parser):
         return found
 
     def named_query(self, expression: Node) -> _NamedQuery | None:
-        """Look up the WITH query that `expression` names, and count it against the limit."""
+        """Look up the WITH query that `expression` names, or return None.
+
+        Each use inlines the query. Raises QueryInvalid beyond QUERIES_NAMED_MAX inlined queries.
+        """
         if isinstance(expression, Name) and not expression.scoped:
             for each in reversed(self.named_queries):
                 if expression.matches(each.name.text):
@@ -207,7 +210,7 @@ class QueryParser(Parser):
         return Collection(self.listed(self.row), is_bag=True, at=at)
 
     def row(self) -> Node:
-        """Parse a row of VALUES, in which `(7)` is an array, too."""
+        """Parse a row of VALUES. Here `(7)` is a one-column row, not a number in parentheses."""
         begin, at = self.place, self.token.at
         found = self.expression()
         depths = accumulate(

@@ -49,9 +49,9 @@ class Parameter(Node):
 class Name(Node):
     """An identifier. Unless quoted, it ignores ASCII case (stele.query.values.names).
 
-    `scoped`: written `@name`, which prefers a variable to a table. `is_query`: it names a WITH query. The
-    binder may set `origin`, which identifies the variable, or `outer`, a field of the enclosing query. The
-    name falls back to `outer` unless a document of its own query has a field of this name.
+    `scoped`: written `@name`, which prefers a variable to a table. `is_query`: it names a WITH query.
+    `origin`, set by the binder, identifies the variable that the name refers to.
+    `outer`, set by the binder, is the enclosing query's field to read if no inner document has this field.
     """
 
     folded: str
@@ -75,7 +75,7 @@ class Field(Node):
 
 @dataclass(frozen=True, slots=True)
 class Index(Node):
-    """`[expression]`"""
+    """A subscript in a path, such as the `[0]` of `a[0]`."""
 
     key: Node
 

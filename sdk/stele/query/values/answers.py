@@ -133,7 +133,10 @@ def _storable(value: Value, field: Field | None) -> Value:
 
 
 def _without_decimals(value: Value, entry: Entry, path: str) -> tuple[Value, Entry]:
-    """Replace decimals by JSON values in place. Return the value and its updated `$ion` entry."""
+    """Convert the decimals in `value` to JSON numbers or strings. Containers are modified in place.
+
+    `entry` is the value's Ion type annotation. Returns (converted value, updated annotation).
+    """
     if isinstance(value, dict | list):
         entries = entry if type(entry) is dict else {}
         changed = {}

@@ -33,7 +33,8 @@ class Wide(Decimal):
 class Approximate(Decimal):
     """An intermediate result, rounded to a float at the end of its expression.
 
-    It has more digits than a float holds, and comes from a product with a fraction or from a rounded float.
+    It has more digits than a float holds. Multiplying by a non-integer can produce such a result, and so can
+    arithmetic on a float that was already rounded.
     """
 
     __slots__ = ()

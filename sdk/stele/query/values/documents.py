@@ -100,7 +100,7 @@ def _decoder(
 
 
 def _has_other_case(text: bytes, names: Sequence[str], spellings: frozenset[str]) -> bool:
-    """Whether JSON `text` may have one of `names` in a case that `spellings` lacks."""
+    """Whether JSON `text` may contain one of the field `names` with a capitalization not in `spellings`."""
     lowered = text.lower()
     for name in {*map(fold, names)}:
         count = lowered.count(_as_member(name))
@@ -116,9 +116,9 @@ def _as_member(name: str) -> bytes:
 def with_types(
     documents: Sequence[Value], declaration: Declaration | None, projection: Projection
 ) -> _Read | None:
-    """Convert the fields in `projection.first` to their declared types.
+    """Convert the fields needed to select rows (`projection.first`) to their declared types, in place.
 
-    Return a function that converts a document's other fields, or None if none of those needs it.
+    Returns a function that converts a document's remaining fields later, or None if nothing remains.
     """
     objects = [each for each in documents if type(each) is dict]
     for each in objects:
@@ -134,7 +134,10 @@ def with_types(
 
 @lru_cache(_DECODERS_CACHED)
 def _typed_members(declaration: Declaration | None, projection: Projection) -> tuple[_Members, _Members]:
-    """The converters of the used fields: those in `projection.first`, and the rest."""
+    """List (field name, type conversion) pairs for the fields that a query uses.
+
+    Returns two lists: the fields needed to filter or sort rows, and the rest.
+    """
     members = _members(() if declaration is None else declaration.fields)
     used = [each for each in members if below(projection.used, each[0])]
     first = [each for each in used if below(projection.first, each[0])]

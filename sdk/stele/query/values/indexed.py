@@ -63,7 +63,7 @@ class TimeTexts(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def disorder_ns(self) -> int:
-        """How much earlier a time can be than a time that precedes it in string order."""
+        """The most by which these timestamps can be out of order when they are sorted as strings."""
         return _UNITS_NS[self.length] + (self.most_offset_min - self.least_offset_min) * _MINUTE_NS
 
     def beyond(self, value: Timestamp, *, later: bool) -> list[Span]:
@@ -90,7 +90,7 @@ class Contents(msgspec.Struct, frozen=True, omit_defaults=True):
     has_number_texts: bool = False
     """Whether the field may have numeric strings, such as "12.5"."""
     has_ion_numbers: bool = False
-    """Ion numbers that are stored as strings."""
+    """Whether the indexed field holds any Ion numbers that are stored as JSON strings."""
     has_inner_texts: bool = False
     """Whether the field may have arrays or objects that contain times, or Ion numbers stored as strings."""
     has_other_case: bool = False
@@ -103,7 +103,7 @@ class Contents(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 ANYTHING: Final = Contents(TimeTexts(), True, True, True, True, True)
-"""The contents of a field of which nothing is known."""
+"""The worst-case statistics of an indexed field: it may hold every kind of value."""
 
 Declared = Literal["", "number", "time", "inside"]
 """The declared type by which an index orders a field.
@@ -130,7 +130,10 @@ class IndexField:
         self.declared = declared
         self.contents = contents
         self.meets_numbers = False
-        """Whether a condition compared the field with a number that is not a declared decimal."""
+        """Whether a condition compared the field with a number.
+
+        Values of DECIMAL fields do not count, because they also match numeric strings.
+        """
 
     def taken(self, value: Value) -> Value:
         """Coerce the operand of a comparison to this field's declared type."""
@@ -172,7 +175,10 @@ class IndexField:
         return [*found, *times.beyond(first if later else last, later=later)]
 
     def others(self, values: Sequence[Value]) -> list[Span]:
-        """The index ranges of types not comparable with `values`. A write fails if it finds a row there."""
+        """The index ranges whose types cannot be compared with `values`.
+
+        A write reads these ranges too, so that it raises the same type error as a full scan would.
+        """
         if self.declared == "time" or Timestamp not in map(type, values):
             return ranges.others(values)
         contents = self.contents(False)
@@ -209,7 +215,10 @@ class IndexField:
         return [] if times is None else times.beyond(value, later=later)
 
     def _texts_of_numbers(self, value: Value) -> list[Span]:
-        """The span of numeric strings, if the field has any that compare with `value` as numbers."""
+        """The extra index range to search for the number `value`: that of strings such as "1.50".
+
+        Empty unless the field has strings that would be compared with `value` numerically.
+        """
         self.meets_numbers |= type(value) is not DeclaredDecimal
         contents = self.contents(False)
         takes_texts = type(value) is DeclaredDecimal and contents.has_number_texts
@@ -238,7 +247,7 @@ def _times_around(text: str) -> tuple[Timestamp, Timestamp]:
 
 
 def _as_json(value: Value) -> Value:
-    """Convert `value` to JSON for an exact index lookup; MISSING unless just one JSON value can equal it."""
+    """Convert `value` to JSON for an index lookup. Returns MISSING if it has no unique, exact JSON form."""
     value = plain(value)
     if type(value) is list:
         items = [None if each is MISSING else _as_json(each) for each in value]

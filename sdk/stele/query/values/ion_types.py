@@ -26,7 +26,7 @@ from stele.rules.declaration import Field
 ION = "$ion"
 
 Entry = Any
-"""The part of `$ion` for a value: None, a text, or an object of entries by name or index."""
+"""A value's Ion type annotation: None, a string, or a dict of annotations by field name or array index."""
 
 _TYPES: dict[str, type[IonNumber]] = {"decimal": IonDecimal, "int": IonDecimal, "float": Double}
 _number = re.compile(r"(-?[0-9]+(\.[0-9]*)?)(?:([dDeE])([+-]?[0-9]+))?").fullmatch
@@ -92,7 +92,10 @@ def _parsed(text: str) -> tuple[IonNumber | None, str]:
 
 
 def of_fields(document: dict[str, Value]) -> dict[str, Entry]:
-    """The `$ion` entries of a document's fields; empty if `$ion` holds the whole document as text."""
+    """The Ion type annotations of a document's fields, read from its `$ion` member.
+
+    Empty if `$ion` instead holds the whole document as Ion text.
+    """
     entries = document[ION] if type(document[ION]) is dict else {}
     return {name: each for name, each in entries.items() if name in document}
 
@@ -103,7 +106,7 @@ def is_decimal(entry: Entry) -> bool:
 
 
 def split(value: Decimal, before: Entry) -> tuple[Value, Entry]:
-    """Split a number into its JSON value and `$ion` entry. `before` is the old entry."""
+    """Encode a number as (JSON value, Ion type annotation). `before` is its previous annotation."""
     if isinstance(value, IonNumber) and value.stored is not None:
         return value.stored[0], value.stored[1] or before
     found, text = json_number(value), decimal_text(value)

@@ -71,7 +71,10 @@ def is_wrong_extreme(function: str, found: Value, values: Sequence[Value]) -> bo
 
 
 def witnesses_of_order(function: str, values: Sequence[Value]) -> list[Value]:
-    """The values to keep to detect a misleading MIN or MAX: the numeric extreme, and one numeric string."""
+    """Reduce `values` to the few needed to warn that MIN or MAX compared numbers as text ("9" > "10").
+
+    Keeps the numerically smallest or largest value, and one numeric string.
+    """
     numbers = _numbers(values)
     extreme = [EXTREMES[function](numbers, key=_as_number)] if numbers else []
     return [*extreme, *islice(filter(is_number_text, values), 1)] if str in map(type, values) else extreme

@@ -44,7 +44,7 @@ def negate(value: Value) -> Value:
 
 
 def both(left: Value, right: Value) -> Value:
-    """AND"""
+    """SQL's three-valued AND. A wrong type gives MISSING, unless the other operand is false."""
     if left is False or right is False:
         return False
     if left is True and right is True:
@@ -53,7 +53,7 @@ def both(left: Value, right: Value) -> Value:
 
 
 def either(left: Value, right: Value) -> Value:
-    """OR"""
+    """SQL's three-valued OR. A wrong type gives MISSING, unless the other operand is true."""
     if left is True or right is True:
         return True
     if left is False and right is False:
@@ -68,4 +68,4 @@ def is_truth(value: Value) -> bool:
 
 BINARY = ION_ARITHMETIC | ION_COMPARISONS | {"||": _concatenate}
 OF_JSON = JSON_ARITHMETIC | JSON_COMPARISONS | {"||": _joined}
-"""The operators of the JSON dialect. Ledgers of Amazon QLDB use BINARY."""
+"""Binary operators on JSON values, by symbol. Amazon QLDB ledgers use the table `BINARY` instead."""

@@ -1,7 +1,7 @@
 """The parts of a table's documents that a statement uses.
 
-A reader may leave out all other parts. It may also leave a document incomplete, with only the parts by which
-the statement selects its rows, so that the rest costs nothing for the documents that it drops.
+Unused fields need not be decoded. Decoding may also be lazy: first the fields needed to select rows, and then
+the other used fields, only for the selected documents.
 """
 
 from __future__ import annotations

@@ -62,7 +62,7 @@ def _key(row: list[Value]) -> object:
 
 
 class RowMembers:
-    """The rows of a collection, for IN."""
+    """The right side of `(a, b) IN (…)`, hashed for fast membership tests."""
 
     def __init__(self, elements: list[Value]) -> None:
         self.elements = elements

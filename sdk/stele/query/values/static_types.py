@@ -64,7 +64,7 @@ class Type(msgspec.Struct, frozen=True):
 
     @property
     def knows_fields(self) -> bool:
-        """Whether the names of its fields can be resolved without documents."""
+        """Whether this type lists its fields, so that field names can be resolved at planning time."""
         return self.is_closed or (self.is_declared and bool(self.fields))
 
 

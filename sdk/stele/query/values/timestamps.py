@@ -214,7 +214,10 @@ class Timestamp:
 
     @property
     def in_json(self) -> str:
-        """The string to store in JSON: the original text, or else `str` without `-00:00`."""
+        """The string to store in JSON: the original text if known.
+
+        Otherwise the timestamp is formatted, omitting `-00:00`, Ion's suffix for an unknown offset.
+        """
         return self._text or str(self).removesuffix("-00:00")
 
     def __str__(self) -> str:

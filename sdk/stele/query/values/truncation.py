@@ -24,7 +24,7 @@ UNITS = {name: each for each in _UNITS for name in (each, f"{each}s")} | {
     "centuries": "century",
     "millennia": "millennium",
 }
-"""The units by their names in lower case."""
+"""Maps each lower-case DATE_TRUNC unit, singular or plural, to its singular: "days" to "day"."""
 
 UNIT_UNKNOWN = f"DATE_TRUNC takes one of these units: {', '.join(_UNITS)}"
 

@@ -29,7 +29,7 @@ _BITS = {"SMALLINT": 16, "INT2": 16, "INTEGER2": 16, "INT4": 32, "INTEGER4": 32}
 _UNBOUNDED_IN_ION = frozenset(("INT", "INTEGER"))
 
 _ROUNDING = Context(prec=100, rounding=ROUND_HALF_UP)
-"""For CAST to DECIMAL, whose values have 38 digits in most databases."""
+"""The rounding context of CAST to DECIMAL. Its precision exceeds the 38 digits of most databases."""
 
 _whole_number = re.compile(r"([+-]?)(?:0[xX]([0-9a-fA-F]+)|0[bB]([01]+)|([0-9]+))").fullmatch
 
@@ -37,7 +37,10 @@ _whole_number = re.compile(r"([+-]?)(?:0[xX]([0-9a-fA-F]+)|0[bB]([01]+)|([0-9]+)
 def has_type(
     type_: str, arguments: tuple[int, ...], *, separates_numbers: bool = False
 ) -> Callable[[Value], bool]:
-    """The predicate of `IS`."""
+    """Return a function that tests `value IS type_(arguments)`, as in `IS DECIMAL(5, 2)`.
+
+    With `separates_numbers`, numeric types follow Ion: for example, a decimal is not a FLOAT.
+    """
     if type_ == "MISSING":
         return lambda value: value is MISSING
     if type_ in ("NULL", "UNKNOWN"):

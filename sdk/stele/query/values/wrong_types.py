@@ -40,7 +40,7 @@ def typed(compute: Callable[..., Value], message: str) -> Callable[..., Value]:
 def numeric(compute: Callable[..., Value]) -> Callable[..., Value]:
     """Wrap arithmetic to fail on numeric strings, such as a Decimal that an SDK stored.
 
-    The result would be MISSING, and COALESCE(SUM(price * count), 0) plausible but wrong.
+    Otherwise `price * count` would be MISSING, and `COALESCE(SUM(price * count), 0)` silently wrong.
     """
 
     def certain(*values: Value) -> Value:
@@ -102,7 +102,10 @@ class Members:
         return self._absent if found is None else found[0].has(found[1])
 
     def _alike(self, value: Value) -> tuple[Members, Value] | None:
-        """Parse strings as times or decimals for an IN test. Returns (members, value); None if unneeded."""
+        """Parse the strings of an IN test that are compared with timestamps or decimals.
+
+        Returns (converted IN list, converted `value`), or None if no conversion is needed.
+        """
         if type(value) is str:
             convert = _CONVERTERS[type(self._typed[0])] if self._typed else None
         else:

@@ -66,7 +66,7 @@ def schema_of(own: pa.Schema, fields: tuple[Field, ...]) -> pa.Schema:
 
 
 def fields_of(schema: pa.Schema) -> tuple[Field, ...]:
-    """The fields that a schema was made for."""
+    """Read the ledger table's declared fields from the metadata of an Arrow schema; () if absent."""
     recorded = (schema.field(0).metadata or {}).get(_FIELDS_KEY)
     return msgspec.json.decode(b64decode(recorded), type=tuple[Field, ...]) if recorded else ()
 
@@ -84,7 +84,10 @@ def _renamed(fields: tuple[Field, ...], reserved: Iterable[str] = ()) -> Iterato
 
 
 def with_typed_columns(rows: pa.Table, schema: pa.Schema) -> Iterator[pa.Table]:
-    """The rows in pieces, with the declared fields computed from `_data`. An unfit value is null."""
+    """Yield `rows` in batches, adding a column per declared field from the JSON in the `_data` column.
+
+    A value that does not match its column's type becomes null.
+    """
     fields = fields_of(schema)
     own_count = len(schema) - len(fields)
     for piece in pieces_of(rows.select(schema.names[:own_count])):

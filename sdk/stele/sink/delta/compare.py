@@ -185,7 +185,10 @@ class _Sides:
                 self._database.execute("REPLACE INTO ledger VALUES (?,?,?,?,?,?,?)", row)
 
     def _parts(self, table_id: str, seq: int) -> Iterator[tuple[str, pa.Schema, int]]:
-        """Yield (name, base schema, last block) for each Delta table of `table_id` that has reached `seq`."""
+        """Yield the Delta tables that hold ledger table `table_id` up to at least block `seq`.
+
+        Each item is (name, schema without the declared fields' columns, last block copied).
+        """
         if entry := self._entries.get(table_id):
             for name, own in PARTS.items():
                 part = f"{entry.folder}/{name}"
@@ -208,7 +211,10 @@ class _Sides:
 
 
 def _revision(served: shape.Revision) -> RawRevision:
-    """Convert an exported revision. Content omitted without an erasure counts as erased in a future block."""
+    """Convert a revision from an export to the change stream's representation.
+
+    If the export omits the content but names no erasure block, `sys.maxsize` is used as that block.
+    """
     leaf, data = served.leaf, served.data if isinstance(served.data, msgspec.Raw) else ABSENT
     erased = served.erased if isinstance(served.erased, int) else None
     if erased is None and served.salt is msgspec.UNSET:

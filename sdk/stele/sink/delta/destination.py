@@ -153,7 +153,10 @@ class DeltaDestination:
 
 
 async def _proved_stamp(ledger: Ledger, last: RawChange) -> Stamp:
-    """A verified checkpoint, with the proof that it includes the block. Raises VerificationFailed."""
+    """Build Delta commit metadata with a verified checkpoint and the inclusion proof of block `last`.
+
+    Raises VerificationFailed.
+    """
     await ledger.check_position(last.position)  # A recovery is not a failed verification.
     receipt = msgspec.json.decode(await ledger.block_receipt(last.seq))
     header, proof = receipt["block"]["header"], receipt["proof"]

@@ -131,7 +131,7 @@ def _folder_at(location: str) -> Folder:
 
 @contextmanager
 def storage_errors() -> Iterator[None]:
-    """Raise the errors of the libraries as DestinationDown or DestinationRefused."""
+    """Translate storage, Delta and Arrow errors in the block to DestinationDown or DestinationRefused."""
     try:
         yield
     except (OSError, BaseError, DeltaError) as error:

@@ -27,7 +27,10 @@ _logger = logging.getLogger("stele.sink")
 
 @storage_errors()
 def record_lost(root: Folder, periods: Collection[Period], accepted_gaps: Collection[str]) -> None:
-    """Add a series' newly vanished ledgers to `lost_periods`. Raises PeriodMissed and DestinationDown."""
+    """Record a series' deleted or inaccessible ledgers in the Delta table `lost_periods` under `root`.
+
+    Raises PeriodMissed if a ledger is not fully copied and not in `accepted_gaps`. Raises DestinationDown.
+    """
     table = Table.ensure(root.child(FOLDER), SCHEMA)
     is_first_run = table.seq < 0
     rows = [row for file in table.files() for row in table.open(file).read().to_pylist()]

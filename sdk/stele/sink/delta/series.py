@@ -67,7 +67,7 @@ class SeriesSink:
         }
 
     async def run(self, *, once: bool = False, timeout_s: float = float("inf")) -> None:
-        """Copy all periods until cancelled, or with `once` until caught up.
+        """Copy each ledger of the series to Delta Lake, until cancelled or, with `once`, caught up.
 
         Raises PeriodMissed, and the errors of `Sink.run`.
         """

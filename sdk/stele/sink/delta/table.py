@@ -30,7 +30,7 @@ KEEP_REPLACED_S = 600.0
 """How long replaced files stay for running queries, unless something is erased."""
 
 POSITION = "stele.position"
-"""The entry of `commitInfo` with the position of the commit's last block."""
+"""The key in a Delta commit's `commitInfo` that holds the change stream position reached by that commit."""
 
 _APPLICATION = "stele"
 _COMMITS_SEARCHED = 100
@@ -95,7 +95,10 @@ class Table:
         return -1 if seq is None else seq
 
     def seq_of_table(self, name: str) -> int:
-        """The last block of Delta table `name`, as recorded in this table's commits; -1 if there is none."""
+        """The last ledger block copied to another Delta table, `name`, according to this table's log.
+
+        Returns -1 if the log has no record of it.
+        """
         seq = self._delta.transaction_version(f"{_APPLICATION}/{name}")
         return -1 if seq is None else seq
 
