@@ -36,7 +36,10 @@ if TYPE_CHECKING:
     from storage.store import Store
 
 SHOWN_AFTER_EXPIRY_S = 7 * 86_400
-"""Expired credentials stay in the metrics this long, so that an alert does not end as the outage begins."""
+"""How long expired credentials stay in the metrics.
+
+Otherwise the alert about a credential would clear just when its expiry causes an outage.
+"""
 
 _LATENCY_BUCKETS_S = (0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0)
 _COMMANDS_BUCKETS = (1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024)
@@ -382,7 +385,7 @@ def series_reading(store: Store, now_us: int) -> Measurement:
 
 
 def expiry_reading(waiting: Sized) -> Measurement:
-    """A gauge of the ledgers whose expiry is paused."""
+    """A gauge that counts the ledgers in which automatic erasure of old documents is paused."""
     return _single(
         "stele_expiry_paused_ledgers",
         "Ledgers with contents that can expire, in which expiry waits for stele retention resume.",

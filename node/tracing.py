@@ -25,7 +25,10 @@ LAST_SPANS_TIMEOUT_S = 2.0
 
 _ENDPOINTS = ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT")
 _QUOTING_LOGGERS = ("opentelemetry.trace", "opentelemetry.baggage", "opentelemetry.util.re")
-"""Their warnings quote malformed headers: those of any client, and the collector's credentials."""
+"""Loggers whose warnings are suppressed, because they quote malformed headers.
+
+Such headers may come from any client, or contain the trace collector's credentials.
+"""
 
 
 def tracing_is_wanted() -> bool:

@@ -131,7 +131,7 @@ from storage.store import Store
 class Services:
     """All parts of a node, each created once, from the lowest layer up.
 
-    A handler gets the attributes whose types its parameters name. Raises SigningKeyInvalid.
+    The attributes are injected into request handlers by parameter type. Raises SigningKeyInvalid.
     """
 
     config: Config

@@ -117,6 +117,9 @@ def _inner(node: Inner) -> bytes:
 
 
 def _neighbours(path: str, bounds: KeyRange, within: slice) -> set[int]:
-    """The positions of the entries on both sides of each range bound that falls within a bucket."""
+    """Return the positions of the entries just before and after each bound of a range.
+
+    Only bounds inside the index leaf (bucket) at `path` count. `within` selects its entries in the range.
+    """
     ends = (bounds.low, within.start), (bounds.high, within.stop)
     return {at for bound, end in ends if cuts(bound, path) for at in (end - 1, end)}

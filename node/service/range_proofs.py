@@ -39,10 +39,13 @@ PROOF_CLEARING_TIMEOUT_S = 0.75 * ERASURE_FILES_TIMEOUT_S
 
 PIECE_SIZE_BYTES = 128 << 10
 PIECE_S = 0.005
-"""How long building one chunk of a proof may block the event loop; twice that to finish a line."""
+"""How long building one chunk of a proof may block the event loop.
+
+A chunk may take twice as long in order to end with a complete line of JSON.
+"""
 
 _AT_ONCE_SHARE = 0.25
-"""The fraction of a proof's chunk that is built at once, without queueing behind other reads.
+"""The fraction of a chunk's size and time limits that a new proof may use without queueing behind reads.
 
 This is enough for a proof of only a count and sum.
 """
@@ -68,7 +71,7 @@ class RangeProof:
         self._ready.insert(0, head)
 
     async def next_piece(self) -> tuple[bytes, list[str]]:
-        """More of the proof, and the keys of the documents in it.
+        """Return (next chunk of the proof, keys of its documents). `is_done` is set with the last chunk.
 
         Raises Problem (overloaded), Overloaded, LedgerUnknown and LedgerReplaced.
         """
@@ -108,7 +111,7 @@ class RangeProof:
 
 
 class RangeProofs:
-    """Begins range proofs, and bounds those that are streamed."""
+    """Creates proofs of index ranges, and limits how many are streamed at a time."""
 
     def __init__(self, proofs: Proofs) -> None:
         self._proofs = proofs

@@ -33,7 +33,10 @@ def resolved(view: View, table: str, declaration: Declaration | None) -> Declara
 def check_targets(
     view: View, principal: Principal, table: str, before: Declaration | None, wanted: Declaration | None
 ) -> None:
-    """Raise Problem unless `wanted` has valid references, and the principal may read their new targets."""
+    """Check the foreign keys of the table declaration `wanted`.
+
+    Raises Problem if a foreign key is invalid, or is new and refers to a table that `principal` may not read.
+    """
     for each in references_of(wanted):
         if each.table != table and each not in references_of(before):
             require(principal, "read", view.ledger, each.table)

@@ -47,7 +47,7 @@ from storage.outcomes import Committed, Refused
 from storage.view import View
 
 _DONE_MEANWHILE = ("table-exists", "table-unknown", "table-dropped", "index-unknown")
-"""Refusals that IF [NOT] EXISTS ignores: another request was faster."""
+"""Errors that IF [NOT] EXISTS ignores, because a concurrent request has already made the same change."""
 
 
 class Defined(NamedTuple):
@@ -241,7 +241,10 @@ class SchemaChanges:
 
 
 def show_block(writer: Writer, sender: Sender, read: View, block: Committed) -> View | None:
-    """Return the ledger's state after `block`, and note for the response which block was `read`."""
+    """Return a view of the ledger after `block`; None if the ledger was deleted.
+
+    Also records the block number of the view `read`, which the response reports to the client.
+    """
     view = writer.view_after(read.ledger, block)
     if view is not None:
         sender.shows(view.ledger_id, read.seq)
@@ -272,7 +275,7 @@ def command_of(ledger: str, change: SchemaChange, origin: Origin) -> Definition:
 
 
 def check_name(check: Callable[..., object], *named: object) -> None:
-    """Raise Problem (query-invalid) for invalid names."""
+    """Call the name validator `check(*named)`, and convert its error to Problem (query-invalid)."""
     try:
         check(*named)
     except (InvalidName, IndexInvalid) as error:

@@ -21,13 +21,16 @@ class Sender(Protocol):
         """What the request has read, if the node keeps a log of reads."""
 
     async def check(self) -> None:
-        """Authenticate the sender again. Raises an error after a revocation, but not after an expiry."""
+        """Authenticate the client again. Raises if its credentials were revoked, but not if they expired."""
 
     def unless_gone(self) -> AbstractAsyncContextManager[None]:
         """Cancel read-only work when the sender leaves. Raises Problem (client-gone) then."""
 
     def stamp(self, tx: bytes | None = None) -> tuple[bytes, int]:
-        """The id (`tx` if given) and time of a transaction whose outcome the sender can look up."""
+        """Assign the request's transaction an id (`tx` if given); return (id, time in microseconds).
+
+        The client can look up the transaction's outcome by this id.
+        """
 
     def shows(self, ledger_id: bytes, read_seq: int) -> None:
         """Record which ledger and block were read, for the response, even if it is an error."""

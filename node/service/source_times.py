@@ -57,7 +57,7 @@ def commit_of(revision: Revision, authors: Authors, *, is_of_source: bool) -> Co
 
 
 def members_of(payload: bytes) -> dict[str, Any]:
-    """The members of a context or a document; none if it is erased or not an object."""
+    """Decode a stored JSON object; return {} if it is erased or not an object."""
     found = msgspec.json.decode(payload) if payload else None
     return found if isinstance(found, dict) else {}
 
@@ -77,7 +77,10 @@ class Reach(NamedTuple):
     is_reached: bool
     is_exact: bool
     beyond_seq: int
-    """The block that shows all commits up to the requested time are mirrored, or else the last block."""
+    """The block by which all commits up to the requested time are known to be mirrored.
+
+    It is the ledger's last block if no such block is found.
+    """
 
 
 class SourceTimes:
@@ -95,7 +98,7 @@ class SourceTimes:
         return {*_followed(found[0])} if found else set()
 
     def was_followed(self, table: str, seq: int) -> bool:
-        """Whether the source recorded a table's changes as of a block."""
+        """Whether `table` was being mirrored from PostgreSQL at block `seq`."""
         if self._table is None or seq < self._table.created_seq:
             return False
         found = self._store.view(self._view.ledger, seq).history(SOURCE_TABLE, "settings", None, 1)
@@ -104,7 +107,8 @@ class SourceTimes:
     async def unfollowed(self, first_seq: int, last_seq: int, *, from_copy: bool = False) -> set[str]:
         """The tables that were not being mirrored at some point from `first_seq` to `last_seq`.
 
-        With `from_copy`, the time before the initial copy is ignored for tables mirrored from the start.
+        With `from_copy`, a table that was selected from the start is not listed merely because its initial
+        copy from PostgreSQL had not finished yet.
         """
         if self._table is None or last_seq < self._table.created_seq:
             return set() if from_copy else self.tables

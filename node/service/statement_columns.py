@@ -22,7 +22,7 @@ _DATA_TYPES = {
     "OBJECT": "jsonb",
 }
 _NUMERIC = {"INT": (64, 2, 0), "FLOAT": (53, 2, None)}
-"""Precision, its radix, and scale."""
+"""Maps a numeric column type to its (precision, radix of the precision, scale)."""
 
 
 def columns_page(ledger: str, tables: Iterable[TableInfo], wanted: ByKey | Scan) -> Page:

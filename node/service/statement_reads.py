@@ -172,7 +172,7 @@ class StatementReads:
         return noted
 
     def _table(self, name: str) -> str:
-        """The name or id in the catalogue of a table that the statement names."""
+        """Translate a table name in the statement to the name or id that the catalogue uses."""
         return name
 
     async def page(self, wanted: Wanted) -> Page:
@@ -588,9 +588,10 @@ class StatementReads:
         return 0 if past.start is None else await self._seq_of(past.start) or 0
 
     async def _as_of(self, moment: Moment) -> View:
-        """The view as of a moment.
+        """Return a view of the ledger as of a past block or time.
 
-        Raises Problem (not-found), BlockUnknown, NotPast, and NotLeader on a follower that cannot know.
+        Raises Problem (not-found), BlockUnknown and NotPast. Raises NotLeader on a follower that cannot tell
+        whether more blocks will be committed with a time up to `moment`.
         """
         if moment not in self._former:
             seq = await self._seq_of(moment)
@@ -611,7 +612,7 @@ class StatementReads:
     def _committed(
         self, view: View, table: str, revisions: list[Revision], wanted: DocumentRead
     ) -> list[Content]:
-        """Revisions with their metadata, by key."""
+        """Return a (document key, revision encoded with its metadata) pair for each revision."""
         found = None if is_table_id(table) else view.table(table)
         if view.seq not in self._texts:
             self._texts[view.seq] = RevisionTexts(self.views.store.journal(view.ledger), view)
@@ -708,7 +709,7 @@ def former_tables_of(view: View) -> Iterator[TableInfo]:
 
 
 def provable_members(index: IndexInfo) -> dict[str, bool | str]:
-    """What information_schema adds for a provable index."""
+    """Return the extra fields of an index's information_schema row; {} unless the index is provable."""
     if not index.provable:
         return {}
     return {"provable": True} if index.sum is None else {"provable": True, "sum": index.sum}

@@ -41,7 +41,10 @@ _SCHEMAS: dict[int, _Schema] = {}
 
 
 def hold_tables(view: View, principal: Principal, transaction: Transaction | None) -> list[Table]:
-    """The tables that the principal may read or write. The caller must release the view's indexes."""
+    """Return the tables that the principal may read or write.
+
+    Pins the view's indexes, so the caller must call `view.release_indexes()` afterwards.
+    """
     ledger, found = view.ledger, []
     for created_seq, table, watched, written in _held_schema(view).tables:
         name = table.name
@@ -60,7 +63,10 @@ def hold_tables(view: View, principal: Principal, transaction: Transaction | Non
 
 
 def named_schemas(view: View, principal: Principal, names: frozenset[str]) -> tuple[Table, ...]:
-    """The schemas of the accessible tables with these case-folded names. Unpins the view's indexes."""
+    """Return the schemas of the tables in `names` (case-folded) that the principal may read or write.
+
+    Calls `view.release_indexes()`, so the caller need not.
+    """
     try:
         tables = _held_schema(view).for_plans
     finally:

@@ -189,9 +189,9 @@ class Statements:
     async def canonical(
         self, reads: StatementReads, ask: StatementRequest, take: TakeRows
     ) -> tuple[Done, Sequence[Past] | None]:
-        """Run a query for a cosigned answer, and pass its rows to `take`. Also returns the sources read.
+        """Run a query whose result replicas will sign, and pass its rows to `take`.
 
-        The limits are those of `ask`, if it has any.
+        Returns (result without rows, tables read). Unless `ask` sets `rows_max`, the rows must fit in a page.
         """
         ask = _in_one_page(ask) if ask.rows_max is None else ask
         with reads.tables() as tables:
@@ -274,7 +274,10 @@ class Statements:
         return Done(found.lines, transaction.read_seq, warnings=found.warnings, erased=erased, tag=found.tag)
 
     async def evaluate(self, reads: StatementReads, tables: list[Table], ask: StatementRequest) -> Answer:
-        """The rows and changes of a statement. The caller checks the sender again, and makes the changes."""
+        """Compute a statement's rows and writes, without applying the writes.
+
+        The caller must authenticate the client again, and then apply the writes.
+        """
         ask = replace(
             ask,
             tables=tables,
@@ -413,9 +416,10 @@ class Statements:
         return done._replace(seq=block.seq)
 
     def _submitting(self, by: Principal, ledger: str, runs: Runs) -> AbstractAsyncContextManager[Submit]:
-        """The context of a statement's next run, which locks its tables after repeated conflicts.
+        """Return a context manager that yields the commit function for a statement's next attempt.
 
-        A sender cannot delay the writes to tables that it may only read.
+        After repeated conflicts, it locks the statement's tables. It locks only tables that `by` may write,
+        so that read access is not enough to delay other writers.
         """
         committer = self.writer.committer
         tables = [each for each in runs.tables_to_lock if by.may("write", ledger, each)]

@@ -38,13 +38,13 @@ from storage.journal.blocks import decode_leaf
 from storage.outcomes import Committed, Refused
 
 DIGESTS_KEPT_MAX = 1_024
-"""Uploads whose partial digests are kept in memory. Evicted digests are computed again."""
+"""The most uploads whose partial digests are cached. Evicted digests are computed again."""
 
 HASHED_PER_CHUNK_MAX = 4
 """The most stored chunks that are hashed each time a chunk arrives, to leave little for the commit."""
 
 HASHING_S_MAX = 5.0
-"""How long one commit request hashes. A repeated request continues from there."""
+"""How long one commit request may spend hashing uploaded files. A retry resumes the hashing."""
 
 COMMIT_ATTEMPTS_MAX = 16
 """The most attempts to attach files to a document's current content while other clients change it."""
@@ -90,7 +90,10 @@ class Commit(NamedTuple):
 
 
 class Uploads:
-    """The leader's part of uploads. Its methods raise Problem, and what `Writer.submit` raises."""
+    """Begins file uploads, stores their chunks and commits them, on the leader.
+
+    Its methods raise Problem, and the errors of `Writer.submit`.
+    """
 
     def __init__(self, writer: Writer, quotas: Quotas, disk_space: DiskSpace) -> None:
         self._writer, self._quotas, self._disk_space = writer, quotas, disk_space
@@ -370,7 +373,10 @@ def _stored_chunk(upload: Open, number: int) -> bytes | None:
 
 
 def _current_content(owner: Owner) -> tuple[bytes, int]:
-    """Return (newest content, block read) of the document that gets the files. Raises Problem."""
+    """Read the document to which files will be attached. Raises Problem.
+
+    Returns (its newest content, number of the ledger's newest block at the time of the read).
+    """
     owner.store.check_identity(owner.view.ledger, owner.view.ledger_id)
     view = owner.store.view(owner.view.ledger)
     newest = view.history(owner.table_id, owner.key, None, 1)

@@ -100,9 +100,9 @@ class Views:
         return view, sealed
 
     def _seq_of(self, reading: Reading) -> int | None:
-        """The block to show: the earlier of `as_of_seq` and `as_of`.
+        """Return the number of the block to read at: the earlier of `as_of_seq` and `as_of`.
 
-        None means now, or a time before the ledger existed.
+        Returns None in two cases: neither is given, or `as_of` is a time before the ledger existed.
         """
         asked = reading.as_of_seq
         if reading.as_of is None:

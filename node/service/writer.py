@@ -72,8 +72,11 @@ Stamp = tuple[bytes, int]
 """The id and time of a transaction."""
 
 Turn = Literal["shared"] | Transaction | None
-"""How a write queues for contended keys. "shared": together with other writes that have read nothing.
-A Transaction: on behalf of that transaction, which has read. None: the write does not queue.
+"""How a write waits for access to contended keys.
+
+"shared": the write depends on no reads, and shares access with other such writes.
+A Transaction: the write depends on that transaction's reads, and queues as that transaction.
+None: the write does not wait.
 """
 
 Origin = tuple[bytes, int, str, bytes, bytes]
@@ -197,7 +200,8 @@ class Writer:
     async def submit_batch(self, commands: Sequence[Transact]) -> list[Outcome | Exception]:
         """Commit prepared transactions in order; return each outcome or error.
 
-        The whole batch waits once for contended documents, in the shared mode of writes that read nothing.
+        The whole batch waits once for contended documents. It shares access to them with other writes that
+        depend on no reads.
 
         Raises NotLeader if nothing was proposed, so that the request is forwarded.
         """
@@ -237,9 +241,9 @@ class Writer:
         return tx
 
     def _take(self, tx: bytes) -> bool:
-        """Reserve an id; False if it was used before.
+        """Reserve a transaction id in memory; return False if it is already reserved.
 
-        The oldest ids are forgotten: by then the store has them.
+        The oldest ids are evicted, because their transactions can be looked up in the store.
         """
         if tx in self._forwarded:
             return False
@@ -422,7 +426,8 @@ class Writer:
         """Run a transaction's read, and queue for any contended document or range that it reads.
 
         After a wait, `read` is called again on the newest state, so its only effect must be to add to the
-        read set. A sender cannot delay the writes to tables that it may only read.
+        read set. It queues only in tables that `principal` may write, so that read access is not enough to
+        delay other writers.
         """
         turns, ledger = self.sessions.turns, transaction.view.ledger
         for _ in range(TURNS_PER_READ_MAX):
@@ -559,7 +564,7 @@ def creation(
 
 
 def index_creation(ledger: str, table: str, index: IndexSettings, origin: Origin) -> CreateIndex:
-    """Build the command that creates an index. An ordinary index uses one that old nodes support."""
+    """Build the command that creates an index: CreateIndex, which old nodes support, unless provable."""
     common = ledger, table, index.name, tuple(index.fields), index.unique, *origin
     return CreateProvableIndex(*common, sum=index.sum) if index.provable else CreateIndex(*common)
 

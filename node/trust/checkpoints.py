@@ -155,7 +155,10 @@ class Checkpoints:
         return made, signed
 
     def _completed(self, tree: Tree, made: Sequence[str]) -> str | None:
-        """The note with the new signatures; None if it has them all already."""
+        """Return the checkpoint of `tree` with the signature lines `made` added.
+
+        Returns None if the stored checkpoint already has all those lines.
+        """
         lines = self._signatures(tree)
         missing = [line for line in made if line not in lines]
         if not missing and (tree.info.number, tree.size) not in self._on_the_way:
@@ -275,5 +278,5 @@ class Checkpoints:
 
 
 def _lines(signers: Sequence[SigningKey], text: str) -> list[str]:
-    """Sign with each key, the current one first."""
+    """Return a signature line for `text` from each key, in the order of `signers` (current key first)."""
     return [each.sign(text) for each in signers]

@@ -118,9 +118,11 @@ class Contradictions:
         return None
 
     def is_in_doubt(self) -> bool:
-        """Whether a current key signed a conflicting root, and no majority has cosigned a newer block.
+        """Whether a conflict about a journal's root hash is still unresolved.
 
-        Earlier cosignatures prove less: their replica's disk may have gone back in time afterwards.
+        A conflict begins when a replica signs a different root hash with a key that is still in use. It ends
+        when a majority cosigns a newer block of this node's journal. Older cosignatures do not count, because
+        the signer's disk may have been rolled back since.
         """
         return bool(self._known) and any(
             not self.majority_agrees(info, self._doubted_sizes[info.id] + 1, without=each.name)

@@ -51,10 +51,10 @@ COSIGNATURES_PER_ANSWER_MAX = 64
 _log = structlog.get_logger("node.cosigning")
 
 NOTICES_PER_ROUND_MAX = 32
-"""Notices of one peer that a round handles. Verifying a signature takes about 0.15 ms."""
+"""The most messages per peer handled in one `Cosigning.round`. Verifying a signature takes about 0.15 ms."""
 
 EARLY_COSIGNATURES_MAX = 256
-"""Cosignatures of trees that this node has not applied yet."""
+"""The most cosignatures to buffer for checkpoints whose blocks this node has not applied yet."""
 
 INCOMPLETE_CHECKPOINTS_MAX = 2_048
 """The most checkpoints for which this node keeps requesting missing cosignatures."""
@@ -171,7 +171,7 @@ class Cosigning:
         return 0 if sealed is None else len(self._store.checkpoints.cosignatures(info.number, sealed.size))
 
     def newly_sealed(self) -> list[Tree]:
-        """The trees that the next round will cosign, as known now."""
+        """Return the journal states that currently wait to be cosigned by the next call of `round`."""
         present = self._present_keys()
         if not self._touched and present == self._cosigned_with:
             return []
@@ -332,7 +332,7 @@ class Cosigning:
         return kept
 
     def _present_keys(self) -> tuple[str, ...]:
-        """The keys that this node cosigns with; none until the journal names them."""
+        """This node's public cosigning keys; empty until they are recorded in the ledger $system."""
         return tuple(each.verifier_key() for each in self._signers())
 
     def _signers(self) -> list[Cosigner]:
@@ -422,9 +422,10 @@ class Cosigning:
             wait.ask_at_s = now_s + min(delay_s, limits.ASK_AGAIN_S_MAX)
 
     def _missing(self, info: LedgerInfo, size: int, *, with_former: bool) -> list[str]:
-        """The replicas whose current keys have not all cosigned this tree.
+        """The other replicas that have not cosigned the checkpoint of `size` with all their current keys.
 
-        Former keys may have been destroyed, so their cosignatures are only requested for a while.
+        `with_former` also requires cosignatures by their replaced keys. Those keys may have been destroyed,
+        so callers set it only for a limited time.
         """
         rows, history = self._store.checkpoints, self._keys.history()
         return [
@@ -449,11 +450,11 @@ class Cosigning:
                 self._notify(peer_id, encode_notice(Cosigned(info.id, size, root, each.line)))
 
     def _sizes_to_show(self, info: LedgerInfo, wanted_size: int) -> set[int]:
-        """The sizes of the checkpoints whose cosignatures to send to a peer that asks for `wanted_size`.
+        """Choose the checkpoints, by size, whose cosignatures to send to a peer.
 
-        If a replica has signed a conflicting root, add the first checkpoint from the earliest conflict on.
-        A diverged replica has checkpoints at other sizes, so it would never ask for the checkpoints from
-        which it can learn that it is outvoted.
+        These are `wanted_size` and, if a replica has signed a conflicting root hash, the first checkpoint at
+        or after the earliest conflict. That checkpoint shows a diverged replica that the majority disagrees
+        with it. The replica would never ask for it, because its own checkpoints have other sizes.
         """
         sizes = [each.size for each in self.contradictions.open_of(info)]
         following = self._store.checkpoints.listed(info.number, min(sizes), 1) if sizes else []

@@ -25,7 +25,7 @@ _log = structlog.get_logger("node.cosigning")
 
 
 class Disputes:
-    """The open disputes of this node, at most one for each ledger.
+    """Tracks unresolved mismatches between this node's journal and a leader's, at most one per ledger.
 
     `monotonic_s` is a clock.
     """
@@ -63,7 +63,7 @@ class Disputes:
                 raise JournalOutvoted(f"{_sentence(dispute)}, and no majority says which is right")
 
     def alarms(self) -> list[str]:
-        """An alarm for each open dispute."""
+        """An alarm for each unresolved mismatch between this node's journal and a leader's."""
         return [_sentence(dispute) for dispute, _ in self._open.values()]
 
 

@@ -67,10 +67,10 @@ def log_secret(log_key: Ed25519PrivateKey | None, purpose: bytes) -> bytes | Non
 
 
 def log_secrets(log_key: Ed25519PrivateKey | None, purpose: bytes) -> Iterator[bytes]:
-    """Yield the secrets that nodes may derive from the log key for `purpose`, this node's own first.
+    """Derive secrets for `purpose` from the cluster's checkpoint signing key.
 
-    A key in a file also yields the secret that the same key would give in an HSM. The two differ, because an
-    HSM does not reveal the key's bytes.
+    The first secret is for this node's own use. If the key is in a file, a second follows: the secret of a
+    node that has the same key in an HSM. An HSM hides the key's bytes, so that node derives from a signature.
     """
     if isinstance(log_key, HardwareKey):
         if log_key.seed is not None:

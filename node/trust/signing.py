@@ -103,7 +103,10 @@ class Signing:
         return [in_use, *others, *(each.private_key for each in self._own.held)]
 
     async def watch_tokens(self) -> None:
-        """Test HSM keys regularly, as a background task. The test signature also seeds derived secrets."""
+        """Test the HSM keys regularly by signing with them, as a background task.
+
+        The test signature is also the seed from which secrets are derived for an HSM key.
+        """
         await watch_tokens(self._held_keys)
 
     def log_public_keys(self) -> list[bytes]:
@@ -128,7 +131,10 @@ class Signing:
         }
 
     def split_view(self) -> str | None:
-        """Why this node is not ready: no majority is known to share its journal."""
+        """Describe why this node's journal may differ from the majority's; None if nothing suggests so.
+
+        Any such reason makes the node report that it is not ready.
+        """
         disputes = self.cosigning.disputes.alarms()
         return disputes[0] if disputes else self.cosigning.contradictions.outvoted()
 
@@ -160,7 +166,7 @@ class Signing:
         return note
 
     async def sign_answer(self, info: LedgerInfo, text: str) -> str:
-        """This node's signature lines for an answer; none while it cannot cosign the ledger."""
+        """Sign a query result; return the signature lines, or "" if this node cannot cosign the ledger."""
         if self.cosigning.contradictions.forbid_cosigning(info):
             return ""
         signers = self._own.signers(self._config.node_id, self.keys.history())
@@ -205,7 +211,7 @@ class Signing:
             self._changed.discard(future)
 
     async def checkpoint(self, ledger: str, sealed: Sealed) -> str:
-        """The checkpoint of a seal, with the cosignatures that exist.
+        """Return the signed checkpoint of the journal state `sealed`, with its cosignatures so far.
 
         Raises LedgerUnknown and LogKeyMissing.
         """
@@ -221,9 +227,10 @@ class Signing:
         *,
         ask: Callable[[frozenset[bytes]], None],
     ) -> str | None:
-        """Wait until this seal's checkpoint has the required cosignatures, and return it.
+        """Return the checkpoint of the journal state `sealed` once its cosignatures meet `demand`.
 
-        Returns None after `timeout_s`. Calls `ask` and raises as `cosigned` does.
+        Returns None after `timeout_s`. Calls `ask(key_ids)` to request the cosignatures of an unmet quorum.
+        Raises LedgerUnknown, and LedgerReplaced if the ledger's id is not `ledger_id`.
         """
         self._store.check_identity(ledger, ledger_id)
         if demand.quorum is not None and not self.checkpoints.fulfils(ledger, sealed.size, demand):
@@ -255,9 +262,9 @@ class Signing:
                 future.set_result(None)
 
     async def cosign(self) -> None:
-        """Run rounds of cosigning, as a background task.
+        """Cosign new checkpoints and exchange cosignatures with peers, as a background task.
 
-        A pause between rounds lets one sync serve many seals.
+        A pause between rounds lets many checkpoints share one disk sync.
         """
         while True:
             self._work.clear()

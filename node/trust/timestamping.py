@@ -58,7 +58,10 @@ TIMESTAMP_OFFSET_S_MAX = 600.0
 
 SIGNED_TABLE = "signed"
 TEXTS_TABLE = "timestamps"
-"""The table of timestamps that do not cover a checkpoint's signatures. Earlier versions use no other."""
+"""The table of timestamps that cover a checkpoint's text, but not its signatures.
+
+Older Stele releases use only this table.
+"""
 _SIZE_DIGITS = 16
 _ROWS_PER_SCAN = 8
 
@@ -85,7 +88,7 @@ class _Recorded(msgspec.Struct, frozen=True):
 
 
 class Timestamps:
-    """Reads the timestamps that this node has applied."""
+    """Reads the RFC 3161 timestamps of checkpoints from this node's database."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -129,7 +132,7 @@ def _timestamp(key: str, payload: bytes) -> Timestamp:
 
 
 def _signers(note: str) -> set[tuple[str, bytes]]:
-    """The (name, key id) of each signature on a checkpoint, with no limit. Raises MalformedNote."""
+    """The (name, key id) of all signatures on a checkpoint, however many. Raises MalformedNote."""
     return {parse_signature_line(line)[:2] for line in note.partition("\n\n")[2].splitlines()}
 
 
@@ -257,9 +260,8 @@ class Timestamping:
     async def _best_note(self, info: LedgerInfo, size: int, until_s: float) -> str | None:
         """Wait for a fully cosigned checkpoint of at least `size` blocks.
 
-        At `until_s`, return the checkpoint with the most signatures instead.
-
-        The newest one of a busy ledger has no cosignatures yet. Raises LedgerUnknown and LedgerReplaced.
+        At `until_s`, return the checkpoint with the most signatures instead. The newest checkpoint would not
+        do: in a busy ledger, it has no cosignatures yet. Raises LedgerUnknown and LedgerReplaced.
         """
         timeout_s = until_s - asyncio.get_running_loop().time()
         note = await self._signing.cosigned(

@@ -38,7 +38,7 @@ checkpoints within about this time."""
 _log = structlog.get_logger("node.witnessing")
 
 WITNESSED_SIZES_MAX = 10_000
-"""Ledgers and witnesses whose last cosigned size is cached."""
+"""The most (ledger, witness) pairs for which the last cosigned journal size is cached."""
 
 
 def read_witnesses(path: Path) -> dict[str, Witness]:
@@ -100,11 +100,10 @@ class Witnessing:
         return found
 
     def applied(self) -> None:
-        """Handle an applied entry.
+        """Ask all witnesses to cosign now if the Raft entry just applied has changed $system.
 
-        After a change of $system, all witnesses are asked at once. Clients whose policy names witnesses
-        follow key changes only through checkpoints of $system that these have cosigned, and the next change
-        may come before the interval has passed.
+        Clients whose trust policy names witnesses accept a key change only through a checkpoint of $system
+        that those witnesses have cosigned. The next periodic request might come after another key change.
         """
         if self._witnesses and any(state.name == SYSTEM_LEDGER for state in self._store.machine.changed):
             self.wanted(self.key_ids)

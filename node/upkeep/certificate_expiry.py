@@ -30,7 +30,7 @@ class CertificateExpiry:
         self._clock_s = clock_s
 
     def ends_s(self) -> dict[str, float]:
-        """Expiry times in seconds since 1970."""
+        """Map each certificate's use, `replication` or `http`, to its expiry in seconds since 1970."""
         return {use: each.not_after_s for use, each in self._uses.items()}
 
     def alarms(self) -> list[str]:

@@ -3,8 +3,10 @@
 A node with a full disk stops, and the disks of all replicas fill up at about the same time. So the leader
 refuses commands that add data unless both the leader and a majority still have their reserve free. Changes
 of rules and erasures may use a part of the reserve; seals, compactions and deletions of ledgers may use all
-of it. Writes to the list of a series of rotated ledgers count as erasures, because deleting one of those
-ledgers requires such a write.
+of it.
+
+A series (one ledger per day, month or year) lists its ledgers in a separate ledger. Deleting an old ledger
+requires a write to that list, so such writes may use as much of the reserve as erasures.
 """
 
 from __future__ import annotations
@@ -172,7 +174,7 @@ class DiskSpace:
             await asyncio.sleep(DISK_CHECK_INTERVAL_S)
 
     def check(self) -> None:
-        """Tell the others if this node's disk is low, and decide whether to refuse writes."""
+        """Notify peers if this node's disk is low, and decide whether to refuse client writes as leader."""
         self._told.pop(self._node_id, None)
         try:
             low = DiskLow(self.free_size_bytes, self.reserve_size_bytes)
@@ -215,8 +217,8 @@ class DiskSpace:
 def _left_size_bytes(command: Command | None, reserve_size_bytes: int) -> int:
     """The free disk space required to accept `command`, or an ordinary write if `command` is None.
 
-    Commands that may use the whole reserve delete a ledger, or are small, as CreateLedger and the SetLedger
-    after it are. The cluster's own ledgers always take writes, so that keys and tokens can be revoked.
+    The result is 0 for deleting a ledger, and for small commands such as CreateLedger and SetLedger. It is
+    also 0 for writes to the cluster's own ledgers, so that keys and tokens can always be revoked.
     """
     if isinstance(command, RequestApproval):
         return _left_size_bytes(command.wanted, reserve_size_bytes)

@@ -1,10 +1,9 @@
-"""Removes erased contents from this node's Raft log and files.
+"""Removes erased contents, deleted ledgers and dropped indexes from this node's disk.
 
-The same for deleted ledgers and dropped indexes. Readers stop seeing all of them when the entry is applied.
-But the bytes are still in older Raft entries, in the write-ahead log, and in files that RocksDB has not
-rewritten. Each node clears its own in the background, and records the end (docs/internals/storage.md). A
-ledger may be deleted meanwhile, so this task refers to ledgers by number, which is never reused
-(storage/clearing.py).
+Readers stop seeing such data when the Raft entry that removes it is applied. But the bytes are still in older
+Raft entries, in the write-ahead log, and in files that RocksDB has not rewritten. Each node purges its own
+copies in the background, and records when it has finished (docs/internals/storage.md). A ledger may be
+deleted meanwhile, so this task refers to ledgers by number, which is never reused (storage/clearing.py).
 """
 
 from __future__ import annotations
@@ -49,7 +48,7 @@ DEFERRED_S_MAX = 3600.0
 """A snapshot or backup may delay an erasure this long before the node logs an error."""
 
 Waiting = Literal["log", "files"]
-"""What a node still has to clear: first its Raft log, then its files."""
+"""Where a node still has to purge erased data: first its Raft log, then its database files."""
 
 
 class Log(Protocol):
@@ -77,10 +76,13 @@ class Erasing:
         self._rewriting: asyncio.Future[None] | None = None
         self._retries = 0
         self._awaited_due_s = self._expired_due_s = 0.0
-        """The event-loop times from which files may be rewritten: for clients' erasures, and for expiry."""
+        """The earliest event-loop times for purging erased data from database files.
+
+        The first applies to erasures that clients requested, the second to automatic expiry.
+        """
 
     async def close(self) -> None:
-        """Wait for the thread that rewrites files.
+        """Wait for the thread that purges erased data from database files.
 
         Call it after `Store.finish`, which ends the thread's work.
         """
@@ -94,7 +96,7 @@ class Erasing:
     def awaited_ids(self, index: int) -> list[str]:
         """The members that delay the erasure in Raft entry `index`.
 
-        They may not have that entry yet, or they are ahead of this node in the queue to rewrite files.
+        They may not have that entry yet, or their turn to purge database files comes before this node's.
         """
         if self.waiting_for(index) == "files":
             return self._turns.awaited_ids()
@@ -107,7 +109,7 @@ class Erasing:
         ]
 
     def paused_until_us(self) -> int | None:
-        """When file rewriting may resume, in microseconds since the epoch; None if it is not throttled."""
+        """When purging erased data may resume, in microseconds since the epoch; None if not throttled."""
         if self._retries:
             return None  # The pass has failed, and waiting may not help.
         due_s = self._awaited_due_s if self._store.clearing.is_awaited else self._expired_due_s

@@ -18,12 +18,12 @@ from consensus.replica import Replica
 from node.notices import TurnAnswered, TurnAsked, decode_notice, encode_notice, is_about_turns
 
 ASK_INTERVAL_S = 0.5
-"""How often a node repeats its request to rewrite files, because messages may be lost."""
+"""How often a node asks the voters again for its turn to purge erased data, since messages may be lost."""
 
 SILENCE_S_MAX = 5.0
 
 WAIT_S_MAX = 3_600.0
-"""The longest wait for permission to rewrite files, because another node's rewrite may hang."""
+"""The longest wait for a turn to purge erased data, so that a hung node cannot block the others forever."""
 
 _log = structlog.get_logger("node.erasing")
 
@@ -40,18 +40,21 @@ class ErasureTurns:
         self._clock = asyncio.get_running_loop().time
         self._highest_ticket = 0
         self._ticket: int | None = None
-        """The number of this node's request to rewrite files; None while idle. Lower numbers go first."""
+        """This node's number in the queue to purge erased data; None while idle. Lower numbers go first."""
         self._is_rewriting = False
         self._asked_s = 0.0
         self._agreed: set[str] = set()
         self._refused_s: dict[str, float] = {}
-        """When each voter last refused this node's request to rewrite files."""
+        """When each voter last refused this node a turn to purge erased data."""
         self._deferred: dict[str, int] = {}
-        """The requests to rewrite files that this node has deferred, as {voter id: ticket number}."""
+        """Peers that wait for this node's permission to purge erased data: {voter id: number in queue}."""
         self._answered = asyncio.Event()
 
     def awaited_ids(self) -> list[str]:
-        """The voters whose permission this node is waiting for before it rewrites its files."""
+        """The voters whose permission this node awaits before purging erased data from its disk.
+
+        Voters take turns at purging, so that a majority stays fast.
+        """
         voter_ids, since_s = self._replica.membership.voter_ids, self._clock() - SILENCE_S_MAX
         if self._ticket is None or self._is_rewriting or self._node_id not in voter_ids:
             return []
@@ -61,7 +64,7 @@ class ErasureTurns:
 
     @asynccontextmanager
     async def turn(self) -> AsyncIterator[None]:
-        """Wait for permission to rewrite files, and hold it within the context."""
+        """Wait until the other voters let this node purge erased data; keep that turn within the context."""
         self._ticket = self._highest_ticket = self._highest_ticket + 1
         self._asked_s, self._agreed, self._refused_s = self._clock(), set(), {}
         try:
@@ -86,7 +89,7 @@ class ErasureTurns:
                     await self._answered.wait()
 
     def take(self, peer_id: str, body: bytes) -> None:
-        """Handle a peer's request to rewrite files, or its response. Ignores other notices."""
+        """Handle a peer's request or response about a turn to purge erased data. Ignores other messages."""
         notice = decode_notice(peer_id, body) if is_about_turns(body) else None
         if isinstance(notice, TurnAsked):
             self._highest_ticket = max(self._highest_ticket, notice.ticket)

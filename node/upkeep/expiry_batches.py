@@ -34,7 +34,10 @@ class ExpiryStopped(CommitError):
 
 
 class BatchResult(NamedTuple):
-    """The outcomes of a batch. `left_over` counts the documents for which the entry had no room."""
+    """The result of erasing a batch of expired documents.
+
+    `left_over` counts the documents that did not fit in the batch's Raft entry.
+    """
 
     erased: int
     left_over: int

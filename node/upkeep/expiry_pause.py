@@ -42,9 +42,10 @@ It is separate from WHOLE_CLUSTER, because expiry may be paused for another caus
 POLL_S = 0.25
 
 FOLLOWING_S = 30.0
-"""How long a node restored from a backup follows a leader before it no longer needs to pause expiry.
+"""After following a leader this long, a restored node need not pause automatic erasure.
 
-That leader either has the legal holds placed since the backup, or was restored too and has paused expiry.
+The pause protects legal holds that the backup lacks. The leader either has those holds, or was restored too
+and has already paused automatic erasure.
 """
 
 Cause = Literal["recovery", "restore", "import", "clock"]
@@ -73,12 +74,15 @@ class ExpiryPause:
         self._stamps = stamps
         self._mark = data_dir / directory.STORE / RESTORE_MARK
         self._is_restored = self._mark.exists()
-        """Whether the node was started on a backup without a recovery, and no pause is recorded yet."""
+        """Whether the node has yet to record a pause of automatic erasure after a restore.
+
+        Applies to a node that was started from a backup without `steled recover`.
+        """
         self._steps = ClockSteps()
         self._size_before_step = self._system_size()
         """The number of blocks in $system at the last check that found no clock jump."""
         self.with_abandoned_uploads: set[bytes] = set()
-        """The ids of the ledgers in which this node has left abandoned uploads because of a pause."""
+        """The ids of ledgers whose abandoned uploads this node has not erased, because expiry is paused."""
 
     def is_paused(self, ledger_id: bytes) -> bool:
         """Whether automatic expiry is paused in a ledger, as far as this node has applied the log."""
@@ -197,7 +201,7 @@ class ExpiryPause:
         return self._is_restored or any(each not in (None, _document("clock")) for each in found)
 
     def _recorded(self, key: str) -> bytes | None:
-        """The JSON record of the expiry pause under `key`; None if no such pause is in effect."""
+        """The JSON document under `key` that pauses automatic erasure; None if absent or deleted."""
         view = self._pauses()
         newest = None if view is None else view.get(PAUSES_TABLE, key)
         return newest.payload if newest is not None and newest.op == "put" else None

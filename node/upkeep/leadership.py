@@ -22,7 +22,10 @@ _log = structlog.get_logger("node.leadership")
 CHECK_PERIOD_S = 1.0
 
 SLOW_DISK_PAUSE_S = 300.0
-"""Minimum time between leadership transfers for a slow disk, which a leader's extra I/O may itself cause."""
+"""The minimum time between leadership transfers because of a slow disk.
+
+Leading adds I/O, so the next leader's disk may become slow too.
+"""
 
 SLOW_DISK_RETRY_S = 10.0
 """Wait before retrying a failed leadership transfer for a slow disk, since each attempt stalls writes."""

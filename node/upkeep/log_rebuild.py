@@ -63,7 +63,10 @@ def _copy_state(source: Path, destination: Path) -> None:
 
 
 def _write_log(config: Config, store: Store) -> str:
-    """Begin a log after the applied entry, with the later entries that are readable. Describes any loss."""
+    """Create a Raft log that starts after the store's last applied entry.
+
+    Copies the later entries that are readable in the old log. Returns a message on whether entries were lost.
+    """
     marked, database = read_mark(config.data_dir), config.data_dir / directory.STORE
     term = 1 if marked is None else marked.log.last_term
     log = begin_log(store.raft_rows, store.machine.applied_index, term, _recorded_members(config, store))

@@ -14,8 +14,11 @@ CONNECTIONS_MAX = 2_048
 CONNECTIONS_MIN = 128
 OPEN_FILES_WANTED = 65_536
 OPEN_FILES_RESERVED = 512
-"""File descriptors that client connections cannot use: for the database (storage.limits.OPEN_FILES_MIN), a
-snapshot, and connections to peers. The database takes more where the limit exceeds what clients can use."""
+"""File descriptors that client connections cannot use.
+
+They are for the database (storage.limits.OPEN_FILES_MIN), a snapshot, and connections to peers. The database
+gets more if the process's open-file limit leaves some over after the maximum of client connections.
+"""
 
 _MACOS_OPEN_MAX = 10_240
 _OPEN = Path("/proc/self/fd")

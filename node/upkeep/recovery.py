@@ -62,9 +62,10 @@ class Recovery(NamedTuple):
 
     `is_copy`: the data came from another node or from a backup. `lost`: members that were removed.
     `log_key_reset`: the log continues with a new key. `silent`: lost members at whose address something
-    accepts connections without answering as that member. `shared`: by ledger, the last block that the former
-    cluster certainly has too. `has_unapplied`: the log has entries that can add more blocks of that cluster.
-    `loss`: the synced writes that the database had lost, and where its former files are.
+    accepts connections without answering as that member. `shared`: by ledger, the last block that the old
+    cluster certainly has too. `has_unapplied`: the Raft log has unapplied entries, so the two clusters may
+    share blocks beyond `shared`. `loss`: a message that says which synced writes the database had lost, and
+    where a copy of its files from before the recovery is kept.
     `counters`: the serial and identity columns, which may repeat the numbers of lost writes.
     """
 
@@ -79,7 +80,10 @@ class Recovery(NamedTuple):
 
 
 class Rebuilt(NamedTuple):
-    """A temporary data directory with a new Raft log (log_rebuild.py), and where the former files stay."""
+    """The result of rebuilding a damaged Raft log (log_rebuild.py).
+
+    `data_dir` is a temporary directory with the new log. `kept` is where the original files will be saved.
+    """
 
     data_dir: Path
     outcome: str
@@ -290,7 +294,7 @@ def _members_of(config: Config, store: Store) -> Membership:
 
 
 def _other_members(config: Config, store: Store) -> list[Member]:
-    """The members that a recovery gives up, including those whose removal may be uncommitted.
+    """The members that a recovery removes: all other nodes, even if an uncommitted entry removes them.
 
     Raises NotRecovered for a log from which the node could not start.
     """

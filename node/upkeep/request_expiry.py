@@ -25,13 +25,13 @@ FORGET_INTERVAL_S = 600.0
 """How often the leader looks for request records with expired idempotency keys, to delete them."""
 
 FORGET_PAUSE_S = 0.05
-"""The pause between two commands that forget requests, so that they take a tenth of a node's time at most."""
+"""The pause between batches that delete old idempotency records, to use at most a tenth of a node's time."""
 
 _log = structlog.get_logger("node.forgetting")
 
 
 class RequestExpiry:
-    """Forgets requests older than `REQUESTS_KEPT_DAYS`, as a background task of the leader."""
+    """Deletes idempotency records older than `REQUESTS_KEPT_DAYS`, as a background task of the leader."""
 
     def __init__(
         self, store: Store, replica: Replica, committer: Committer, stamps: Stamps, pause: ExpiryPause

@@ -19,7 +19,7 @@ RESOURCE_WATCH_PERIOD_S = 5.0
 
 
 class ResourceWatch:
-    """Checks resources every few seconds, as a background task."""
+    """A background task that logs when disk space or file descriptors are running out."""
 
     def __init__(self, disk_space: DiskSpace) -> None:
         self._disk_space = disk_space

@@ -1,4 +1,7 @@
-"""Keeps a node from voting with the log of its backup, which lacks its later votes and entries."""
+"""Keeps a node restored from a backup from voting on the basis of its stale Raft state.
+
+The backup lacks the votes that the node cast and the entries that it stored afterwards.
+"""
 
 from __future__ import annotations
 

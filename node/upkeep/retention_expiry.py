@@ -32,11 +32,14 @@ REQUEST_EXPIRY_POLL_S = 1.0
 """How often the leader looks for expired requests for approvals."""
 
 EXPIRY_INTERVAL_S = 600.0
-"""The least time between two expiry runs in a table. After each run, all nodes rewrite files."""
+"""The least time between two passes that erase a table's expired contents.
+
+After each pass, all nodes must rewrite database files to purge the erased bytes.
+"""
 
 EXPIRY_POLL_S = 1.0
 EXPIRY_POLL_S_PER_TABLE = 0.01
-"""How often each node looks for expired contents: less often if there are many tables."""
+"""Multiplied by the number of tables, gives the interval between checks for expired contents."""
 
 CURSORS_SAVED_S = 10.0
 STEPS_PER_TURN_MAX = 200
@@ -71,12 +74,15 @@ def check_time(at_us: int, accepted_until_us: int = 0) -> None:
 
 @dataclass
 class _Progress:
-    """This node's progress with one table. A run erases all that had expired when it began."""
+    """This node's progress in erasing one table's expired contents.
+
+    A run is one pass over the table. It erases the contents that had expired when the pass began.
+    """
 
     cursor: ExpiryCursor
     oldest_due_us: int | None = None
     run_at_us: int | None = None
-    """When the present run began, if there is one."""
+    """When the current pass over the table's expired contents began; None between passes."""
     next_run_s: float = -math.inf
     """The earliest start of the next run, on the event loop's clock."""
     retry_s: float = EXPIRY_POLL_S
@@ -137,7 +143,7 @@ class RetentionExpiry:
                 await asyncio.sleep(min(poll_s, EXPIRY_INTERVAL_S))
 
     async def run_requests(self) -> None:
-        """End requests for approvals soon after they expire, as another background task."""
+        """Close expired approval requests while this node is the leader, as a background task."""
         while True:
             if self._replica.is_leader:
                 await self._end_requests()
@@ -161,7 +167,7 @@ class RetentionExpiry:
         return self._progress[key]
 
     def _save_cursors(self) -> None:
-        """Store the cursors, and forget those of tables whose contents no longer expire."""
+        """Save each table's position in the scan for expired contents; drop tables without expiry."""
         tables = {(each.ledger_id, each.id) for each in self._store.tables_that_expire()}
         self._progress = {key: each for key, each in self._progress.items() if key in tables}
         save_cursors(self._store.engine, [each.cursor for each in self._progress.values()])

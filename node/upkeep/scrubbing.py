@@ -73,7 +73,7 @@ class Scrubbing:
 
     @property
     def age_s(self) -> float:
-        """The time since the last round ended; before that, since the scrub first started."""
+        """Seconds since the last full scrub ended or, if none has ended, since scrubbing first started."""
         return max(0.0, time.time() - self._progress.finished_s)
 
     async def run(self) -> None:

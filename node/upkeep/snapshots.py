@@ -39,7 +39,7 @@ class Source:
     """
 
     def __init__(self, snapshots: StoreSnapshots, on_fatal: Callable[[BaseException], None]) -> None:
-        """`on_fatal` gets the error if the database is damaged."""
+        """Set up a worker thread for snapshots. `on_fatal` gets the error if the database is damaged."""
         self._on_fatal = on_fatal
         self._snapshots = snapshots
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="snapshot")

@@ -118,7 +118,7 @@ class StandbyLag:
                 self._replica.notify(None, encode_notice(StandbyBehind(member_id, lag_s)))
 
     def take(self, peer_id: str, body: bytes) -> None:
-        """Learn a lag from the leader. Ignores other notices."""
+        """Record a standby's replication lag as reported by the leader. Ignores other peer messages."""
         notice = decode_notice(peer_id, body) if is_about_standbys(body) else None
         if not isinstance(notice, StandbyBehind) or peer_id != self._replica.leader_id:
             return

@@ -126,7 +126,11 @@ class Upgrading:
             raise UpgradeIncomplete(self._why_refused(least))
 
     def written(self) -> None:
-        """Call after applying a write: records, for `alarms`, if the leader omitted a due RequireVersion."""
+        """Detect a leader that writes without enabling the latest protocol version.
+
+        Call it after applying a write. If all members support that version and the command that enables it
+        (RequireVersion) is overdue, `alarms` will report this.
+        """
         if self._is_overdue() and self._version >= PROTOCOL_VERSION_MAX:
             self._was_skipped = True
 
@@ -134,9 +138,10 @@ class Upgrading:
         return self._store.required_version < PROTOCOL_VERSION_MAX and self._monotonic_s() >= self._due_s
 
     def alarms(self) -> list[str]:
-        """An alarm if the latest protocol version is overdue, so that its safety checks are still off.
+        """Return an alarm if the cluster has not enabled the latest protocol version in time.
 
-        An upgraded cluster without writes has none: the leader proposes RequireVersion with the next write.
+        That version's safety checks are off until then. An upgraded but idle cluster raises no alarm, because
+        the leader proposes RequireVersion only with the next write.
         """
         if not self._is_overdue() or not self._store.ledgers():
             return []
@@ -163,7 +168,10 @@ class Upgrading:
             await self.links_changed.wait()
 
     def check(self) -> None:
-        """Note the version that all members speak, as far as they are connected now."""
+        """Update this node's record of the highest protocol version that all members support.
+
+        The version cannot rise while a member is disconnected.
+        """
         versions = self._replica.versions()
         connected = [version for version in versions.values() if version]
         if len(connected) < len(versions):

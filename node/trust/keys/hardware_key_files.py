@@ -82,9 +82,9 @@ def outdated_setting(field: str, setting: Path | None, in_use: object) -> list[s
 
 
 def _take_up(field: str, text: str, path: Path, log: KeyHistory | None) -> None:
-    """Update one key file from the `pkcs11:` URI in `text`; see `take_up_named_keys`.
+    """Make the key file at `path` refer to the HSM key whose `pkcs11:` URI is `text`, where needed.
 
-    `log` is the history of the log's keys, if the file holds those.
+    See `take_up_named_keys`. `log` is the key history if `path` is the log key file, otherwise None.
     """
     try:
         uri = KeyUri.parse(text)
@@ -112,9 +112,10 @@ def _write(path: Path, keys: list[PrivateKey]) -> None:
 
 
 def _stage_current_cosigner_key(config: Config, history: KeyHistory) -> None:
-    """Stage the HSM key in `cosigner_key_file`, if it is this node's recorded key but not yet in use.
+    """Prepare a switch to the HSM key that the setting `cosigner_key_file` names.
 
-    The node then switches to that key as after a rotation (`ReplicaKeys.named_in`).
+    If `history` records that key for this node, but the node does not use it yet, write it to the file for
+    the next key. The node then switches to it as after a rotation (`ReplicaKeys.named_in`).
     """
     path, name = config.cosigner_key_path, f"{config.cluster}/{config.node_id}"
     current = [str(key) for key in history.replicas.get(config.node_id, ())]
@@ -155,7 +156,10 @@ def _lacks_current(keys: list[PrivateKey], history: KeyHistory) -> bool:
 
 
 def _is_former_uri(key: PrivateKey, history: KeyHistory) -> bool:
-    """Whether `key` is a replaced log key in an HSM, so that dropping its URI loses no secret."""
+    """Whether `key` is a replaced log key in an HSM.
+
+    Such a key can safely be removed from the key file, which holds only its URI.
+    """
     former = {each.public_key for each in history.former_logs}
     return isinstance(key, HardwareKey) and _public(key) in former
 

@@ -35,7 +35,7 @@ from storage.store import Store
 CHECKPOINTS_TABLE = "checkpoints"
 
 CHECKPOINTS_PER_STATEMENT_MAX = 16
-"""Checkpoints that one transaction records. The next one records the rest."""
+"""The most checkpoints of $system to store in one transaction. Later transactions store any others."""
 
 _log = structlog.get_logger("node.keys")
 
@@ -74,8 +74,8 @@ class RecordedKeys:
     def cosigning_ids(self, found: frozenset[bytes] = frozenset()) -> frozenset[bytes]:
         """The ids of the keys that replicas may cosign with now.
 
-        `found` has the key ids seen in cosignatures. If a replica's current key is among them, its former
-        keys count only if they are among them, too.
+        `found` has the key ids seen in cosignatures. Once a replica has signed with a current key, the result
+        omits that replica's replaced keys, except those in `found`.
         """
         history = self.history()
         ids = {key.key_id for keys in history.replicas.values() for key in keys}
@@ -128,7 +128,7 @@ class KeyJournal(RecordedKeys):
         self._recording = asyncio.Lock()
 
     async def record(self, note: str) -> RecordedStatement:
-        """Commit a statement, on the leader.
+        """Commit `note`, a signed statement of a key change, to the ledger $system. Runs on the leader.
 
         Raises VerificationError for an invalid statement, NotLeader, ReadFailed, and what Committer.submit
         raises.
@@ -175,7 +175,8 @@ class KeyJournal(RecordedKeys):
     def has_cosigned_rotation(self, node_id: str) -> bool:
         """Whether the replica has cosigned a checkpoint that covers its latest key rotation.
 
-        Trust policies need its old keys to cosign that checkpoint too, and the next rotation deletes them.
+        The next rotation must wait for this, because it deletes the replica's previous keys. Clients need a
+        cosignature by those keys on that checkpoint to update their trust policies.
         """
         history, info = self.history(), self._store.ledger(SYSTEM_LEDGER)
         if info is None or not history.former.get(node_id):
@@ -200,7 +201,7 @@ class KeyJournal(RecordedKeys):
         }
 
     async def _of_checkpoints(self, notes: dict[int, str]) -> list[Operation]:
-        """Operations that record checkpoints, by size."""
+        """Build the writes that store `notes`, {journal size: checkpoint}, in a table of $system."""
         if notes:
             await self._make_table(CHECKPOINTS_TABLE)
         return [self._put(CHECKPOINTS_TABLE, str(size), {"checkpoint": note}) for size, note in notes.items()]

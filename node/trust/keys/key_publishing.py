@@ -1,7 +1,8 @@
-"""Records keys in the journal: this node's and, on the leader, those of others.
+"""Records public keys in the ledger $system: this node's and, on the leader, those of others.
 
-A standby has no recorded key until a recovery makes it a voter. Trust policies that follow the keys, and
-cosigned answers, need a majority of the recorded replicas: its key would raise that majority.
+A standby's key is not recorded until a recovery makes the standby a voter. Updated trust policies and
+cosigned query results need signatures from a majority of the replicas with recorded keys, so recording a
+standby's key would increase the number of signatures needed.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ KEY_OVERDUE_S = 30.0
 
 
 class _Unsigned(NamedTuple):
-    """The text of a statement, and its required signers."""
+    """The text that announces a key change, and the keys that must sign it."""
 
     text: str
     signers: list[SigningKey]
@@ -117,7 +118,7 @@ class KeyPublishing:
             await asyncio.sleep(KEY_PUBLISHING_PAUSE_S)
 
     def _watch(self, history: KeyHistory) -> None:
-        """Note since when this voter has no recorded key, and log each new alarm."""
+        """Track how long this voter's cosigning key has been missing from `history`; log each new alarm."""
         speaker = self._speaker
         # Without the log's key in its journal, a node may still be waiting for a snapshot.
         is_due = history.log and speaker.leader_id and self._node_id in speaker.membership.voter_ids
@@ -185,7 +186,7 @@ class KeyPublishing:
         return "run steled keys rotate-replica"
 
     def why_unsigned(self) -> str | None:
-        """Why this node cannot sign for the log; None if it can."""
+        """Why this node cannot sign checkpoints with the cluster's log key; None if it can."""
         present = self._log_keys.present(self._keys.history())
         if present is None:
             return (
@@ -207,7 +208,7 @@ class KeyPublishing:
             return None
 
     def _wanted(self, history: KeyHistory, log: SigningKey) -> _Unsigned | None:
-        """The next statement to record, and its signers."""
+        """The next key change to record in $system, with the keys that must sign it; None if none is due."""
         if history.log is None:
             return _Unsigned(set_log_text(log.verifier_key()), [log])
         self._own.named_in(self._node_id, history)
@@ -231,7 +232,10 @@ class KeyPublishing:
         return None
 
     async def _record_checkpoints(self) -> None:
-        """Record checkpoints of $system once their cosignatures had time to arrive."""
+        """Store cosigned checkpoints of $system in its table "checkpoints". Failures are only logged.
+
+        Call it after the cosignatures have had time to arrive.
+        """
         try:
             await self._keys.record_checkpoints()
         except (ConsensusError, CommitError, VerificationError) as error:

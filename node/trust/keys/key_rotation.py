@@ -145,10 +145,12 @@ def _next_key(present: Ed25519PrivateKey, uri: str | None, history: KeyHistory) 
 
 
 def add_log_key(config: Config, uri: str | None = None) -> bool:
-    """Append a new log key to log_key_file; False if one is waiting there already.
+    """Append a new log key to log_key_file; return False if a usable new key is already pending.
 
-    `uri` names a key in hardware. It replaces a waiting key whose HSM fails: the file has only the URI of
-    that key, so no secret is lost. Raises KeyRotationFailed, SigningKeyInvalid, HardwareKeyError and OSError.
+    `uri` names a key in an HSM. If the pending key's HSM fails, the key at `uri` replaces the pending key.
+    No secret is lost, because the file has only that key's URI.
+
+    Raises KeyRotationFailed, SigningKeyInvalid, HardwareKeyError and OSError.
     """
     with one_writer(config.log_key_path):
         history, path = _history(config), config.log_key_path
@@ -174,9 +176,10 @@ def add_log_key(config: Config, uri: str | None = None) -> bool:
 
 
 def rotate_log(config: Config, *, stolen: bool = False) -> str:
-    """Switch the log to the new key in log_key_file; return its verifier key.
+    """Start signing checkpoints with the new key in log_key_file; return its verifier key.
 
-    With `stolen`, policies keep no earlier key. Raises KeyRotationFailed, SigningKeyInvalid.
+    With `stolen`, clients drop the earlier keys when they update their trust policies.
+    Raises KeyRotationFailed, SigningKeyInvalid.
     """
     history = _history(config)
     following = _next_log_key(config, history)

@@ -25,9 +25,9 @@ _log = structlog.get_logger("node.cosigning")
 
 
 class KeyVetting:
-    """The keys that other replicas have confirmed.
+    """Asks other replicas to confirm that the keys recorded for them in $system are theirs.
 
-    `notify` and `monotonic_s` are as for Cosigning.
+    `notify(peer_id or None for all, body)` sends a message. `monotonic_s` is a clock.
     """
 
     def __init__(
@@ -55,9 +55,10 @@ class KeyVetting:
         self._known()[node_id] = held.verifier_keys
 
     def may_cosign(self, size: int) -> bool:
-        """Whether $system's first `size` blocks have all key changes, and peers' keys are confirmed.
+        """Whether this node may cosign the first `size` blocks of the ledger $system.
 
-        Asks for missing confirmations.
+        No key change may lie after those blocks, and each peer's recorded keys must be confirmed by that peer
+        or by a majority's cosignatures. Asks peers for missing confirmations.
         """
         if not self._keys.is_complete():
             return False
@@ -78,8 +79,8 @@ class KeyVetting:
         """The sizes of the $system checkpoints for key changes that this replica missed while down.
 
         A trust policy that requires all replicas needs each of these checkpoints cosigned to follow the key
-        changes. The list ends before the first replica key that only the log key has authorized, unless the
-        key's owner has confirmed it.
+        changes. A new replica's key is authorized only by the log key. Until that replica confirms its key,
+        all checkpoints that cover the key's addition are left out.
         """
         cosigned_size, history, known = self._cosigned_size(), KeyHistory(), self._known()
         found: list[int] = []

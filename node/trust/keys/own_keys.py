@@ -1,4 +1,4 @@
-"""This node's signing keys, compared with the keys in the journal."""
+"""Loads this node's private keys, and selects those that the ledger $system records as valid."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class LogKeys:
         return self._keys
 
     def public_keys(self) -> list[bytes]:
-        """The public keys that are in the file now."""
+        """Reload the log key file, and return the public key of each key in it."""
         self._read_again()
         return [key.public_key().public_bytes_raw() for key in self._keys]
 
@@ -134,9 +134,9 @@ class ReplicaKeys:
             raise SigningKeyInvalid(f"cosigner_key_file: {path}: {error.strerror or error}") from error
 
     def _first(self) -> CosignerKeys:
-        """Read or create the first key.
+        """Load or generate this node's initial cosigning keys, and store their public keys.
 
-        The file may exist: from the operator, or from a start that was interrupted here.
+        The key file may already exist, supplied by the operator or left by an interrupted start.
         """
         if self._path.exists():
             keys = CosignerKeys.read(self.name, self._path)
@@ -178,7 +178,7 @@ class ReplicaKeys:
         return CosignerKeys.read(self.name, path) if path.exists() else None
 
     def _put_in_place(self) -> None:
-        """Rename the next key's file to the current one, and keep the former one.
+        """Rotate the key files: rename the current file to "former", and the "next" file to current.
 
         On a read-only file system, both files stay where they are.
         """
@@ -218,9 +218,10 @@ class ReplicaKeys:
         return True
 
     def signers(self, node_id: str, history: KeyHistory) -> list[Cosigner]:
-        """This node's cosigners: its keys once the journal names them, and former ones.
+        """Return the keys that this node cosigns with: its current keys, then its replaced keys.
 
-        A former key cosigns as long as its file exists. It is skipped while its HSM fails.
+        Empty until `history` records the current keys. A replaced key cosigns as long as its file exists, but
+        is skipped while its HSM fails.
         """
         if not self.named_in(node_id, history):
             return []
@@ -229,7 +230,7 @@ class ReplicaKeys:
 
     @property
     def held(self) -> list[Cosigner]:
-        """The current keys, and the former ones as last read from their file."""
+        """This node's current cosigning keys, and any replaced keys that it has loaded. Reads no file."""
         return [*self.keys.cosigners, *self._former]
 
     def _former_signers(self, verifier_keys: list[str]) -> list[Cosigner]:

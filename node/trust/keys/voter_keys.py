@@ -30,7 +30,7 @@ class _Lack(NamedTuple):
 
 
 class VoterKeys:
-    """Compares the keys that the voters hold with the keys in the journal."""
+    """Finds voters that cannot cosign, by comparing the keys they hold with those recorded in $system."""
 
     def __init__(
         self,
@@ -57,9 +57,9 @@ class VoterKeys:
         return True
 
     async def missing(self, voter_ids: Collection[str]) -> list[str]:
-        """A reason for each of these voters that does not cosign.
+        """Return a reason for each voter that cannot cosign, to decide whether a restart is safe.
 
-        Empty if every voter has lost its key: nothing is cosigned anyway, so a restart can do no harm.
+        As an exception, return [] if every voter has lost its key: a restart cannot make that worse.
         """
         lacks = await self._lacks(voter_ids)
         if sum(each.needs_operator for each in lacks) == len(voter_ids):
@@ -69,7 +69,7 @@ class VoterKeys:
     async def why_unready(self) -> str | None:
         """Why this voter does not cosign; None if it does.
 
-        Also None if no majority can cosign, or a readiness probe would take most nodes out of service.
+        Also None if no majority can cosign, so that readiness probes do not take most nodes out of service.
         """
         own = self._lack(self._node_id)
         if own is None:

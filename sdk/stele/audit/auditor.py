@@ -38,7 +38,7 @@ Progress = Callable[[int], None]
 """Called with the number of blocks checked so far."""
 
 _SAVE_EVERY_S = 60
-"""A long run saves its state at the first seal after this time, so that it can be resumed."""
+"""How often a long audit saves its state so that it can resume. Saving waits for the next seal block."""
 
 _OWN_COPY_ADVICE = (
     "This says nothing about the cluster: the likely cause is your own disk, or a change to the folder. Keep "
@@ -328,7 +328,10 @@ class Auditor:
         )
 
     async def _catch_up(self, progress: Progress | None) -> bool:
-        """Read up to the newest checkpoint. Return whether unread blocks have erased any revision read."""
+        """Audit the blocks up to the newest checkpoint.
+
+        Returns True if a revision arrived erased, but the block that records its erasure is not read yet.
+        """
         newest = await self._ledger.checkpoint()  # Verified under the policy, and extends the last one.
         self._log = (await self._ledger.guard()).log  # The log's key may have been replaced.
         size = self._chain.next_seq
@@ -443,15 +446,15 @@ class _Signed:
         newest: SignedCheckpoint,
         opened: Callable[[str], Checkpoint | None],
     ) -> None:
-        """Wrap the node's stream of stored checkpoints and the already verified `newest`.
+        """Prepare to look up checkpoints by journal size, in ascending order.
 
-        `opened` verifies a stored checkpoint.
+        `kept` streams the node's stored checkpoints, and `opened` verifies one. `newest` is already verified.
         """
         self._kept = kept
         self.newest = newest
         self._opened = opened
         self.note: str | None = None
-        """The checkpoint of the size last asked for; None if there is none."""
+        """The text of the checkpoint that the last call of `of_size` found; None if it found none."""
         self._next: KeptCheckpoint | None = KeptCheckpoint(0, "")
 
     async def of_size(self, size: int) -> Checkpoint | SignedCheckpoint | None:

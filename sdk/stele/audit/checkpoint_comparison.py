@@ -157,8 +157,9 @@ class Comparison:
                 history.first_failed = history.first_failed or saved
 
     def _forks_before(self, report: ExportReport) -> int:
-        """Return how many accepted forks precede the journal: all, unless it is an export from before one.
+        """Return the number of the branch of history to which the verified journal belongs.
 
+        Each --accept-fork starts a branch. A journal is on the last branch, unless it is an older export.
         Branches share their first blocks, so the checkpoints of several branches may match an export. The
         branch whose checkpoints cover the most blocks is chosen.
         """

@@ -101,7 +101,10 @@ class CheckpointPlace(Place):
         self._remember_count(ledger, count)
 
     def remembered_count(self, ledger: str) -> int:
-        """One more than the highest serial number of the ledger's saved checkpoints seen by this machine."""
+        """How many saved checkpoints the ledger should have, according to a counter on this machine.
+
+        Checkpoints are numbered from 0, so this is the highest number seen, plus one.
+        """
         return self._count_file(ledger).read()[1]
 
     def _remember_count(self, ledger: str, count: int) -> None:
@@ -118,7 +121,7 @@ class CheckpointPlace(Place):
             yield from ((_number_of(path), path) for path in objects)
 
     def read(self, path: str) -> Saved:
-        """Read an object, and check its name and signature. Raises PlaceDamaged."""
+        """Read the saved checkpoint at `path`, and check its name and signature. Raises PlaceDamaged."""
         with self.explaining("read"):
             if self.path is None:
                 response = self._store.get(path)
@@ -137,7 +140,7 @@ class CheckpointPlace(Place):
         return saved
 
     def add(self, saved: Saved) -> None:
-        """Store a new object whole, or not at all."""
+        """Atomically write a checkpoint as a new file in the folder or object store."""
         if saved.number >= 100**_LEVELS:
             raise InputError(f"{self} has no number left for ledger {saved.ledger!r}: save to a new place")
         content = msgspec.json.format(msgspec.json.encode(saved)) + b"\n"

@@ -50,10 +50,11 @@ class Outcome(NamedTuple):
 
 
 class Saver:
-    """Saves the checkpoints of one cluster.
+    """Saves the checkpoints of one cluster in `place`, a folder or object store.
 
-    `connect` opens a client that caches no keys or checkpoints, because only those in `place` count. Without
-    `trust`, the key of the last saved checkpoint is trusted. `accepted` has the values of --accept-fork.
+    `connect` opens a client that caches no keys or checkpoints, so that new checkpoints are compared only
+    with the saved checkpoints. Without `trust`, the key of the last saved checkpoint is trusted. `accepted`
+    has the values of --accept-fork.
     """
 
     def __init__(
@@ -159,9 +160,10 @@ class Saver:
         return new
 
     def _has_series(self, name: str) -> bool:
-        """Whether the ledger is a period, such as audit-2027-02, of a series whose list of periods exists.
+        """Whether the ledger belongs to a series of rotated ledgers.
 
-        Checked only at the first save, because a later list could be forged to excuse a deletion.
+        For example, audit-2027-02 does if the ledger audit-periods exists. Checked only at the first save: an
+        attacker could create audit-periods later, to make a deletion look like a scheduled rotation.
         """
         if (scheduled := scheduled_end(name)) is None:
             return False
@@ -201,7 +203,10 @@ class Saver:
         return Outcome("deleted", last)
 
     def _period_deleted_at(self, last: Saved) -> str | None:
-        """When a rotation deleted this ledger, by its series' verified list of periods; otherwise None."""
+        """Return the time at which a scheduled rotation deleted the ledger of checkpoint `last`.
+
+        Returns None unless the verified records of the ledger's series (NAME-periods) confirm the deletion.
+        """
         if not last.has_series or (scheduled := scheduled_end(last.ledger)) is None:
             return None
         name = list_name(scheduled[0])

@@ -52,9 +52,9 @@ class JournalCopy:
     """An auditor's local directory with a journal's blocks, checkpoint and audit state."""
 
     def __init__(self, directory: Path, head: CopyHead) -> None:
-        """Open or create the copy.
+        """Open or create the local copy of a journal in `directory`, and lock it.
 
-        Raises CopyDamaged when it belongs to another journal, or in use.
+        Raises CopyDamaged if the directory holds another journal, or if another audit is using it.
         """
         self.directory = directory
         self._opened_ns = time.time_ns()
@@ -106,7 +106,7 @@ class JournalCopy:
             raise CopyDamaged(f"cannot read {self._note}: {error}") from error
 
     def late_erasures(self) -> list[int]:
-        """The erasure block of each content that was erased while it was copied."""
+        """For each revision erased during the journal's download, the number of the block that erased it."""
         try:
             return msgspec.json.decode(self._late.read_bytes(), type=list[int])
         except FileNotFoundError:
@@ -122,7 +122,7 @@ class JournalCopy:
 
     @property
     def begin_bytes(self) -> int:
-        """The offset of the first block."""
+        """The byte offset of the first block in journal.ndjson, after the header line."""
         return self._begin_bytes
 
     def hashed(self, offset_bytes: int) -> hashlib._Hash:
@@ -227,7 +227,7 @@ class JournalCopy:
 
 
 class Incoming:
-    """New blocks that are not yet part of the copy. Its methods raise CopyDamaged."""
+    """A staging file for blocks not yet added to the auditor's journal copy. Methods raise CopyDamaged."""
 
     def __init__(self, path: Path, kept_bytes: int = 0) -> None:
         self._path = path
@@ -246,7 +246,7 @@ class Incoming:
             self._file.write(line + b"\n")
 
     def blocks(self) -> Iterator[bytes]:
-        """The blocks that were added so far."""
+        """Iterate over the blocks in the staging file, each a line of JSON."""
         with _writing(self._path):
             self._file.flush()
         return _lines(self._path, 0)

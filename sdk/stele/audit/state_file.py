@@ -18,12 +18,12 @@ _SUMMARY_PAGE, _DIGEST_PAGE = -1, -2
 
 
 class Summary(msgspec.Struct, frozen=True):
-    """The metadata saved with an audit's state pages, needed to resume at a seal."""
+    """The metadata needed to resume an audit from its saved state, which always ends at a seal block."""
 
     head: Head
     store: SavedStore
     digest: bytes
-    """The chained digest of all blocks, including the seal."""
+    """The running hash of all audited blocks, up to and including the block at which the state was saved."""
     stamp: str | None
     """The journal file's fingerprint (`JournalCopy.stamp`)."""
     copy_bytes: int

@@ -74,9 +74,10 @@ class Copying:
         recipients: Recipients | None = None,
         reuse_days: float | None = None,
     ) -> None:
-        """`client` must use one node only, because each node has its own database.
+        """Prepare to copy a node's database files into a backup repository.
 
-        Files that were stored more than `reuse_days` ago are copied again.
+        `client` must use one node only, because each node has its own database. Files that were stored more
+        than `reuse_days` ago are copied again.
         """
         self._reuse_days = reuse_days
         self._client = client

@@ -65,7 +65,7 @@ is_database_file = re.compile(_FILE).fullmatch
 _is_staged = re.compile(f"({_FILE}|{_BACKUPS}/{_ID}([.]age)?[.]json)#[0-9]+").fullmatch
 
 FileName = Annotated[str, Meta(pattern="^[A-Za-z0-9-]{1,64}([.][a-z]{1,8})?$")]
-"""Names of RocksDB files. Excludes paths out of the directory."""
+"""The name of a RocksDB file. The pattern prevents path traversal."""
 
 
 class RepositoryFailed(Exception):
@@ -182,7 +182,7 @@ class Lineage(msgspec.Struct, frozen=True):
 
 
 def generation(recoveries: Sequence[str]) -> tuple[int, int]:
-    """Sort key of a cluster and those recovered from it: the one that was recovered last comes last.
+    """Return (time of the latest recovery, number of recoveries), to sort backups across recoveries.
 
     `recoveries` are of the form "<node>-<seconds since the epoch>".
     """
@@ -191,10 +191,10 @@ def generation(recoveries: Sequence[str]) -> tuple[int, int]:
 
 
 def _by_content(backup: Backup) -> tuple[str, str, tuple[int, int], int, str]:
-    """Sort backups by cluster, then by what they contain.
+    """Sort key for backups: (cluster name, cluster id, recovery order, applied Raft index, backup id).
 
-    A recovered cluster follows the former one, also if its log is shorter. Earlier versions did not record
-    recoveries, so their backups are sorted by date.
+    A backup made after a recovery sorts after the old cluster's backups, even if its Raft index is lower.
+    Older Stele releases did not record recoveries, so their backups are sorted by date.
     """
     index = backup.applied_index if backup.cluster_id else 0
     return backup.cluster, backup.cluster_id, generation(backup.recoveries), index, backup.id
@@ -215,7 +215,7 @@ def with_less(backups: Iterable[Backup]) -> Iterator[tuple[Backup, Backup]]:
 def by_origin(backups: list[Backup]) -> dict[Origin, list[Backup]]:
     """Group backups by their cluster.
 
-    Those without an id belong to the cluster with the same database, if there is one.
+    A backup without a cluster id joins other backups with the same `database` id, if they name one cluster.
     """
     known: dict[str, set[Origin]] = {}
     for each in backups:
@@ -232,7 +232,10 @@ def by_origin(backups: list[Backup]) -> dict[Origin, list[Backup]]:
 
 
 def mixed(origins: dict[Origin, list[Backup]]) -> list[Origin]:
-    """The origins without an id whose backups may be of several clusters with the same name."""
+    """Return the groups of backups that may mix several clusters of the same name.
+
+    Only groups without a cluster id are affected.
+    """
     names = [each.cluster for each in origins]
     return [
         origin
@@ -333,7 +336,7 @@ class Repository:
                         obstore.delete(self.store, path)
 
     def _delete_manifests(self, ids: Iterable[str]) -> None:
-        """Delete manifests, and the notices beside encrypted ones. Raises BaseError and OSError."""
+        """Delete backups' manifests, and any unencrypted placeholders. Raises BaseError and OSError."""
         wanted = {_manifest_path(each, is_encrypted=kind) for each in ids for kind in (False, True)}
         listed = {each["path"] for page in obstore.list(self.store, _BACKUPS) for each in page}
         self._delete(sorted(wanted & listed, reverse=True))
@@ -436,7 +439,7 @@ class Repository:
         raise RepositoryFailed(f"{self.place} holds no backup {backup_id!r}: see stele backup list")
 
     def lineages(self) -> dict[str, Lineage]:
-        """By backup id, the metadata on which earlier backups it continues. Skips unreadable metadata."""
+        """Map each backup's id to its ancestry: which earlier backups it continues. Skips unreadable ones."""
         found = {}
         try:
             for name in filter(None, (_is_lineage(each.path) for each in self._list(_LINEAGE))):
@@ -492,7 +495,7 @@ class Repository:
         return {path: file for path, file in present.items() if readable[path]}
 
     def _is_readable(self, file: StoredFile) -> bool:
-        """Read the first byte of an object. Raises BaseError and OSError."""
+        """Probe a stored file; return False if it is missing or archived. Raises BaseError and OSError."""
         try:
             obstore.get(self.store, file.path, options={"range": (0, 1)} if file.size_bytes else {}).bytes()
         except (BaseError, OSError) as error:

@@ -104,7 +104,7 @@ def put_attachment(
 
 
 def _check_not_signed(ledger: BlockingLedger, table: str, key: str) -> None:
-    """Warn that attaching a file writes an unsigned revision. Raises UsageError if the document is signed."""
+    """Raise UsageError if the document is signed; otherwise warn that the new revision will be unsigned."""
     reason = "STELE_SIGN_AS is set, but a signature does not cover files"
     try:
         is_signed = bool(ledger.get(table, key, verify=False).signers)
@@ -166,7 +166,9 @@ def get_attachment(
 def list_attachments(
     ledger: str, table: str, key: str, /, *, superseded: Flag = False, session: Session = SESSION
 ) -> None:
-    """List the files of a document. With a policy or key, each is proved, but not that none is missing.
+    """List the files of a document.
+
+    With a policy or key, each listed file is proved. The proofs do not show that the list is complete.
 
     Parameters
     ----------
@@ -207,7 +209,7 @@ def attachment_receipt(
 
 @contextmanager
 def _progress(title: str) -> Iterator[OnProgress]:
-    """A callback that shows a bar from its first call on, when the size is known."""
+    """Yield a progress callback. Its first call supplies the total size, and opens the progress bar."""
     bar: Meter | None = None
     with ExitStack() as stack:
 

@@ -233,7 +233,7 @@ def _cluster_id(client: BlockingClient) -> str:
 
 
 def _recoveries(client: BlockingClient) -> tuple[str, ...]:
-    """The keys of the documents that `steled recover` has written."""
+    """List the cluster's runs of `steled recover`: the keys of the table "recoveries" in $system."""
     try:
         return tuple(each.key for each in client.ledger("$system").scan("recoveries"))
     except NotFound:
@@ -241,9 +241,10 @@ def _recoveries(client: BlockingClient) -> tuple[str, ...]:
 
 
 def _restores(client: BlockingClient) -> tuple[str, ...]:
-    """When the cluster started from a restored backup without `steled recover`, formatted as backup ids.
+    """Return the times at which the cluster started from a backup without `steled recover`.
 
-    Such a start pauses automatic erasure, so the times are read from the system table `expiry_pauses`.
+    The times have the format of backup ids. Such a start pauses automatic erasure, so they are read from the
+    system table `expiry_pauses`.
     """
     try:
         pauses = client.ledger("$system").history("expiry_pauses", "cluster", verify=False)
@@ -307,7 +308,7 @@ def _print_list(output: Output, backups: list[Backup], incomplete: Set[str] = fr
 
 
 def _some(repository: Repository, place: str) -> list[Backup]:
-    """All readable backups. Raises RepositoryFailed for a place without any, which may be mistyped."""
+    """Return all readable backups. Raises RepositoryFailed if `place` has no backups, as after a typo."""
     found = repository.backups()
     if not found and not repository.unreadable:
         raise RepositoryFailed(f"{place} holds no backup")
@@ -349,7 +350,10 @@ def _point_out_incomplete(ids: Set[str]) -> None:
 
 @backup_app.command(name="list")
 def list_backups(place: str, /, *, output: Output = OUTPUT) -> None:
-    """List all backups in a place, the most complete one last. Marks those that lack a file."""
+    """List the backups in a folder or object store.
+
+    The backup with the newest data comes last. Backups that lack a file are marked.
+    """
     with _opened(place) as repository:
         backups = _some(repository, place)
         incomplete = repository.incomplete(backups)
@@ -446,11 +450,11 @@ def prune(
     Parameters
     ----------
     keep
-        How many backups to keep, those that contain most. Incomplete backups do not count.
+        How many backups to keep. Those with the newest data are kept. Incomplete backups do not count.
     cluster
         Name or id of the cluster whose backups are pruned. Necessary if the place holds backups of several
-        clusters. Earlier versions recorded no id: such backups are kept if they may be of several clusters
-        with the same name, unless this is their name, or '' for all without an id.
+        clusters. Backups by older releases have no cluster id, and are kept if they may come from several
+        clusters with the same name. To prune them, give that name, or '' for all backups without an id.
     abandon
         Delete all backups of the history that ends with this backup. Writes that only this history has are
         lost. May be repeated.
@@ -519,7 +523,10 @@ def _without(clusters: list[list[History]], abandoned: tuple[str, ...]) -> list[
 
 
 def _kept(repository: Repository, histories: list[History], keep: int) -> list[History]:
-    """The backups of a cluster that stay. Raises BackupInvalid if the latest are all incomplete."""
+    """Choose the backups that pruning keeps in each of a cluster's `histories`.
+
+    Raises BackupInvalid if the newest `keep` backups all lack files.
+    """
     incomplete = repository.incomplete([each for history in histories for each in history])
     latest = [each.id for each in histories[-1][-keep:]]
     if incomplete.issuperset(latest):
@@ -536,9 +543,9 @@ def _kept(repository: Repository, histories: list[History], keep: int) -> list[H
 
 
 def _check_successors(repository: Repository, staying: list[Backup], leaving: list[Backup]) -> None:
-    """Before pruning, raise BackupInvalid unless a remaining backup passes a check of its files.
+    """Before pruning, raise BackupInvalid unless a backup in `staying` has intact files.
 
-    Files that all `leaving` backups share are not read, so the cost follows what has changed.
+    To read only changed data, the check skips any file that every backup in `leaving` also uses.
     """
     shared = set.intersection(*[set(map(each.path_of, each.files)) for each in leaving])
     for backup in staying:

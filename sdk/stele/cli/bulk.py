@@ -1,4 +1,4 @@
-"""stele bulk"""
+"""`stele bulk`: load many documents from a file."""
 
 from __future__ import annotations
 

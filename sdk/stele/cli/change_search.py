@@ -42,7 +42,10 @@ class ChangeSearch:
         self._act_count = self._unread_count = self._erased = 0
 
     def rows(self, progress: QueryProgress, timeout_s: float | None) -> Iterator[Item]:
-        """The rows of `changes()`. After a part that exceeds a limit, it continues with smaller parts."""
+        """Yield the rows of `changes()`, querying one range of blocks at a time.
+
+        If the server refuses a query as too large, continue with smaller ranges.
+        """
         left, limit = self._wanted.blocks(self._head_seq), self._wanted.limit
         size, total, seen = PART_BLOCKS, len(left), 0
         while True:
@@ -67,9 +70,9 @@ class ChangeSearch:
                 return
 
     def note_unsigned_warnings(self, timeout_s: float | None) -> None:
-        """Collect the warnings that a cosigned result lacks, by repeating the query unsigned.
+        """Repeat the query without cosignatures, to collect its warnings about omitted changes.
 
-        Replicas sign only the general warnings.
+        A cosigned result lacks these details, because replicas sign only generic warnings.
         """
         text, values = self._wanted.statement(("block",))
         try:

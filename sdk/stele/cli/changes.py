@@ -1,4 +1,4 @@
-"""stele changes"""
+"""`stele changes`: show what changed in a ledger, when, and who changed it."""
 
 from __future__ import annotations
 
@@ -180,7 +180,7 @@ def _with_claimed_user(row: Item) -> Item:
 
 
 def _heading(row: Item) -> str:
-    """A transaction: when, who, and why."""
+    """Format a transaction's heading line: block, time, author and context."""
     parts = [f"block {row['block']}", row["time"]]
     if row["time_from"] in _TIME_MARKS:
         parts[-1] += f" ({_TIME_MARKS[row['time_from']]}; recorded {row['recorded']})"

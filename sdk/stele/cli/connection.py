@@ -190,7 +190,7 @@ class Connection:
         return TrustPolicy.on_first_use() if first_use else None
 
     def log_trust(self, policy: Policy) -> TrustPolicy:
-        """The logs of a policy alone, without its quorum. Raises NotTrusted."""
+        """Return a policy that trusts the same log keys, but needs no cosignatures. Raises NotTrusted."""
         return TrustPolicy(*map(str, policy.logs))
 
     def trusted_key(self, client: BlockingClient, ledger: str) -> str:
@@ -213,7 +213,7 @@ class Connection:
 @Parameter(name="*")
 @dataclass(frozen=True, kw_only=True)
 class Moment:
-    """The state that a command reads."""
+    """Options that choose the point in time, and the consistency, of a read."""
 
     as_of_seq: int | None = None
     """As of this block."""
@@ -257,7 +257,7 @@ def _warn_of_no_memory(reason: str) -> None:
 
 
 def _refuse_password() -> str:
-    """Called for an encrypted key, for which OpenSSL would prompt on the terminal."""
+    """A password callback that raises InputError, so that OpenSSL does not prompt for a key's passphrase."""
     raise InputError("the private key of --certificate-file is encrypted; give one without a passphrase")
 
 

@@ -1,4 +1,4 @@
-"""stele console"""
+"""`stele console`: serve a local ledger's web console, or print a cluster's console URL."""
 
 from __future__ import annotations
 

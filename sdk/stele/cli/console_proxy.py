@@ -112,7 +112,7 @@ def _omit_request(record: logging.LogRecord) -> bool:
 
 @asynccontextmanager
 async def serving_console(user: FolderUser) -> AsyncIterator[str]:
-    """Serve the folder's console on a free port, and yield its secret address."""
+    """Serve a local ledger's web console on a free loopback port; yield its URL, which contains a secret."""
     log = logging.getLogger(__name__)
     log.addFilter(_omit_request)
     async with aiohttp.ClientSession(

@@ -26,7 +26,7 @@ class DemoNode(msgspec.Struct):
 
 
 class Demo(msgspec.Struct):
-    """The demo cluster, as its socket describes it."""
+    """The demo cluster's nodes and trust policy, as reported over its control socket."""
 
     nodes: list[DemoNode]
     policy: str

@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class NodeReport:
-    """A member's responses, or the error in place of each."""
+    """A node's responses to the diagnostic requests. A field holds the error if its request failed."""
 
     version: str | SteleError
     whoami: Whoami | SteleError

@@ -1,4 +1,4 @@
-"""stele document …"""
+"""`stele document`: write, read, list and delete documents, and show their history."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""stele drill …"""
+"""`stele drill tamper`: corrupt a demo node's data, and show how that is detected."""
 
 from __future__ import annotations
 

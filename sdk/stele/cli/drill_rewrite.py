@@ -12,7 +12,7 @@ _FORGED_AMOUNT = 100
 
 
 def rewrite() -> None:
-    """Forge a ledger with its own keys, and expose it with a saved checkpoint.
+    """Forge a ledger using its real signing keys, and detect the forgery with a saved checkpoint.
 
     Needs the server's package, but no cluster. Works in a temporary folder, and ignores your settings. Prints
     each command that it runs. Ends with exit code 1 if a step has another result than described.
@@ -22,7 +22,7 @@ def rewrite() -> None:
 
 
 def play(sandbox: Sandbox) -> None:
-    """Run the drill's steps. Raises DrillFailed."""
+    """Create and fill a ledger, forge its history, and detect the forgery. Raises DrillFailed."""
     _create(sandbox)
     original = _record(sandbox)
     _forge(sandbox, original)

@@ -20,7 +20,7 @@ from stele.common.child_process import module_command, module_environment
 from stele.local.folder import KEYS, POLL_S, START_TIMEOUT_S, locked, open_folder, socket_path
 
 _PARENT_SIZE_BYTES_MAX = 56
-"""The longest path of the folder's parent. The path of a socket in the folder must fit in 104 bytes."""
+"""The longest path under which to create the sandbox, since a socket's path in it must fit in 104 bytes."""
 
 
 class DrillFailed(SteleError):
@@ -79,7 +79,10 @@ class Sandbox:
 
 @contextmanager
 def open_sandbox() -> Iterator[Sandbox]:
-    """Move this process into a new folder, without the user's settings. Leave no node or file."""
+    """Context manager: work in a temporary folder, without the user's settings.
+
+    On exit, stop the nodes that were started there, and delete the folder.
+    """
     parent = gettempdir() if len(os.fsencode(gettempdir())) <= _PARENT_SIZE_BYTES_MAX else "/tmp"  # noqa: S108
     with ExitStack() as stack:
         signals = stack.enter_context(_deferring_signals())

@@ -33,7 +33,7 @@ _WITHOUT_RULE = {
 
 
 def read_list(path: Path) -> bytes:
-    """The bytes of a list, plan or approval. Raises InputError."""
+    """Read a file with an erasure list, an erasure plan, or a plan's approval. Raises InputError."""
     return read_exact(str(path), LIST_SIZE_BYTES_MAX).encode()
 
 

@@ -18,7 +18,7 @@ from stele.format.deprecation import moved
 
 WAIT_S_DEFAULT = 120.0
 VERSIONS_MAX = 1_000
-"""The server's limit for one request (docs/reference/limits.md)."""
+"""The most document versions that one erasure request may name (docs/reference/limits.md)."""
 
 REPLICA_COLUMNS = ("id", "complete", "completed_at", "waiting_for")
 DELAY_COLUMNS = ("paused_until", "awaited_members")
@@ -47,8 +47,9 @@ def create_erasure(
 ) -> None:
     """Erase the content of revisions on every replica, permanently.
 
-    Files go with the version that attached them, even if later versions list them; they are named first.
-    Waits until it is gone; with a policy or key, the erasure is proved. Proofs of the revisions remain valid.
+    Erasing a version also erases the files that it attached, even if later versions list them. The command
+    names those files first, and waits until every replica has removed the content. With a policy or key, the
+    erasure is proved. Proofs of the revisions remain valid.
     Exit code 4: already erased, or the content must be kept (stele retention); 5: not every replica finished
     in time, see stele erasure show.
 
@@ -63,7 +64,7 @@ def create_erasure(
     all_versions
         Erase all present versions.
     preview
-        Only show the versions and files that would go, and the rules that keep them.
+        Only show the versions and files that would be erased, and the rules that keep them.
     wait
         Wait until every replica has finished.
     wait_s

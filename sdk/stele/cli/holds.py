@@ -84,7 +84,10 @@ def list_holds(
     unverified: Unverified = False,
     session: Session = SESSION,
 ) -> int:
-    """List the holds on a table, by its id, or on all tables that have had a name."""
+    """List the legal holds on a table.
+
+    A table id, such as cars@1, selects one table. A name selects all tables that have had that name.
+    """
     name = table_name(table)
     with session.open_unproved("a list of holds", unverified=unverified) as client:
         if series:
@@ -112,9 +115,10 @@ def show_hold(ledger: str, table: str, hold: int, /, *, session: Session = SESSI
 
 @hold_app.command(name="conceal")
 def conceal_holds(ledger: str, table: str, /, *, session: Session = SESSION) -> None:
-    """Keep the holds that earlier versions have placed on a table out of its receipts.
+    """Hide the details of a table's older legal holds from its receipts.
 
-    Each gets a new id, and stays in force throughout. Prints all holds of the table.
+    Holds placed by release 0.2.0 or earlier are readable in receipts. Each such hold gets a new id, then
+    appears only as a hash, and stays in force throughout. Prints all holds of the table.
     """
     with session.open() as client:
         holds = client.ledger(ledger).conceal_holds(table)
@@ -182,7 +186,7 @@ def sign_release(
 
 
 def _review(hold: Hold, ledger: str) -> Iterator[str]:
-    """The lines that a person reads before signing the release."""
+    """Yield the lines that describe a legal hold to a person who is about to sign its release."""
     yield f"ledger  {ledger}"
     yield f"table   {hold.table_id}"
     yield f"hold    {hold.id}, on {_extent(hold)}"

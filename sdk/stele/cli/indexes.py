@@ -1,4 +1,4 @@
-"""stele index …"""
+"""`stele index`: create, list and drop indexes, and give advice on them."""
 
 from __future__ import annotations
 

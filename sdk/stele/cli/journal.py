@@ -1,4 +1,4 @@
-"""stele block …, stele checkpoint …, stele proof …, stele export"""
+"""Commands that read a ledger's journal: `stele block`, `checkpoint`, `proof` and `export`."""
 
 from __future__ import annotations
 

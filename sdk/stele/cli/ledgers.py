@@ -1,4 +1,4 @@
-"""stele ledger …, stele table …"""
+"""`stele ledger` and `stele table`: create, inspect, change and delete ledgers and tables."""
 
 from __future__ import annotations
 
@@ -172,7 +172,7 @@ def declare_table(
     Parameters
     ----------
     field
-        As for `stele table create`. Give the present fields and checks, too: ALTER TABLE removes them.
+        As for `stele table create`. Repeat the existing fields and checks. To remove any, use ALTER TABLE.
     closed
         Refuse fields that are not declared.
     write_once

@@ -212,5 +212,8 @@ def _portions(items: Iterable[Item]) -> Iterator[list[Item]]:
 
 
 def escaped(text: str, *, signed: bool = False) -> str:
-    """The text on one line, without characters that could change what a terminal shows."""
+    """Escape newlines, and characters that could change what a terminal shows.
+
+    Set `signed` for text to be signed: Unicode joiners and unusual spaces are then escaped too.
+    """
     return make_visible(text, signed=signed).replace("\n", escape("\n"))

@@ -1,4 +1,4 @@
-"""stele period …"""
+"""`stele period`: rotate, list and verify a series of ledgers, one per day, month or year."""
 
 from __future__ import annotations
 
@@ -186,7 +186,10 @@ def verify_series(
     identity: IdentityFiles = (),
     session: Session = SESSION,
 ) -> None:
-    """Verify the list of a series, and each period against it.
+    """Verify the ledgers of a series.
+
+    A series has one ledger per period (a day, month or year). Its list, the ledger SERIES-periods, records
+    where each period ends. The command verifies the list, and then each period against the list.
 
     The policy or key is that of the list. Exit code 6: a period is missing, shortened, replaced or altered,
     or was deleted too early.

@@ -1,4 +1,4 @@
-"""stele policy …"""
+"""`stele policy`: create and update trust policies, the files that name the keys a client trusts."""
 
 from __future__ import annotations
 
@@ -67,9 +67,9 @@ def make_policy(
 def update_policy(old: Path, /, *, file: File = None, connection: Connection = CONNECTION) -> None:
     """Update a trust policy to the cluster's present keys.
 
-    These are proved by the keys in it. Nothing has to be compared by hand again. Ends with exit code 5 when
-    replicas that have to sign are down, and with 6 when the present keys are not those that the policy's have
-    confirmed. The keys that routine changes have replaced stay in the file, for earlier receipts.
+    The new keys are verified with the keys in the old policy, so nothing has to be compared by hand again.
+    Ends with exit code 5 when replicas that have to sign are down, and with 6 when the old keys have not
+    confirmed the new keys. Keys replaced by routine changes stay in the file, for earlier receipts.
 
     Parameters
     ----------
@@ -114,7 +114,7 @@ async def _with_former_keys(
 
 
 def _check_met(connection: Connection, policy: TrustPolicy) -> None:
-    """Fetch a checkpoint under the policy, only to raise the right error: an outage, or bad signatures."""
+    """Fetch and verify a checkpoint, so that any error tells an outage from invalid signatures."""
     with connection.open() as client:
         client.ledger(Origin.parse(policy.logs[0].name).ledger).checkpoint()
 

@@ -1,4 +1,4 @@
-"""stele query"""
+"""`stele query`: run a PartiQL statement, and print its result."""
 
 from __future__ import annotations
 
@@ -201,13 +201,13 @@ def _period_rows(
 def timeout_for(statement: str, query_timeout_s: float | None) -> float | None:
     """The timeout to request: `query_timeout_s` for a query, None for a write.
 
-    The option may be set for a whole script, whose writes keep their 30 seconds.
+    A user may set the query timeout for a whole script. Writes then keep the default timeout of 30 seconds.
     """
     return None if may_change(statement) else query_timeout_s
 
 
 def check_cosigned(connection: Connection, *, is_excluded: bool = False) -> None:
-    """Raise UsageError unless the options allow --cosigned."""
+    """Raise UsageError if --cosigned lacks --policy, or comes with a conflicting flag (`is_excluded`)."""
     if is_excluded:
         raise UsageError("give only one of --cosigned, --complete and --unverified")
     if connection.policy is None:

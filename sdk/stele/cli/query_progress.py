@@ -19,7 +19,7 @@ _CLEAR_LINE = "\r\x1b[K"
 
 
 class QueryProgress:
-    """Context manager: a line on standard error, if that is a terminal. A quick statement shows none."""
+    """Context manager: shows a slow statement's run time and progress on stderr, if that is a terminal."""
 
     def __init__(self) -> None:
         self._is_shown = sys.stderr.isatty()

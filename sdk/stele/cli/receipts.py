@@ -1,4 +1,4 @@
-"""stele receipt …"""
+"""`stele receipt`: fetch and timestamp receipts, which are proofs that can be verified offline."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""stele report …"""
+"""`stele report`: create and verify signed audit reports about a ledger."""
 
 from __future__ import annotations
 

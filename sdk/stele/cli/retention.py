@@ -118,8 +118,9 @@ def _count_older(ledger: BlockingLedger, table: str, since: datetime) -> str:
 def resume_expiry(*, yes: Flag = False, session: Session = SESSION) -> int:
     """Resume expiry in the whole cluster, after a restore, recovery, import or clock step has paused it.
 
-    First place the holds that were lost, and check the clocks: expired contents are then erased within
-    minutes. Needs the role admin on the cluster. Prints the ledgers in which expiry was waiting.
+    Restored data lacks any legal holds that were placed later. First place those holds again, and check the
+    clocks: expired contents are erased within minutes of resuming. Needs the role admin on the cluster.
+    Prints the ledgers in which expiry was waiting.
 
     Parameters
     ----------

@@ -1,4 +1,4 @@
-"""stele document revert"""
+"""`stele document revert`: undo the writes of chosen blocks by writing new revisions."""
 
 from __future__ import annotations
 
@@ -54,7 +54,10 @@ class _Write(NamedTuple):
 
 
 class _Shortfall(NamedTuple):
-    """Something that a revert does not undo: the output counter for it, and a message."""
+    """A warning about something that a revert cannot undo.
+
+    `counted_as` names the field of the command's summary that counts such cases.
+    """
 
     counted_as: Literal["without_files", "partly"]
     text: str
@@ -95,9 +98,9 @@ def revert(
 
     Each document gets its earlier content as a new revision, under the same key; a document that the blocks
     created is deleted. Documents that were written since, or whose contents are erased, stay as they are: the
-    command names them, and exits with 4. It does the same for a block that another write has followed, and
-    for files that stay or do not come back. It writes up to 1,000 documents in a transaction. Repeat it after
-    an interruption.
+    command names them, and exits with 4. It does the same if a document is only partly reverted: another
+    write lies between the chosen blocks, files attached later remain, or earlier files are not restored.
+    It writes up to 1,000 documents in a transaction. Repeat it after an interruption.
 
     Parameters
     ----------

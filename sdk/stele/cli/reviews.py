@@ -18,10 +18,10 @@ _encode = msgspec.json.Encoder(order="sorted").encode
 
 
 def is_confirmed(session: Session, ledger: BlockingLedger, request: Approval, name: str) -> bool:
-    """Show a request on standard error, and ask on the terminal whether `name` signs it.
+    """Show an approval request on standard error, and ask on the terminal whether `name` signs it.
 
-    Raises UsageError without a terminal, Conflict for a request that is not for the next version or the
-    present rules, and as `statement_of`.
+    Raises UsageError without a terminal, and the errors of `statement_of`. Raises Conflict if the request is
+    not based on the document's current version, or on the current approval rules.
     """
     statement_of(request)  # Refuses a request that hides its document.
     return is_agreed(
@@ -50,7 +50,7 @@ def _check_version(request: Approval, following: int) -> None:
 
 
 def _review(session: Session, ledger: BlockingLedger, request: Approval) -> Iterator[str]:
-    """The lines that an approver reads: the request, and each member that it changes."""
+    """Yield the lines that an approver reads: the request, and each document field or rule it changes."""
     for name in _MEMBERS:
         value = getattr(request, name)
         if value not in (None, ()):

@@ -1,4 +1,7 @@
-"""stele checkpoint save, and stele verify --checkpoints"""
+"""Save checkpoints outside the cluster, and compare a journal with them.
+
+Implements `stele checkpoint save` and `stele verify --checkpoints`.
+"""
 
 from __future__ import annotations
 
@@ -48,8 +51,8 @@ def save_checkpoints(
     ledgers
         The ledgers to save. By default, those of the cluster and those saved before.
     accept_fork
-        Accept that this ledger was recovered, replaced or deleted. Its old checkpoints stay. A value counts
-        only once: the next is LEDGER@2, and so on. May be repeated.
+        Accept that this ledger was recovered, replaced or deleted. Its old checkpoints stay. Give LEDGER for
+        the ledger's first such event, LEDGER@2 for its second, and so on. May be repeated.
     """
     if not place:
         raise UsageError("the place is empty: give a folder or an object store's URL")

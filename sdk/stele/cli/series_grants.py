@@ -40,7 +40,11 @@ def add(
 
 
 def remove(client: BlockingClient, name: str, principal: str, role: Role, table: str | None) -> None:
-    """Revoke a role on each ledger of a series. With the last role, also revoke access to NAME-periods."""
+    """Revoke a role on each ledger of a series.
+
+    If the principal has no role left on those ledgers, also revoke its read access to the ledger that lists
+    them, NAME-periods.
+    """
     removed = 0
     for _ in range(2):  # The second pass finds what a rotation has copied during the first.
         own = [

@@ -1,4 +1,4 @@
-"""stele hold … --series"""
+"""`stele hold … --series`: place, list and release legal holds on all ledgers of a series."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from stele.period.names import RECORDS_TABLE, list_name, periods_among
 
 
 def create(client: BlockingClient, name: str, table: str, terms: dict[str, Any], printer: Printer) -> Exit:
-    """Place a hold on a table in all periods of a series. `terms` go to `place_hold`.
+    """Place a legal hold on `table` in every daily, monthly or yearly ledger of the series `name`.
 
-    If the series has an equal hold already, only its missing copies are placed.
+    `terms` go to `place_hold`. If an equal hold exists, it is only copied to the ledgers that lack it.
     """
     SeriesList(client, name).read()
     ledgers = [client.ledger(info.name) for info in reversed(periods_among(name, client.ledgers()))]

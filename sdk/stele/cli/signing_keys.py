@@ -29,13 +29,13 @@ class Author:
     """PEM file of your Ed25519 key (stele approval key), or the pkcs11: URI of a key in hardware."""
 
     def key(self) -> SigningKey | None:
-        """The key, or None if the options are absent. Raises UsageError and InputError."""
+        """Load the signing key; None without --sign-as and --key-file. Raises UsageError and InputError."""
         if self.sign_as is None and self.key_file is None:
             return None
         return self.needed_key("warn")
 
     def needed_key(self, if_missing: IfMissing = "refuse") -> SigningKey:
-        """The key. Raises UsageError if the options are absent, and InputError."""
+        """Load the signing key. Raises UsageError if --sign-as or --key-file is missing, and InputError."""
         if self.sign_as is None or self.key_file is None:
             raise UsageError("to sign, give both --sign-as and --key-file")
         return signing_key(self.sign_as, self.key_file, if_missing)

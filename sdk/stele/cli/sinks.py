@@ -1,4 +1,4 @@
-"""stele sink"""
+"""`stele sink`: copy a ledger's changes to Delta Lake, Kafka or a webhook."""
 
 from __future__ import annotations
 
@@ -81,9 +81,9 @@ def delta(
     series
         LEDGER is a series. Copy each of its periods to LOCATION/PERIOD.
     accept_gap
-        With --series: go on although this period is gone and its end was not copied; may be repeated.
+        With --series: continue although this period was deleted before it was fully copied; may be repeated.
     target_policy
-        With --policy: that of another cluster behind the same proxy, to which the ledger may move.
+        The trust policy of a cluster behind the same proxy, to which the ledger may move. Needs --policy.
     """
     if accept_gap and not series:
         raise UsageError("--accept-gap needs --series")
@@ -200,7 +200,7 @@ def _extent(first_seq: int, last_seq: int, tables: tuple[str, ...]) -> str:
 
 
 def _verdict(first_seq: int, last_seq: int, tables: tuple[str, ...]) -> str:
-    """What a destination is known to have after a run with --once."""
+    """Return the final message of a run with --once: which blocks are known to have been delivered."""
     unknown = f"the position file does not show that this destination has blocks before {first_seq}"
     if first_seq > last_seq:
         return f"nothing was sent: the ledger ends with block {last_seq}, and {unknown}"

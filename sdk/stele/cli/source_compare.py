@@ -1,4 +1,4 @@
-"""stele source compare"""
+"""`stele source compare`: compare PostgreSQL tables with their mirrored copies in a ledger."""
 
 from __future__ import annotations
 
@@ -39,7 +39,8 @@ def compare_database(
 ) -> Exit:
     """Compare the database with the verified journal.
 
-    Ends with exit code 6 if rows differ, 9 at a gap, and 5 if a recorded table could not be compared.
+    Ends with exit code 6 if rows differ, 9 if the ledger may have missed changes (a gap), and 5 if a recorded
+    table could not be compared.
 
     Parameters
     ----------
@@ -48,7 +49,7 @@ def compare_database(
     wait_s
         Seconds to wait for the source to catch up.
     key_secret_file
-        That of the source, if it has one.
+        The --key-secret-file given to `stele source postgres`, if any.
     metrics_file
         Write the result, or a failure, to this file for node_exporter's textfile collector.
     """

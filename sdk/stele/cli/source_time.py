@@ -21,7 +21,7 @@ _LAST_BLOCK = "SELECT VALUE c.block FROM changes(NULL, ?) AS c ORDER BY c.block 
 @Parameter(name="*")
 @dataclass(frozen=True, kw_only=True)
 class SourceMoment(Moment):
-    """The state that a command reads."""
+    """Options that choose the point in time of a read, which may be a PostgreSQL commit time."""
 
     as_of_source_time: str | None = None
     """As of this commit time in PostgreSQL, for mirrored tables."""

@@ -34,37 +34,38 @@ Names = Annotated[tuple[str, ...], Parameter(negative="")]
 @Parameter(name="*")
 @dataclass(frozen=True, kw_only=True)
 class SourceOptions:
-    """The options of the commands that write to the ledger."""
+    """Options shared by `stele source postgres` and `stele source reconcile`."""
 
     table: Names = ()
-    """Follow this table, or all of SCHEMA.*; may be repeated. The ledger remembers it."""
+    """Mirror this table, or all of SCHEMA.*; may be repeated. Saved for later runs."""
 
     exclude: Names = ()
-    """Never record this TABLE.COLUMN, which may be a future one; may be repeated. The ledger remembers it."""
+    """Never record this TABLE.COLUMN, which need not exist yet; may be repeated. Saved for later runs."""
 
     include: Names = ()
     """Undo the exclusion of this TABLE.COLUMN; may be repeated."""
 
     exclude_table: Names = ()
-    """Never follow this table, or those that begin with PREFIX*; may be repeated. The ledger remembers it."""
+    """Never mirror this table, or those that begin with PREFIX*; may be repeated. Saved for later runs."""
 
     insert_only: Names = ()
-    """Follow the inserts of this table, which has no key; may be repeated. The ledger remembers it."""
+    """Mirror the inserts of this table, which has no key; may be repeated. Saved for later runs."""
 
     upgrade_types: Flag = False
     """Declare PostgreSQL's types in the tables that release 0.3.0 has created. Their documents stay."""
 
     keep_dropped: bool | None = None
-    """Keep the documents of dropped tables, or delete them, also those kept so far. The ledger remembers it.
+    """Keep the documents of tables that are dropped in PostgreSQL. Saved for later runs.
 
-    By default, they are kept under a hold or retention, and in a ledger that release 0.3.0 has mirrored.
+    --no-keep-dropped deletes such documents, including those kept so far. By default, they are kept under a
+    hold or retention, and in a ledger that release 0.3.0 has mirrored.
     """
 
     sparse_columns: bool | None = None
-    """Write no revisions for the nulls of a new column. The ledger remembers it."""
+    """When a column is added, write no revision for rows in which it is null. Saved for later runs."""
 
     slot: str | None = None
-    """The name of the replication slot and the publication, at the first start."""
+    """The name for PostgreSQL's replication slot and publication. It is chosen on the first run."""
 
     key_secret_file: Annotated[Path | None, Parameter(env_var="STELE_SOURCE_KEY_SECRET_FILE")] = None
     """A private file with a secret. Documents then get keyed hashes as keys."""
@@ -107,7 +108,9 @@ def postgres(
 
 @source_app.command
 def reconcile(ledger: str, dsn: str, /, *, how: SourceOptions = SOURCE_DEFAULTS) -> None:
-    """Accept a gap, and record each row that differs from the database as a marked revision.
+    """Bring the ledger up to date with the database, accepting that changes may have been missed.
+
+    Each row that differs gets a new revision, which is marked as the result of a reconcile.
 
     Parameters
     ----------

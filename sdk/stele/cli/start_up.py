@@ -11,7 +11,7 @@ from typing import Any
 
 
 def import_command(module: str) -> None:
-    """Import a module, and keep it from the garbage collector, which would search it again and again."""
+    """Import a module, then call `gc.freeze` so that garbage collections skip the imported objects."""
     gc.disable()
     with _deferring_authorities():
         import_module("aiohttp")

@@ -42,13 +42,13 @@ Texts = Annotated[tuple[str, ...], Parameter(negative="")]
 @Parameter(name="*")
 @dataclass(frozen=True, kw_only=True)
 class Steps:
-    """The preview, approval and completion of a plan."""
+    """Options to preview, approve, confirm and wait for the erasure of many documents."""
 
     preview: Flag = False
     """Only show what would be erased and kept."""
 
     plan_file: Path | None = None
-    """Write the preview to this file, for stele erasure approve."""
+    """Write the plan of what would be erased to this file, for stele erasure approve."""
 
     approval: Annotated[tuple[Path, ...], Parameter(negative="")] = ()
     """A file from stele erasure approve. May be repeated."""
@@ -57,7 +57,7 @@ class Steps:
     """Erase without asking."""
 
     wait: bool = True
-    """Wait until every node has cleared its files."""
+    """Wait until every node has removed the erased contents from its disk."""
 
     wait_s: WaitS = WAIT_S_DEFAULT
     """Timeout for --wait, in seconds."""
@@ -310,9 +310,9 @@ def approve_plan(
     Parameters
     ----------
     plan_file
-        The --plan-file of stele erasure subject or repeat.
+        The --plan-file written by `stele erasure subject` or `stele erasure repeat`.
     approval_file
-        The file to write, for their --approval.
+        The file to write the signatures to. Pass it as --approval to the command that made the plan.
     yes
         Sign without showing and asking.
     """

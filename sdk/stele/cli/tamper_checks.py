@@ -20,7 +20,7 @@ LOOK_TIMEOUT_S = 10.0
 
 
 class TamperCheck(NamedTuple):
-    """What one observer found."""
+    """Whether and how a client, an auditor or a node detected the tampering in a drill."""
 
     who: str
     noticed: bool
@@ -28,14 +28,17 @@ class TamperCheck(NamedTuple):
 
 
 def node_bound(node: DemoNode, policy: str) -> Client:
-    """A client that uses only this node, and remembers nothing."""
+    """Create a client that uses only this node, and has no keys or checkpoints saved from earlier runs."""
     return Client([node.http], trust=TrustPolicy.parse(policy), timeout_s=LOOK_TIMEOUT_S, only_these=True)
 
 
 async def client_looks(
     node: DemoNode, policy: str, ledger: str, table: str, key: str, written: dict[str, Any]
 ) -> TamperCheck:
-    """Read the document from the node, with its proof, under the policy."""
+    """Report whether a client that verifies proofs under `policy` detects the tampering on `node`.
+
+    The client reads document `key`, whose original content is `written`.
+    """
     async with node_bound(node, policy) as client:
         try:
             document = await client.ledger(ledger).get(table, key, consistency="snapshot")

@@ -14,7 +14,10 @@ _SIZE_BYTES_MAX = 32 << 10
 
 
 class TokenFile:
-    """Returns the file's present token when it is called. Creating it raises InputError and Invalid."""
+    """A callable that returns the API token currently in a file.
+
+    The constructor raises InputError or Invalid if the file is unreadable or its token is malformed.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path

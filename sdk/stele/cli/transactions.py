@@ -1,4 +1,4 @@
-"""stele transact, stele transaction …"""
+"""`stele transact` and `stele transaction`: commit a transaction, and look up its outcome."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`stele attachment uncertain`: list the attachments that a since-erased file may have replaced."""
+"""`stele attachment uncertain`: list attachments that may or may not be current after an erasure."""
 
 from __future__ import annotations
 
@@ -20,9 +20,11 @@ _ERASED_MANIFESTS = (
 
 
 def list_uncertain(ledger: str, /, *, unverified: Unverified = False, session: Session = SESSION) -> None:
-    """List all files that count as superseded only because an erased file may have had their name.
+    """List attached files that may or may not be current after an erasure.
 
-    Attach a file again if it is current. Needs the role reader on the whole ledger.
+    A newer file supersedes an older file of the same name. An erased file's name is unknown, so the files
+    that it may have replaced count as superseded. Attach a listed file again if it is current. Needs the role
+    reader on the whole ledger.
     """
     with session.open_unproved("a list of uncertain files", unverified=unverified) as client:
         session.printer().items(_uncertain(client.ledger(ledger)), COLUMNS)

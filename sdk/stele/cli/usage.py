@@ -1,4 +1,4 @@
-"""stele usage"""
+"""`stele usage`: show the storage used by ledgers and tables."""
 
 from __future__ import annotations
 

@@ -11,6 +11,6 @@ def is_missing(error: CycloptsError) -> bool:
 
 
 def describe_usage(error: CycloptsError) -> str:
-    """The error's message on one line, with "is missing" for an omitted option's "requires an argument"."""
+    """Return the parser's error message on one line. An omitted option is reported as "is missing"."""
     text = " ".join(str(error).split())
     return text.replace(" requires an argument.", " is missing.") if is_missing(error) else text

@@ -1,4 +1,4 @@
-"""stele watch"""
+"""`stele watch`: print a ledger's changes as they are committed."""
 
 from __future__ import annotations
 

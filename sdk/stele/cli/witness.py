@@ -1,4 +1,4 @@
-"""stele witness, stele checkpoint cosign"""
+"""`stele witness` and `stele checkpoint cosign`: run a witness, and have witnesses cosign a checkpoint."""
 
 from __future__ import annotations
 

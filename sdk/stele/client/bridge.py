@@ -310,9 +310,9 @@ def blocking(
 def blocking_with_cleanup(
     method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[Any, P], T]:
-    """Make a blocking version of an async method. After Ctrl-C, it waits for the method's cleanup to end.
+    """Make a blocking version of an async method, with no overall timeout.
 
-    The cleanup may restore the caller's arguments. As with `stepwise`, the call has no overall timeout.
+    After Ctrl-C, the call waits for the method's cleanup, which may still reset objects passed by the caller.
     """
 
     @wraps(method)

@@ -1,6 +1,7 @@
-"""Issue warnings at the line of the program that called the client.
+"""Attribute warnings to the application's source line that called the client.
 
-Python shows a warning once for each line, so a line of the library would hide all but the first mistake.
+Python shows a warning only once per source line. If warnings were attributed to a line in this library, only
+the application's first mistake would be shown.
 """
 
 from __future__ import annotations

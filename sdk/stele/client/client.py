@@ -209,8 +209,8 @@ class Client(AccessControl):
     async def resume_expiry(self) -> list[str]:
         """Resume expiry in all ledgers, after a restore, recovery or import has paused it. Idempotent.
 
-        Place the lost holds again first. Returns the ledgers in which expiry was waiting. Raises Forbidden
-        without the role admin on the cluster.
+        Restored data lacks any legal holds that were placed later, so place those holds again first. Returns
+        the ledgers in which expiry was waiting. Raises Forbidden without the role admin on the cluster.
         """
         answer = await self._transport.call(Request("POST", "/v1/cluster/expiry/resume"))
         return answer.decode(ExpiryResumed).ledgers
@@ -234,9 +234,10 @@ class Client(AccessControl):
     def copy_database(
         self, database: str = "", known: Iterable[DatabaseFile] = ()
     ) -> AbstractAsyncContextManager[DatabaseCopy]:
-        """Copy the database files of the node that answers.
+        """Stream the database files of the node that answers. `stele.backup` builds on this.
 
-        Omits the `known` files of `database`. `stele.backup` makes backups of them.
+        For an incremental copy, pass an earlier copy's database id as `database`, and its files as `known`.
+        Those files are omitted if the node has the same database.
         """
         return open_copy(self._transport, database, known)
 

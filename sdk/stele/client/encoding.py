@@ -62,9 +62,9 @@ def detached(parameters: tuple[object, ...]) -> tuple[object, ...]:
 
 
 def is_model(value: object) -> bool:
-    """Whether it is a pydantic model.
+    """Whether `value` is a pydantic model, judging by its `model_dump` attribute.
 
-    A collection, struct, dataclass or attrs class is written by its members, even if it has `model_dump`.
+    False for collections, structs, dataclasses and attrs classes: their items or fields are encoded directly.
     """
     return (
         hasattr(value, "model_dump")

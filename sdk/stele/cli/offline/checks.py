@@ -189,7 +189,10 @@ def _check_before(report: ReceiptReport, policy: TrustPolicy, demands: Demands) 
 
 
 def _refuse_text_timestamp(report: ReceiptReport, policy: TrustPolicy, *, is_accepted: bool) -> None:
-    """Raise InvalidTimestamp for a timestamp without the policy's signatures; if accepted, only warn."""
+    """Reject a timestamp that covers a checkpoint's text, but not the signatures that `policy` requires.
+
+    Raises InvalidTimestamp, or only warns if `is_accepted` (--accept-text-timestamp).
+    """
     timestamp, why = report.receipt.timestamp, OF_EARLIER_VERSION
     if timestamp is not UNSET and timestamp.note is not UNSET:
         try:

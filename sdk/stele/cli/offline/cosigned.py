@@ -22,7 +22,7 @@ from stele.verify.policy import TrustPolicy
 ROWS_SHOWN_MAX = 20
 ROWS_SHOWN_LENGTH_MAX = 4_000
 ROWS_IN_JSON_MAX = 10_000
-"""JSON output lists all rows up to this count, which covers any result of earlier releases."""
+"""JSON output lists all rows up to this count. Query receipts from older releases never have more rows."""
 
 _VALUE_COLUMN = "_1"
 """The column name for result rows that are bare values instead of objects, as in `stele query`."""
@@ -30,7 +30,7 @@ _VALUE_COLUMN = "_1"
 
 @dataclass(frozen=True)
 class _Rows:
-    """Verified rows with exact numbers, and members in the order of the columns."""
+    """Iterates over a query receipt's verified rows, with unrounded numbers and fields in column order."""
 
     answer: OpenedAnswer
 
@@ -141,7 +141,7 @@ def _save_csv(path: str, rows: _Rows | list[Any]) -> None:
 
 
 def _cells(rows: _Rows | list[Any]) -> Iterator[Sequence[Any]]:
-    """The heading, and the cells of each row."""
+    """Yield the column names, and then the values of each row."""
     items = (row if isinstance(row, dict) else {_VALUE_COLUMN: row} for row in rows)
     if isinstance(rows, list):
         names = [name for row in rows for name in (row if isinstance(row, dict) else [_VALUE_COLUMN])]

@@ -1,4 +1,4 @@
-"""The exit code and the message for the errors that need no client."""
+"""Maps the errors of offline commands to exit codes and messages."""
 
 from __future__ import annotations
 

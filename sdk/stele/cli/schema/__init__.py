@@ -1,4 +1,4 @@
-"""stele schema …"""
+"""`stele schema`: print a ledger's schema as a script, and apply SQL migration files."""
 
 from __future__ import annotations
 

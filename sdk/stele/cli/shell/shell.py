@@ -58,7 +58,7 @@ class Command(NamedTuple):
     words: str
     does: str
     run: Callable[..., None]
-    """Called with one argument per word."""
+    """The shell command's handler. Each word typed after the command's name is passed as an argument."""
 
 
 class Shell:

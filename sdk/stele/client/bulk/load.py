@@ -65,7 +65,10 @@ ENDING_PROBLEMS = frozenset(
         "quota-exceeded",
     )
 )
-"""Problem types that end a whole bulk load. A node first reports them for each line of its current batch."""
+"""Error types that abort a whole bulk load.
+
+Before aborting, the node reports the error for each input line of the batch that it was processing.
+"""
 
 OnAcknowledged = Callable[[list[Acknowledgement]], None]
 
@@ -163,7 +166,7 @@ class LoadEnded(Exception):
 
 
 class BulkLoad(Load):
-    """A load that streams its lines. `first_line` is the number of the first line offered."""
+    """A bulk load that streams documents to a node as JSON lines, numbered from `first_line`."""
 
     def __init__(
         self,
@@ -299,7 +302,7 @@ class BulkLoad(Load):
             yield data
 
     async def _knows_more(self, position: int) -> bool:
-        """Wait for a chunk past `position`, or the end of the source.
+        """Wait until input beyond the first `position` chunks is queued, or the input ends; return True.
 
         Returns False if sent lines stay unacknowledged: a proxy such as nginx may buffer the request until it
         is complete, so the request has to end.
@@ -407,7 +410,7 @@ class BulkLoad(Load):
 
 
 def parse_refusal(document: dict[str, Any]) -> Problem:
-    """The problem inside an acknowledgement. Raises ServerFailed."""
+    """Parse the error with which the server rejected a line of a bulk load. Raises ServerFailed."""
     try:
         return msgspec.convert(document, Problem)
     except msgspec.ValidationError as error:
@@ -444,7 +447,7 @@ async def _pump(load: Load, lines: Iterable[Line] | AsyncIterable[Line]) -> None
 
 
 async def flush(load: Load, take: Callable[[], Chunk]) -> None:
-    """Every BULK_FLUSH_S, queue the lines from `take` on `load`, until cancelled. Raises LoadEnded."""
+    """Periodically queue buffered input lines for sending, until cancelled. Raises LoadEnded."""
     while True:
         await asyncio.sleep(BULK_FLUSH_S)
         await load.offer(take())

@@ -20,7 +20,10 @@ _consumed: WeakValueDictionary[int, Any] = WeakValueDictionary()
 
 @contextmanager
 def noting_consumption(items: object) -> Iterator[None]:
-    """Context manager: note on an exception that the iterator `items` is partly consumed; warn on reuse."""
+    """Context manager: guard against retrying a failed write with a partly consumed iterator.
+
+    If the body raises, add a note to the exception. If the same iterator is passed again, log a warning.
+    """
     if id(items) in _consumed:
         log_warning(_CONSUMED)
     try:

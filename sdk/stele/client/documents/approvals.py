@@ -150,7 +150,7 @@ class Approvals:
         return await self._session.fetch(request, Approval)
 
     async def approvals(self) -> list[Approval]:
-        """The pending requests of tables that the client may read."""
+        """List the requests that are waiting for approval, in the tables that the client may read."""
         return (await self._session.get("/approvals", ApprovalList)).approvals
 
     async def approval(self, id: str) -> Approval:
@@ -227,9 +227,10 @@ class Approvals:
             )
 
     async def _check_rules(self, approval: Approval) -> None:
-        """Raise VerificationFailed if a request is based on approval rules that do not exist yet.
+        """Raise VerificationFailed if a request claims to replace approval rules newer than the current.
 
-        A node could otherwise keep the signature, and undo a change that the approver has not seen.
+        A dishonest node could otherwise keep the approver's signature until the rules change, and then use it
+        to overwrite rules that the approver has never seen.
         """
         present = await self.approval_rules(approval.table)
         _check_table(approval, present.table_id)

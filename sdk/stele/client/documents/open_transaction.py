@@ -201,7 +201,7 @@ class Transaction:
         """The writes to sign, by table and key."""
         self._proved_keys: set[tuple[str, str]] = set()
         self._evaluated: dict[str, Any] = {}
-        """The `now` and the generated keys of the last statement that the client evaluated."""
+        """The timestamp and the generated document keys of the last statement that the client evaluated."""
 
     @property
     def committed(self) -> Committed | None:
@@ -629,7 +629,11 @@ class Transaction:
         return Rows(row for _, row in changes)
 
     async def _declaration(self, table: str, *, is_shown: bool) -> Declaration | None:
-        """The declaration of a table. With a trust policy, it is proved, as is whether the table exists."""
+        """Return a table's declaration (its schema), or None if it has none.
+
+        `is_shown` says whether the server claims that the table exists. With a trust policy, both that claim
+        and the declaration are verified.
+        """
         if self.look is not None:
             exists, _, declaration = await self.look(table, ANY_KEY, self.read_seq)
             if exists != is_shown:

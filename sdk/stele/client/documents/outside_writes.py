@@ -213,11 +213,13 @@ class OutsideWrites:
         return any(each.places for each in self._writes)
 
     def check_rerun(self, failure: SteleError) -> None:
-        """Raise OwnWriteConflict if a write outside the transaction forbids a rerun after `failure`.
+        """Raise OwnWriteConflict if the `transact` callback must not be retried after `failure`.
 
-        A write that may be deliberate, such as a creation or a conditional write, allows reruns. A rerun must
-        not repeat that write. It must also make at least as many writes in its transaction as this run: fewer
-        would mean that the callback has mistaken its outside write for the finished work.
+        That is the case if the callback caused the conflict itself, by writing outside its transaction.
+
+        Outside writes that look intentional, such as creations or conditional writes, allow a retry on two
+        conditions. The retry must not repeat the outside write. And it must write at least as often in its
+        transaction as this attempt: otherwise the callback has seen its own outside write, and skipped work.
         """
         reads, begun_seq = self._transaction.reads, self._transaction.begun_seq
         used_keys = {each.idempotency_key for each in self._writes if each.idempotency_key}
@@ -262,7 +264,10 @@ def note_request(session: Session, request: Request) -> OutsideWrite | None:
 
 
 def note_load(session: Session, table: str, idempotency_key: str) -> None:
-    """Record a bulk load that a `transact` callback starts. Raises OwnWriteConflict."""
+    """Track a bulk load as a write outside the transaction of any running `transact` callback.
+
+    This detects callbacks that conflict with themselves. Raises OwnWriteConflict.
+    """
     _record(OutsideWrite(session, {(table.lower(), None)}, idempotency_key, None), _running())
 
 

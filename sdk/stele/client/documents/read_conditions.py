@@ -18,7 +18,7 @@ from stele.client.transport.write_order import DocumentName
 R = TypeVar("R", Document, Revision, NotFound)
 
 CONDITIONS_MAX = 1_000
-"""A node's limit for one transaction."""
+"""The most preconditions that a node accepts in one transaction."""
 
 
 class UncheckedReadWarning(UserWarning):
@@ -39,7 +39,7 @@ def _forget(origin: Any, origins: dict[int, _Origin] = _origins) -> None:
 
 
 def read_from(result: R, document: DocumentName) -> R:
-    """Record the document that a result is about, and return the result."""
+    """Return `result`, remembering its document so that a later write can be conditional on this read."""
     origin = _origins[id(result)] = _Origin(result, _forget)
     origin.document, origin.result_id = document, id(result)
     return result

@@ -34,8 +34,9 @@ class Reruns:
     def wait_s(self, failure: SteleError | None, error: SteleError) -> float:
         """Return the delay before retrying the transaction, or raise `error` if there is no retry.
 
-        There is no retry if `error` is not the transaction's own `failure`, or after the deadline. After the
-        deadline, a TransactionEnded is raised as Unavailable.
+        `error` is the exception caught, and `failure` is the exception that aborted the transaction, if any.
+        There is a retry only if both are the same object, and only before the deadline. After the deadline, a
+        TransactionEnded is raised as Unavailable.
         """
         if error is not failure:
             raise error
@@ -90,7 +91,7 @@ class Runs:
         return self._outside
 
     def wait_s(self, transaction: Run, error: Exception) -> float:
-        """The delay before the run that follows `error`. Raises the call's error if no run follows."""
+        """Return the delay before retrying a `transact` callback after `error`; raise if no retry is due."""
         outside, failure = self._outside, transaction.state.reason_to_rerun(error)
         has_warned = self._has_written_outside
         self._has_written_outside |= outside is not None and outside.has_written

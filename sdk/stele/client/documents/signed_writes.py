@@ -87,10 +87,11 @@ class SignedWrites:
         return Written(operation.table, key_text(operation.key), version, made.seq, made.tx, made.at)
 
     async def sign_until_current(self, write: Callable[[], Awaitable[Committed]]) -> Committed:
-        """Run `write`, which signs and sends a transaction without conditions of the caller.
+        """Call `write`, which signs and sends a transaction, and retry it after version conflicts.
 
-        A signature names a version, which a concurrent write may take. `write` then runs again, with the same
-        idempotency key, until the client's timeout is over. Raises ConditionFailed after that.
+        A signature covers the document's next version number, so a concurrent write invalidates it. Retries
+        use the same idempotency key, and end with ConditionFailed after the client's timeout. The transaction
+        must have no preconditions set by the application.
         """
         reruns = Reruns(self._session.transport.timeout_s)
         while True:

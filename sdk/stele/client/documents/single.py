@@ -305,7 +305,8 @@ class Documents:
     ) -> ProvedLookup:
         """Read a document and its table's declaration as of `moment`, with proofs.
 
-        The server itself chose `moment`, so a reply that this state does not exist raises VerificationFailed.
+        `moment` must come from an earlier response of the server. If the server now denies that this state
+        exists, it contradicts itself, and VerificationFailed is raised.
         """
         floor = await self._reads.floor(strong=consistency == "strong", min_seq=min_seq)
         found, declaration = await self._reads.get_stored(

@@ -54,7 +54,7 @@ class TransactionState:
         self.committed: Committed | None = None
         self.idempotency_key: str | None = None
         self.is_run = False
-        """Whether the transaction is a run of `transact`."""
+        """Whether `transact` created this transaction for one attempt of its callback."""
         self.unstarted_calls = 0
         self.only_reads = True
         """Whether no call has tried to write."""
@@ -101,7 +101,7 @@ class TransactionState:
             raise self._after_commit("a later call was refused, because commit() must be the last one")
 
     def begin_call(self) -> None:
-        """Admit a read or write of the program. The caller must then call `end_call`."""
+        """Check that the transaction is usable, and count a read or write as running until `end_call`."""
         self.check_usable()
         if self._closing is not None:
             raise self.note_unawaited()
@@ -198,9 +198,9 @@ class TransactionState:
         return self.committed is not None or self.phase == "in doubt"
 
     def explain(self, error: BaseException) -> None:
-        """Add a note about the commit to an error that the application raised after committing.
+        """Add a note to `error` which says that the transaction has committed, or may have.
 
-        If `error` would tell the caller to rerun the transaction, raise a different error instead.
+        If `error` would invite a retry, raise TransactionCommitted or OutcomeUnknown instead.
         """
         if isinstance(error, TransactionCommitted) or getattr(error, "tx", None) == self._id:
             return

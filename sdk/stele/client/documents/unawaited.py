@@ -63,8 +63,8 @@ class WatchedTransaction(Transaction):
 def watch_dropped_coroutines() -> None:
     """Install a hook that prevents a commit if a coroutine using the transaction is never awaited.
 
-    After `credit(transaction)` without `await`, no method of the transaction is called. Only the function
-    with which CPython warns of such a coroutine sees it. The warning is still issued.
+    If the application calls its own async function without `await`, the function never runs, so the
+    transaction cannot notice. The hook therefore wraps CPython's "never awaited" warning, and still warns.
     """
     warn = getattr(warnings, _HOOK, None)
     if warn is None:

@@ -1,4 +1,4 @@
-"""Decide which transaction contexts are erased together with a subject's documents."""
+"""Decide which transaction metadata (contexts) to erase together with a person's documents."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ class Contexts:
         self._of_users = {each.id for each in survey.tables.values() if not each.system}
 
     async def among(self, documents: Iterable[PlannedDocument]) -> list[PlannedDocument]:
-        """Return `documents`, with those transaction contexts marked as kept that must not be erased.
+        """Return `documents`, marking a transaction context as kept if it must not be erased.
 
-        A context is a transaction's metadata. Revisions of that transaction that remain may still need it.
+        A context is a transaction's metadata. The transaction's unerased revisions may still need it.
         """
 
         async def judged(document: PlannedDocument) -> PlannedDocument:

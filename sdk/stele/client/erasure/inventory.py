@@ -124,7 +124,7 @@ class _Search(NamedTuple):
 
 
 class Inventories:
-    """Listing what is stored. The server's answers are not proved: it can omit documents."""
+    """Lists a ledger's tables and revisions, to plan erasures. Unverified: the server can omit documents."""
 
     def __init__(self, session: LedgerSession, queries: Queries) -> None:
         self._session, self._queries = session, queries
@@ -142,7 +142,7 @@ class Inventories:
     async def stored_pages(
         self, table: str, read_seq: int | None, query: dict[str, str]
     ) -> AsyncGenerator[list[StoredRevision], None]:
-        """The pages of a table's revisions that are not empty."""
+        """Yield a table's revisions page by page, skipping empty pages."""
         name, by_id = name_and_id(table)
         query = query | by_id | ({} if read_seq is None else {"as_of_seq": str(read_seq)})
         while True:
@@ -267,8 +267,8 @@ def _name_condition(error: Invalid, what: str) -> None:
 def _spans_of(page: list[StoredRevision]) -> Iterator[tuple[list[str], Sequence[int]]]:
     """Split a page of revisions into up to three groups; yield each group's (keys, block numbers).
 
-    The first and the last document each form a group, because they may have many more revisions on other
-    pages. Searching only such a group's range of blocks skips those revisions.
+    The groups are the first document, the documents in between, and the last document. The first and last may
+    have many revisions on other pages. A separate, narrow range of blocks keeps a search from rereading them.
     """
     outer = page[0].key, page[-1].key
     for _, span in groupby(_with_contents(page), key=lambda each: each[0] if each[0] in outer else None):

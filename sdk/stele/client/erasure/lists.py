@@ -144,7 +144,7 @@ class ErasureLists:
         return await self.listed(seqs | earlier_seqs, written | earlier_written, [])
 
     async def _is_uncommitted_upload(self, table: str, key: str) -> bool:
-        """Whether this is the record of an upload that no revision owns."""
+        """Whether `key` holds the metadata of a file upload that has not been attached to a document."""
         file = FileKeys.of(key)
         return (
             file is not None
@@ -173,7 +173,10 @@ class ErasureLists:
         return set(hashes), {each.seq for each in listed.written}
 
     async def _last_common(self, hashes: dict[int, bytes]) -> int:
-        """The last of these blocks that the journal has too, or -1. Each block commits to all before it."""
+        """Return the highest block number in `hashes`, {number: hash}, that matches the journal; else -1.
+
+        Binary search works because each block's hash covers all earlier blocks.
+        """
         size = (await self._inventories.inventory()).read_seq + 1
         seqs = sorted(each for each in hashes if each < size)
         low, high = 0, len(seqs)
@@ -299,7 +302,10 @@ class ErasureLists:
     async def verified_lists(
         self, lists: Iterable[tuple[str, bytes]], policies: Sequence[TrustPolicy]
     ) -> list[ListReport]:
-        """Verify lists, each with its name. Raises VerificationFailed, and Conflict for another ledger's."""
+        """Verify erasure lists, given as (file name, content) pairs; return a report for each.
+
+        Raises VerificationFailed, and Conflict if a list belongs to another ledger.
+        """
         reports = []
         followed: _Followed | None = None
         for name, text in lists:
@@ -324,7 +330,10 @@ class ErasureLists:
         raise _unsigned(name)
 
     async def _followed(self, name: str, policies: Sequence[TrustPolicy]) -> _Followed:
-        """Follow the key changes in this cluster, as far as the quorum of each policy proves them."""
+        """Derive trust policies for the keys that the cluster used before and after those in `policies`.
+
+        Uses only the part of the key history that the signers required by each policy have confirmed.
+        """
         earlier: dict[str, TrustPolicy] = {}
         later: dict[str, TrustPolicy] = {}
         for policy in policies:
@@ -383,10 +392,11 @@ class ErasureLists:
         return only, [*await self._holds.of_lists(reports), *([warning] if reused else [])]
 
     async def _listed_uploads(self, files: str, claims: dict[Place, list[_Claim]]) -> Only:
-        """Find the unfinished uploads in a restored ledger that must be erased again.
+        """Find unfinished uploads that had been erased, and that a restore has brought back.
 
-        `claims` has the erasures to repeat, by (table, key). An upload is selected if one of those erasures
-        removed the upload itself, or the attachment that the upload created when it finished.
+        `files` is the table that stores uploads. `claims` has the erasures to repeat, by (table, key). An
+        upload is selected if one of those erasures removed the upload itself, or the attachment that the
+        upload created when it finished. Returns {(table, key): (versions to erase, reason)}.
         """
         found: Only = {}
         for upload in await self._inventories.unfinished_uploads():
@@ -410,7 +420,7 @@ class ErasureLists:
 
 
 def _verified(name: str, text: bytes, policies: Iterable[TrustPolicy]) -> ListReport | None:
-    """Verify a list under the first policy whose keys have signed it; None if there is none."""
+    """Verify an erasure list under the first policy whose keys signed it; None if no policy's keys did."""
     for policy in policies:
         try:
             return verify_erasure_list(text, policy)

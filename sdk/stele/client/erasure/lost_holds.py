@@ -117,7 +117,7 @@ class LostHolds:
 
 
 def _was_released(kept: Kept, erased: dict[Place, list[Ranges]]) -> bool:
-    """Whether the last version that a hold `kept` is in `erased`, which shows that the hold was released."""
+    """Whether a legal hold must have been released, because the newest version it protected was erased."""
     return any(has_version(each, kept.versions[-1][1]) for each in erased.get((kept.table, kept.key), ()))
 
 

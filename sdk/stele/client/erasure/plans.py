@@ -18,7 +18,7 @@ from stele.verify.shape import Count
 from stele.wire.inventory import StoredTable
 
 REASON_LENGTH_MAX = 1_000
-"""The server's limit (docs/reference/limits.md)."""
+"""The longest reason for an erasure that the server accepts (docs/reference/limits.md)."""
 
 Place = tuple[str, str]
 """The id of a table, and the key of a document."""
@@ -84,7 +84,8 @@ class PlannedDocument(msgspec.Struct, frozen=True, forbid_unknown_fields=True, o
 class Selection(msgspec.Struct, frozen=True):
     """The criteria that select the documents to erase; most are arguments of `plan_erasure`.
 
-    `only` gives exact versions instead. `is_listed`: those versions repeat proved erasures after a restore.
+    `only` gives exact versions instead. `is_listed` means that those versions come from a verified list of
+    earlier erasures, which a restore has undone.
     """
 
     reason: str = ""
@@ -207,7 +208,7 @@ class SubjectErasure:
 
     @property
     def missed(self) -> list[Kept]:
-        """The versions not erased because they were written or released after the plan was made.
+        """The versions not erased because they were written, or became erasable, after planning.
 
         To erase them, make a new plan with `resume`.
         """

@@ -41,7 +41,8 @@ class ErasureEffects:
 
     `files` are erased with the versions; None if the caller may not read their names.
 
-    `write_once`: the table is write-once, yet the erasure will change its sums and counts.
+    `write_once` is True if the table forbids updates and deletions. Users may expect sums and counts over
+    such documents to be final, but the erasure changes them.
     """
 
     files: list[Attachment] | None
@@ -55,7 +56,8 @@ PART_SIZE_BYTES_MAX = 4 << 20
 SIGNED_PART_VERSIONS_MAX = 32
 """The most versions in one erasure request that approvers sign.
 
-It is low because the server's size limit also counts each block, and a signed request cannot be split.
+It is low because the server limits the total size of the revisions and of the journal blocks that contain
+them, and a request that is too large cannot be split once it is signed.
 """
 
 WHOLE_TABLE_WARNED_DOCUMENTS = 3
@@ -173,9 +175,9 @@ class Survey:
                 self.stored[place] = chosen
 
     def _find_unmatched(self, place: Place, earlier: PlannedDocument | None, from_seq: int) -> None:
-        """Record a document's revisions that are newer than the last one that meets the search condition.
+        """Put a document's revisions that follow its last search match into `self._unmatched`.
 
-        With `keep_newer`, also remove them from the revisions to erase.
+        If `self.selection.keep_newer` is set, also remove them from the revisions to erase.
         """
         if self.tables[place[0]].system:
             return
@@ -196,9 +198,10 @@ class Survey:
             self.stored[place] = [each for each in revisions if each.version not in versions]
 
     def _is_reassigned(self, place: Place, seq: int) -> bool:
-        """Whether the document's version at block `seq` is kept because it may belong to another person.
+        """Whether `selection.keep_newer` exempts the document's version at block `seq` from erasure.
 
-        That applies, with `keep_newer`, to versions after the last version that matches the condition.
+        It exempts the versions after the last version that matches the search, because they may describe
+        someone other than the person whose data is being erased.
         """
         if not self.selection.keep_newer:
             return False
@@ -399,7 +402,7 @@ class Survey:
         return self._protections[table]
 
     async def with_effects(self, documents: list[PlannedDocument]) -> list[PlannedDocument]:
-        """Return `documents` with their attachments filled in, and add warnings about side effects."""
+        """Return `documents` with their attachments; add the erasure's side effects to `self.warnings`."""
         documents = await concurrently(self._with_files, documents)
         going = [each for each in documents if each.parts and not self.tables[each.table].system]
         for table in sorted({each.table for each in going}):
